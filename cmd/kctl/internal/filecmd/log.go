@@ -7,7 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
@@ -39,12 +38,16 @@ func logDumpCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Reads .log, .index, .timeindex, .txnindex, .snapshot, leader-epoch-checkpoint, partition.metadata and "+
 			"the checkpoints of a log directory, whether Karst or Apache Kafka wrote them. "+
 			"Of a directory it shows the .log files. A line for each batch or entry; -o jsonl has the same as json. Exit status 10 when "+
-			"something is damaged.",
+			"something is damaged. With --committed it prints only the records of a partition's directory, as "+
+			"`kctl produce --input jsonl` reads them, and reads on after damage.",
 			"kctl log dump karst-data/log/orders-0/00000000000000000000.log",
 			"kctl log dump karst-data/log/orders-0 --records --from 100",
+			"kctl log dump karst-data/log/orders-0 --committed",
 			"kctl log dump karst-data/log/orders-0/leader-epoch-checkpoint -o jsonl"),
 		Flags: []cli.Flag{
 			&cli.BoolFlag{Name: "records", Usage: "also the records in each batch"},
+			&cli.BoolFlag{Name: "committed", Usage: "only records, as jsonl, without aborted and undecided ones"},
+			&cli.BoolFlag{Name: "undecided", Usage: "only the records of transactions without a marker, as jsonl"},
 			&cli.Int64Flag{Name: "from", Usage: "leave out batches that end before `OFFSET`"},
 			&cli.StringFlag{Name: "output", Aliases: []string{"o"}, Category: "Output", Usage: "`FORMAT`: text (default) or jsonl"},
 			output.ColorFlag(),
@@ -83,12 +86,22 @@ func logDump(s *ui.Session, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, f := range files {
-		d.file = f
-		if !d.jsonl && len(files) > 1 {
+	dump := func(f string) error {
+		if d.file = f; !d.jsonl && len(files) > 1 {
 			fmt.Fprintf(s.Out, "%s\n", f)
 		}
-		if err := inspect.Dump(vfs.OS(), f, d.show); err != nil {
+		return inspect.Dump(vfs.OS(), f, d.show)
+	}
+	switch committed, undecided := c.Bool("committed"), c.Bool("undecided"); {
+	case committed && undecided:
+		return exit.Usagef("give either --committed or --undecided")
+	case committed:
+		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.Committed) }
+	case undecided:
+		files, dump = c.Args().Slice(), func(dir string) error { return d.export(dir, inspect.Undecided) }
+	}
+	for _, f := range files {
+		if err := dump(f); err != nil {
 			return exit.About(f, err)
 		}
 	}
@@ -258,11 +271,7 @@ func (d *dumper) showRecords(b batch.Batch) error {
 		})
 	}
 	for d.reader.Next() {
-		r := d.reader.Record()
-		rec := &kgo.Record{Offset: r.Offset, Key: r.Key, Value: r.Value}
-		for _, h := range r.Headers {
-			rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
-		}
+		r, rec := d.reader.Record(), d.record()
 		line := fmt.Appendf(nil, "  offset=%d timestamp=%s key=%s headers=%s value=%s\n", r.Offset, units.FormatMillis(r.Timestamp),
 			recordops.AppendBytes(nil, r.Key), recordops.AppendHeaders(nil, rec.Headers), recordops.AppendBytes(nil, r.Value))
 		if d.jsonl {

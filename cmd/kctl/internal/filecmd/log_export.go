@@ -1,0 +1,85 @@
+package filecmd
+
+import (
+	"cmp"
+	"path/filepath"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops/recordops"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/inspect"
+)
+
+// export prints those records of a partition's directory that have the wanted outcome, as `kctl
+// produce --input jsonl` reads them. It says on stderr what else the log holds.
+func (d *dumper) export(dir string, want inspect.Outcome) error {
+	if info, err := vfs.OS().Stat(dir); err == nil && !info.IsDir() {
+		return exit.Usagef("name the partition's directory, because a transaction may end in another file")
+	}
+	path, err := filepath.Abs(dir)
+	if err != nil {
+		return err
+	}
+	tp := cmp.Or(files.PartitionOf(path), files.PartitionAside(path))
+	counts := map[inspect.Outcome]int{}
+	damage, err := inspect.Outcomes(vfs.OS(), dir, func(b batch.Batch, outcome inspect.Outcome) error {
+		bad := d.reader.Reset(b)
+		for bad == nil && d.reader.Next() {
+			r := d.record()
+			if r.Offset < d.from {
+				continue
+			}
+			if counts[outcome]++; outcome != want {
+				continue
+			}
+			r.Topic, r.Partition, r.LeaderEpoch = tp.Topic, tp.Partition, b.LeaderEpoch()
+			if err := d.printExported(r); err != nil {
+				return err
+			}
+		}
+		if bad = cmp.Or(bad, d.reader.Err()); bad != nil {
+			d.bad++
+			d.s.Warn("%s: the batch at offset %d cannot be read: %v", dir, b.BaseOffset(), bad)
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for _, r := range damage {
+		d.bad++
+		d.s.Warn("damaged and left out: %s", lossesOf([]repairedRange{{dir: dir, DamagedRange: r}})[0])
+	}
+	d.s.Say("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.Committed], "committed record"),
+		counts[inspect.Aborted], counts[inspect.Undecided])
+	if want != inspect.Undecided && counts[inspect.Undecided] > 0 {
+		d.s.Warn("the records of transactions without a marker are left out; --undecided prints them")
+	}
+	return nil
+}
+
+func (d *dumper) printExported(r *kgo.Record) error {
+	line := string(recordops.AppendJSON(nil, r, false))
+	if d.s.OutTTY { // elsewhere every byte must stay
+		line = ui.Printable(line)
+	}
+	_, err := d.s.Out.WriteString(line + "\n")
+	return err
+}
+
+// record returns the reader's current record, which is valid until the next one is read.
+func (d *dumper) record() *kgo.Record {
+	r := d.reader.Record()
+	rec := &kgo.Record{Offset: r.Offset, Timestamp: time.UnixMilli(r.Timestamp), Key: r.Key, Value: r.Value}
+	for _, h := range r.Headers {
+		rec.Headers = append(rec.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+	}
+	return rec
+}

@@ -1,0 +1,91 @@
+package inspect
+
+import (
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Outcome says what became of the records of a batch.
+type Outcome int
+
+// A batch outside any transaction is Committed. A transaction is Undecided if the log ends before
+// its marker. So are its batches before a damaged place: their marker may have been there, and the
+// producer's next marker may then belong to another transaction.
+const (
+	Undecided Outcome = iota
+	Committed
+	Aborted
+)
+
+// Outcomes passes each intact batch of the log in dir to visit, except control batches. It reads on
+// after damage, and returns the damaged places. It needs only the .log files, which may begin at
+// any offset, and reads them twice.
+func Outcomes(fsys vfs.FS, dir string, visit func(batch.Batch, Outcome) error) ([]commitlog.DamagedRange, error) {
+	outcomes := map[int64]Outcome{} // by the first offset of the transaction
+	_, err := walkTransactions(fsys, dir, func(b batch.Batch, first int64) error {
+		switch kind, _, _ := batch.ParseControl(b); kind { // a marker that cannot be read decides nothing
+		case batch.ControlCommit:
+			outcomes[first] = Committed
+		case batch.ControlAbort:
+			outcomes[first] = Aborted
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return walkTransactions(fsys, dir, func(b batch.Batch, first int64) error {
+		switch {
+		case b.Control():
+			return nil
+		case b.Transactional():
+			return visit(b, outcomes[first])
+		}
+		return visit(b, Committed)
+	})
+}
+
+// walkTransactions passes each intact batch to visit, with the first offset of its transaction.
+// Damage ends all transactions.
+func walkTransactions(fsys vfs.FS, dir string, visit func(b batch.Batch, first int64) error,
+) (damage []commitlog.DamagedRange, err error) {
+	s, err := commitlog.NewSurvey(commitlog.Options{FS: fsys, Dir: dir}, false)
+	if err != nil {
+		return nil, err
+	}
+	s.Found = nil // so far it has only missed what came before the first segment
+	open, found := map[int64]int64{}, 0
+	s.Visit = func(b batch.Batch, _, _ int64) {
+		if len(s.Found) > found {
+			found = len(s.Found)
+			clear(open)
+		}
+		first, begun := open[b.ProducerID()]
+		if !begun {
+			first = b.BaseOffset()
+		}
+		if b.Control() {
+			delete(open, b.ProducerID())
+		} else if b.Transactional() {
+			open[b.ProducerID()] = first
+		}
+		if err == nil {
+			err = visit(b, first)
+		}
+	}
+	for i := 0; i < len(s.Bases) && err == nil; i++ {
+		if unread := s.Segment(i); unread != nil {
+			name := filepath.Base(files.SegmentPath(dir, s.Bases[i], files.SuffixLog))
+			rest := commitlog.DamagedRange{File: name, Reason: unread.Error()}
+			s.Found = append(s.Found, commitlog.Finding{DamagedRange: rest})
+		}
+	}
+	for _, f := range s.Found {
+		damage = append(damage, f.DamagedRange)
+	}
+	return damage, err
+}

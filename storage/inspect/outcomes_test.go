@@ -1,0 +1,45 @@
+package inspect
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+func TestOutcomesOfBareAndDamagedSegments(t *testing.T) {
+	of := func(pid int64) batch.Batch { return fixture.Spec{Idempotent: true, Txn: true, PID: pid}.Build() }
+	log := []batch.Batch{
+		of(1), of(2), fixture.Spec{}.Build(), fixture.EndTxn(2, 0, true, 0),
+		fixture.EndTxn(1, 0, false, 0), of(1), fixture.EndTxn(1, 0, true, 0), of(2),
+	}
+	for i, b := range log {
+		b.SetBaseOffset(int64(700 + i))
+		b.SetLeaderEpoch(0)
+	}
+	// Without its marker, the first transaction must not pass for a part of the committed one.
+	for damaged, first := range []Outcome{Aborted, Undecided} {
+		log[4][9] ^= byte(damaged) // the length
+		disk := vfs.NewMem(1)
+		write := func(bs []batch.Batch) error {
+			path := files.SegmentPath("/x", bs[0].BaseOffset(), files.SuffixLog)
+			return files.WriteUnsynced(disk, path, slices.Concat(bs...))
+		}
+		if err := errors.Join(disk.MkdirAll("/x", 0o755), write(log[:2]), write(log[2:])); err != nil {
+			t.Fatal(err)
+		}
+		var got []Outcome
+		damage, err := Outcomes(disk, "/x", func(_ batch.Batch, o Outcome) error {
+			got = append(got, o)
+			return nil
+		})
+		want := []Outcome{first, Committed, Committed, Committed, Undecided}
+		if err != nil || len(damage) != damaged || !slices.Equal(got, want) {
+			t.Errorf("outcomes %v, want %v; damage %v, %v", got, want, damage, err)
+		}
+	}
+}
