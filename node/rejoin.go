@@ -13,7 +13,7 @@ import (
 )
 
 // rejoin gives a member whose metadata is stale a new Raft server, and leaves its partitions as
-// they are. Package member explains the steps. The parts from firstPart on belong to the old server.
+// they are. Package member explains the steps. The parts from firstPart on are the old server's.
 func (n *Node) rejoin(ctx context.Context, why member.Stale, parts *stages, firstPart int) error {
 	directory, err := uuid.New(rand.Reader)
 	if err != nil {
@@ -41,9 +41,9 @@ func (n *Node) rejoin(ctx context.Context, why member.Stale, parts *stages, firs
 	return n.awaitMetadataLog(ctx, parts)
 }
 
-// setMetadataAside moves the files of a metadata log into a subdirectory, because dir may be a mount
-// point. They move one by one in the order of their names, raft.db before snapshots, so a crash
-// leaves a log that is whole or gone.
+// setMetadataAside moves the files of a metadata log into a subdirectory, because dir may be a
+// mount point. They move one by one in the order of their names, raft.db before snapshots, so a
+// crash leaves a log that is whole or gone.
 func setMetadataAside(dir, aside string) error {
 	m, err := planMove(dir, aside, nil)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -81,7 +81,8 @@ func (dir *directory) close() error {
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		if logs[i] != nil {
-			if err := logs[i].Close(); !logs[i].Vanished() {
+			err := logs[i].Close()
+			if !logs[i].Vanished() {
 				errs[i] = err
 			}
 		}

@@ -183,8 +183,8 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 	r.ends(r.many(r.start(), 3)[0], 0, 3)
 }
 
-// After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps what
-// the other commits hold, and gives no lost offset out again.
+// After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps
+// what the other commits hold, and gives no lost offset out again.
 func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
 	const second = 512 // each commit has one sector
 	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {

@@ -94,7 +94,8 @@ func TestFilesThatAreReplacedByCopies(t *testing.T) {
 	l.CheckFiles()
 	r.must(l.Err(), d.dirs[0].checkRoot())
 	r.must(os.Rename(root, root+".old"), os.CopyFS(root, os.DirFS(root+".old")))
-	if l.CheckFiles(); !l.Vanished() || d.dirs[0].checkRoot() == nil {
+	l.CheckFiles()
+	if !l.Vanished() || d.dirs[0].checkRoot() == nil {
 		t.Errorf("the log has the error %v, and offline are %v", l.Err(), d.Offline())
 	}
 }
@@ -121,7 +122,8 @@ func TestOwnChangesAreNoVanishedFiles(t *testing.T) {
 			r.must(change(d, l))
 			return nil
 		})
-		if l.CheckFiles(); l.Vanished() || len(l.Segments()) > 1 {
+		l.CheckFiles()
+		if l.Vanished() || len(l.Segments()) > 1 {
 			t.Errorf("%s: %d segments, %v", name, len(l.Segments()), l.Err())
 		}
 	}

@@ -96,7 +96,8 @@ func (m *Member) Replace(ctx context.Context, why Stale, directory uuid.UUID) er
 		wait := "no leader of the metadata log answers: a majority of its voters must run"
 		switch {
 		case why == Older && !quorum.Excluded(m.quorum.Load()) && !m.canSpare(servers):
-			if wait = ErrNeeded.Error(); late {
+			wait = ErrNeeded.Error()
+			if late {
 				m.replacing.Store(false)
 				return ErrNeeded
 			}
@@ -139,7 +140,8 @@ func (m *Member) canSpare(servers raftServers) bool {
 	voters, running := 0, 0
 	for _, s := range servers {
 		if s.GetVoter() && s.GetBroker() != int32(m.Record().Node) {
-			if voters++; m.quorum.Load().Answers(s.GetId()) {
+			voters++
+			if m.quorum.Load().Answers(s.GetId()) {
 				running++
 			}
 		}

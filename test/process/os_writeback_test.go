@@ -67,7 +67,8 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	}
 	shell(`! sync -f $2`)
 	noErrors(t, os.Remove(pool+"/filler"))
-	if b.Signal(end); end != syscall.SIGKILL {
+	b.Signal(end)
+	if end != syscall.SIGKILL {
 		b.Signal(syscall.SIGCONT)
 	}
 	b.Await("stop", func() bool { return !b.Running() })
@@ -80,7 +81,8 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	b.Stop()
 	shell(`umount $2; mount -o loop $1 $2`)
 	b.Start()
-	if records := read(t, b.Addr, "wide"); synced {
+	records := read(t, b.Addr, "wide")
+	if synced {
 		demandNumbers(t, records, each+1)
 	} else if len(records) == 0 || number(t, records[len(records)-1].Value) != each {
 		t.Error("the record from after the restart is lost")

@@ -87,7 +87,8 @@ func logDump(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	dump := func(f string) error {
-		if d.file = f; !d.jsonl && len(files) > 1 {
+		d.file = f
+		if !d.jsonl && len(files) > 1 {
 			fmt.Fprintf(s.Out, "%s\n", f)
 		}
 		return inspect.Dump(vfs.OS(), f, d.show)

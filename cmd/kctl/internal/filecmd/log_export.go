@@ -36,7 +36,8 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 			if r.Offset < d.from {
 				continue
 			}
-			if counts[outcome]++; outcome != want {
+			counts[outcome]++
+			if outcome != want {
 				continue
 			}
 			r.Topic, r.Partition, r.LeaderEpoch = tp.Topic, tp.Partition, b.LeaderEpoch()
