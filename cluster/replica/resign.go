@@ -83,6 +83,9 @@ type failedReplicas struct {
 
 func (s *Set) findFailures() (f failedReplicas) {
 	for p := range s.partitions {
+		if p.log != nil && p.log.Vanished() && p.role.Load().err == nil { // no request may have met that yet
+			p.fail(p.offlineError(p.log.Err()))
+		}
 		r, name := p.role.Load(), controller.Partition{Topic: p.Topic(), Partition: p.Index()}
 		if !p.isBroken() {
 			if s.holdsUpISR(p, r) {

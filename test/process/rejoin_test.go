@@ -193,3 +193,16 @@ func TestFilesVanishUnderARunningBroker(t *testing.T) {
 	s.awaitVoters()
 	s.demandWorking(map[string]string{"all": "a b c"})
 }
+
+func TestOnlyCopyVanishesUnderARunningBroker(t *testing.T) {
+	s := losing(t, 1)
+	s.place("only", "1", "karst.durability=fsync")
+	b := s.Broker(1)
+	noErrors(t, os.Rename(filepath.Join(b.Data, "log", "only-0"), filepath.Join(t.TempDir(), "taken")))
+	for range 2 { // the next start knows it too
+		s.AwaitFinding("replicas-offline")
+		s.says("cluster health", 10, "log-damaged only-0")
+		b.Stop()
+		b.Start()
+	}
+}
