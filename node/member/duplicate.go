@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -51,22 +52,30 @@ func (m *Member) watchDuplicates(ctx context.Context) error {
 	return nil
 }
 
-// checkDuplicate probes the gossip members that have this data directory's id. Stale entries of this broker's earlier processes are
-// harmless: they do not respond, or this process responds.
+// checkDuplicate fails if another process runs with this data directory's id.
 func (m *Member) checkDuplicate(ctx context.Context) error {
-	own := m.forming.Record().Directory
+	r := m.Record()
+	if addr := m.findRunning(ctx, func(g gossip.Member) bool { return g.Directory == r.Directory }); addr != "" {
+		return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: "+
+			"start the copy where that broker cannot be reached, or give another --data", r.Node, addr)
+	}
+	return nil
+}
+
+// findRunning probes the gossip members that match, and returns the address of one that runs, or
+// "". Stale entries of this broker's earlier processes are harmless: they do not respond, or this
+// process responds.
+func (m *Member) findRunning(ctx context.Context, match func(gossip.Member) bool) string {
 	for _, g := range m.gossip.Members() {
-		if g.Directory != own || g.ClusterAddr == m.addr {
+		if !match(g) || g.ClusterAddr == m.addr {
 			continue
 		}
 		limited, cancel := context.WithTimeout(ctx, probeTimeout)
 		a, err := wire.Join.CallAddr(limited, m.link, g.ClusterAddr, &wire.PbJoin{Probe: true})
 		cancel()
-		if err == nil && toID(a.Directory) == own && a.Gossip != m.gossip.Addr() {
-			return fmt.Errorf("broker %d at %s is alive, and this data is a copy of its data directory: "+
-				"start the copy where that broker cannot be reached, or give another --data",
-				m.forming.Record().Node, g.ClusterAddr)
+		if err == nil && toID(a.Directory) == g.Directory && a.Gossip != m.gossip.Addr() {
+			return g.ClusterAddr
 		}
 	}
-	return nil
+	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/forming"
+	"github.com/karstlog/karst/cluster/gossip"
 	"github.com/karstlog/karst/cluster/link"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -121,6 +122,10 @@ func (m *Member) Replace(ctx context.Context, why Stale, directory uuid.UUID) er
 
 // askLeader sends a join request. It returns a reason to ask again, a refusal, or neither.
 func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q forming.JoinRequest) (string, error) {
+	// The leader may take this process for a restart of the other one, and so that one for dead.
+	if m.findRunning(ctx, func(g gossip.Member) bool { return g.Broker == int32(q.Node) }) != "" {
+		return "", errAlive(q.Node)
+	}
 	ctx, cancel := context.WithTimeout(ctx, 2*admissionTimeout)
 	defer cancel()
 	addr, _ := m.addrOf(leader)
@@ -129,9 +134,13 @@ func (m *Member) askLeader(ctx context.Context, leader metadata.BrokerID, q form
 	case err != nil:
 		return fmt.Sprintf("broker %d does not answer: %v", leader, err), nil
 	case a.Refused != "":
-		return "", fmt.Errorf("another process is alive as broker %d: stop it, and start this one again", q.Node)
+		return "", errAlive(q.Node)
 	}
 	return a.Wait, nil
+}
+
+func errAlive(id metadata.BrokerID) error {
+	return fmt.Errorf("another process is alive as broker %d: stop it, and start this one again", id)
 }
 
 // canSpare reports whether a majority of the other voters run, which the removal of this broker's

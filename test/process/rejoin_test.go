@@ -84,6 +84,7 @@ func TestRealDiskDisplacesNoBrokerAndUndoesNoRemoval(t *testing.T) {
 	next := s.Add(4)
 	next.Start()
 	demandText(t, old.Refuse(), "another process is alive as broker 4")
+	s.AwaitHealth()
 	next.Stop()
 	s.MustKctl("cluster", "remove", "4", "--yes")
 	demandText(t, old.Refuse(), "this broker was removed", "keep its logs")
