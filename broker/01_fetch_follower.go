@@ -285,6 +285,7 @@ func (s *follower) answer(c *protocol.Call) {
 // stable offset field carries the log end offset.
 func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
+	out.Lacks = r.Lacks
 	var outside *commitlog.OffsetRangeError
 	var archived *commitlog.NotLocalError
 	switch {

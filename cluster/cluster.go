@@ -66,9 +66,10 @@ type Options struct {
 	// of records that this broker has handled. Either may be nil.
 	TimeSync func() time.Duration
 	Load     func() impair.Load
-	// Unservable reports whether a replica's log is damaged or offline. It is called before LogEnd,
-	// and may be nil.
-	Unservable func(topic uuid.UUID, partition int32) bool
+	// Lacks reports, after log recovery, whether a log lacks records that another replica may have.
+	// MarkBehind is replica.Set.MarkBehind. Either may be nil.
+	Lacks      func() bool
+	MarkBehind func(topic uuid.UUID, partition int32) error
 	// Confirm records in the log directories that this start of the process is registered in the
 	// metadata log. It may be nil.
 	Confirm func() error

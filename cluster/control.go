@@ -164,7 +164,8 @@ type controllerTerm struct {
 	offsetsSize, shareSize   replicaRemovalTracker
 	registrySize             replicaRemovalTracker
 	warned                   time.Time // last warning about metadata lag
-	unproven                 bool      // some partition may need an election by the longest log
+	leaderless               bool      // some partition may need an election by the logs
+	recoverableSince         map[controller.Partition]time.Time
 	recovering, balancing    atomic.Bool
 	balanced                 bool // the balancer has taken a step since balancing was switched on
 
@@ -178,7 +179,7 @@ func newControllerTerm(c *controllerLoop, term uint64, work *sync.WaitGroup) *co
 	t := &controllerTerm{
 		controllerLoop: c, term: term, work: work,
 		activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
-		rebalanced: c.mono(), unproven: true,
+		rebalanced: c.mono(), leaderless: true,
 	}
 	t.pings.under = map[metadata.BrokerID]bool{}
 	return t
@@ -242,30 +243,10 @@ func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta)
 			}
 		}
 	}
-	for i := range changes {
-		t.logElection(v, &changes[i])
-	}
 	t.proposeInTerm(ctx, alterCommands(changes))
+	t.leaderless = t.leaderless || len(d.Brokers)+len(d.Topics) > 0
 	if len(d.Brokers) > 0 {
-		t.unproven = true
 		t.recoverLeaderless(ctx)
-	}
-}
-
-// logElection logs and counts elections that may have lost records.
-func (t *controllerTerm) logElection(v controller.View, ch *metadata.PartitionChange) {
-	switch ch.Kind {
-	case metadata.ChangeUnclean:
-		topic, _ := v.Image.TopicByID(ch.TopicID)
-		t.metrics.unclean.Inc()
-		t.logger.Error("unclean election: records that were acknowledged may be lost", "topic", topic.Name,
-			"partition", ch.Partition, "broker", ch.Leader, "isr", topic.Partitions[ch.Partition].ISR)
-	case metadata.ChangeRecovered:
-		topic, _ := v.Image.TopicByID(ch.TopicID)
-		t.metrics.recovered.Inc()
-		t.logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete",
-			"topic", topic.Name, "partition", ch.Partition, "broker", ch.Leader,
-			"last-known", topic.Partitions[ch.Partition].LastKnown)
 	}
 }
 

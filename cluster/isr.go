@@ -19,6 +19,7 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	errs := make([]error, len(changes))
 	all := metadata.AlterPartitions{Broker: self.Broker, Incarnation: self.Incarnation}
 	var at []int
+	behind := map[controller.Partition]metadata.BrokerID{}
 	for i, ch := range changes {
 		cmd, err := view.ChangeISR(self, ch)
 		if err != nil {
@@ -26,10 +27,15 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 			continue
 		}
 		all.Changes, at = append(all.Changes, cmd.Changes...), append(at, i)
+		if c := &cmd.Changes[0]; c.Kind == metadata.ChangeUnclean {
+			t, _ := view.Image.TopicByID(c.TopicID)
+			behind[controller.Partition{Topic: t.Name, Partition: c.Partition}] = c.Leader
+		}
 	}
 	if len(at) == 0 {
 		return errs
 	}
+	m.metrics.unclean.Add(float64(len(m.markBehind(ctx, view.Image, behind))))
 	// Use one command: changing many partitions of a topic costs about as much as changing one.
 	err := m.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
 	im := m.Image()

@@ -80,10 +80,11 @@ type Start struct {
 	Incarnation uuid.UUID   // the start id written into the directories for this start
 	Known       []uuid.UUID // the id of the last registered start and of all later starts, including this one
 	Proof       metadata.Proof
+	IntactSince uint64 // Member.IntactSince of the last start
 }
 
-// LogEnd returns the last epoch and log end offset of a local replica; false if its log is not open.
-type LogEnd func(topic uuid.UUID, partition int32) (epoch metadata.LeaderEpoch, end int64, ok bool)
+// LogEnd describes the log of a local replica; false if nothing is known about it yet.
+type LogEnd func(topic uuid.UUID, partition int32) (controller.LogEnd, bool)
 
 // isSingleBroker reports whether the broker has no cluster port. Such a broker is its own
 // controller and cannot be replaced.
@@ -149,8 +150,9 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 func (m *Member) recordRegistration(cmd metadata.RegisterBroker) {
 	m.mu.Lock()
 	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
-	if cmd.Proof != metadata.ProofFull {
-		m.mu.intactSince = m.Image().Index()
+	m.mu.intactSince = m.Image().Index()
+	if cmd.Proof == metadata.ProofFull {
+		m.mu.intactSince = min(m.mu.intactSince, m.o.Start.IntactSince)
 	}
 	m.mu.Unlock()
 	tick.Wake(m.joined)
@@ -174,7 +176,8 @@ func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error
 	layers := config.Layers{Static: m.o.Static}
 	durability, _ := layers.TopicValue("karst.durability")
 	return metadata.RegisterBroker{
-		Broker: b, Starts: m.o.Start.Known, Proof: proof, Fsync: durability.Value == "fsync",
+		Broker: b, Proof: proof, Fsync: durability.Value == "fsync",
+		Starts: m.View().StartsToRegister(m.o.Start.Known, m.o.Lacks != nil && m.o.Lacks()),
 	}, nil
 }
 
@@ -213,8 +216,8 @@ func (m *Member) Incarnation() uuid.UUID {
 	return m.mu.incarnation
 }
 
-// IntactSince returns the index of the metadata log at which this process registered, if it could
-// not prove that its logs are complete, as after a power cut. Otherwise it returns 0.
+// IntactSince returns the index of the metadata log at which this broker last registered without
+// proof that its logs are complete, as after a power cut. It is 0 if that has never happened.
 func (m *Member) IntactSince() (index uint64, registered bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -53,9 +53,7 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 	}
 	var ends map[controller.Partition][]controller.LogEnd
 	if unclean {
-		ends = a.member.collectLogEnds(ctx, a.log.quorum.Image(), of, func(p *metadata.Partition) []metadata.BrokerID {
-			return p.Replicas
-		})
+		ends = a.prepareUnclean(ctx, of)
 	}
 	errs := a.log.changePartitions(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {
@@ -71,6 +69,21 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 		out = append(out, Election{of[i], err})
 	}
 	return out
+}
+
+// prepareUnclean returns the log ends for unclean elections, and marks the logs that will win. The
+// elections are a person's last resort, so they take place even if that fails.
+func (a *Admin) prepareUnclean(ctx context.Context, of []controller.Partition,
+) map[controller.Partition][]controller.LogEnd {
+	v := a.log.view()
+	ends, leaders := a.member.collectLogEnds(ctx, v.Image, of), map[controller.Partition]metadata.BrokerID{}
+	for p, logs := range ends {
+		if c, err := v.ElectLongest(p, logs); err == nil && c.Kind == metadata.ChangeUnclean {
+			leaders[p] = c.Leader
+		}
+	}
+	a.member.markBehind(ctx, v.Image, leaders)
+	return ends
 }
 
 // NotEmptyError refuses to remove a broker that is alive and has replicas.
@@ -200,8 +213,7 @@ func (a *Admin) LiveLogEnds(ctx context.Context, of []controller.Stranded,
 	for i, s := range of {
 		partitions[i] = s.Partition
 	}
-	replicas := func(p *metadata.Partition) []metadata.BrokerID { return p.Replicas }
-	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions, replicas)
+	return a.member.collectLogEnds(ctx, a.log.quorum.Image(), partitions)
 }
 
 // GiveUp abandons the replicas of a dead broker that cannot be moved and that the operator has

@@ -1,73 +1,123 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
+	"slices"
+	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/mark"
 )
 
-// recoverLeaderless elects leaders for partitions whose ISR and ELR members have all restarted and
-// may have lost records, as after a power cut.
+// recoverLeaderless elects leaders by the replicas' logs, where the metadata names no replica that
+// may lead. That is so after a power cut, or after the loss of a disk.
 func (t *controllerTerm) recoverLeaderless(ctx context.Context) {
-	if !t.unproven || !t.recovering.CompareAndSwap(false, true) {
+	if !t.leaderless || !t.recovering.CompareAndSwap(false, true) {
 		return
 	}
-	t.unproven = false
-	v := t.log.view()
+	t.leaderless = false
+	v, now := t.log.view(), t.mono()
 	var lost []controller.Partition
+	since := map[controller.Partition]time.Time{}
 	for topic := range v.Image.Topics() {
 		for i := range topic.Partitions {
-			p := &topic.Partitions[i]
-			t.unproven = t.unproven || p.Unproven
-			if v.NeedsRecovery(p) {
-				lost = append(lost, controller.Partition{Topic: topic.Name, Partition: int32(i)})
+			p, name := &topic.Partitions[i], controller.Partition{Topic: topic.Name, Partition: int32(i)}
+			t.leaderless = t.leaderless || p.Leader == metadata.NoBroker
+			if v.NeedsRecovery(topic, p) {
+				lost, since[name] = append(lost, name), cmp.Or(t.recoverableSince[name], now)
 			}
 		}
 	}
+	t.recoverableSince = since
 	if len(lost) == 0 {
 		t.recovering.Store(false)
 		return
 	}
 	t.work.Go(func() {
 		defer t.recovering.Store(false)
-		t.electLongestLogs(ctx, v, lost)
+		t.electLongestLogs(ctx, v, lost, since)
 	})
 }
 
-// electLongestLogs elects the replicas with the longest logs. A partition waits while one of its
-// candidates does not answer.
-func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.Partition) {
-	ends := t.member.collectLogEnds(ctx, v.Image, lost, func(p *metadata.Partition) []metadata.BrokerID {
-		return p.Replicas
-	})
-	var changes []metadata.PartitionChange
+// electLongestLogs elects the replicas with the best logs, where controller.View.Recover can.
+func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View, lost []controller.Partition,
+	since map[controller.Partition]time.Time,
+) {
+	ends := t.member.collectLogEnds(ctx, v.Image, lost)
+	decided, behind := map[controller.Partition]controller.Recovery{}, map[controller.Partition]metadata.BrokerID{}
 	for _, l := range lost {
 		topic, _ := v.Image.Topic(l.Topic)
-		if ch, ok := v.Recover(topic, l.Partition, ends[l]); ok {
-			t.logger.Info("log ends of the last known replicas", "topic", l.Topic, "partition", l.Partition, "ends", ends[l])
-			t.logElection(v, &ch)
-			changes = append(changes, ch)
+		if r, ok := v.Recover(topic, l.Partition, ends[l], t.mono().Sub(since[l])); ok {
+			decided[l] = r
+			if r.Behind {
+				behind[l] = r.Leader
+			}
 		}
+	}
+	marked := t.member.markBehind(ctx, v.Image, behind)
+	var changes []metadata.PartitionChange
+	for _, l := range lost {
+		r, ok := decided[l]
+		if !ok || r.Behind && len(marked[l]) == 0 {
+			continue
+		}
+		logger := t.logger.With("topic", l.Topic, "partition", l.Partition, "broker", r.Leader, "ends", ends[l])
+		if r.Behind {
+			t.metrics.unclean.Inc()
+			logger.Error("unclean election: records that were acknowledged may be lost")
+		} else {
+			t.metrics.recovered.Inc()
+			logger.Warn("elected the replica with the longest log: no replica could prove that its log is complete")
+		}
+		changes = append(changes, r.PartitionChange)
 	}
 	t.proposeInTerm(ctx, alterCommands(changes))
 }
 
-// collectLogEnds asks the candidates of leaderless partitions where their logs end, with one request for each broker.
+// CountLoss counts a partition that this broker leads although its log lacks records.
+func (m *Member) CountLoss() { m.metrics.unclean.Inc() }
+
+// collectLogEnds asks the replicas of partitions where their logs end, unless a leader has a
+// follower in sync.
 func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []controller.Partition,
-	candidates func(*metadata.Partition) []metadata.BrokerID,
+) map[controller.Partition][]controller.LogEnd {
+	return m.askReplicas(ctx, im, of, false, func(_ controller.Partition, p *metadata.Partition) []metadata.BrokerID {
+		if p.Leader != metadata.NoBroker && len(p.ISR) > 1 {
+			return nil
+		}
+		return p.Replicas
+	})
+}
+
+// markBehind gives mark.Behind to the logs that are about to be elected. It returns those that have
+// the mark, or run a release without marks.
+func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.Partition]metadata.BrokerID,
+) map[controller.Partition][]controller.LogEnd {
+	leader := func(of controller.Partition, _ *metadata.Partition) []metadata.BrokerID {
+		return []metadata.BrokerID{leaders[of]}
+	}
+	return m.askReplicas(ctx, im, slices.Collect(maps.Keys(leaders)), true, leader)
+}
+
+// askReplicas asks some replicas of each partition for their log ends, with one request for each
+// broker.
+func (m *Member) askReplicas(ctx context.Context, im *metadata.Image, of []controller.Partition, behind bool,
+	chosen func(controller.Partition, *metadata.Partition) []metadata.BrokerID,
 ) map[controller.Partition][]controller.LogEnd {
 	replicas, names := map[metadata.BrokerID][]*wire.PbReplica{}, map[metadata.BrokerID][]controller.Partition{}
 	for _, p := range of {
 		t, ok := im.Topic(p.Topic)
-		if !ok || p.Partition < 0 || int(p.Partition) >= len(t.Partitions) || t.Partitions[p.Partition].Leader != metadata.NoBroker {
+		if !ok || p.Partition < 0 || int(p.Partition) >= len(t.Partitions) {
 			continue
 		}
-		for _, id := range candidates(&t.Partitions[p.Partition]) {
+		for _, id := range chosen(p, &t.Partitions[p.Partition]) {
 			replicas[id] = append(replicas[id], &wire.PbReplica{TopicId: t.ID[:], Partition: p.Partition})
 			names[id] = append(names[id], p)
 		}
@@ -77,7 +127,7 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 		if b.Fenced || len(replicas[b.ID]) == 0 {
 			continue
 		}
-		from, answers, err := m.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID]})
+		from, answers, err := m.askLogEnds(ctx, b.ID, &wire.PbLogEnds{Replicas: replicas[b.ID], Behind: behind})
 		if err != nil {
 			m.o.Logger.Debug("a broker did not report its log ends", "broker", b.ID, "err", err)
 		}
@@ -85,7 +135,9 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 			p := names[b.ID][i]
 			if e.GetKnown() || e.GetUnservable() {
 				ends[p] = append(ends[p], controller.LogEnd{
-					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(), Unservable: e.GetUnservable(),
+					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(),
+					HighWatermark: e.GetHighWatermark(), Causes: mark.Causes(e.GetCauses()), FirstHole: e.GetFirstHole(),
+					Unservable: e.GetUnservable(), Former: e.GetFormer(),
 				})
 			}
 		}
@@ -128,16 +180,25 @@ func (m *Member) serveLogEnds(call *protocol.Call, q *wire.PbLogEnds) {
 func (m *Member) ownLogEnds(q *wire.PbLogEnds) []*wire.PbLogEnd {
 	var ends []*wire.PbLogEnd
 	for _, r := range q.GetReplicas() {
-		e := &wire.PbLogEnd{}
-		switch {
-		case len(r.GetTopicId()) != len(uuid.UUID{}):
-		case m.o.Unservable != nil && m.o.Unservable(uuid.UUID(r.GetTopicId()), r.GetPartition()):
-			e.Unservable = true
-		case m.o.LogEnd != nil:
-			epoch, end, ok := m.o.LogEnd(uuid.UUID(r.GetTopicId()), r.GetPartition())
-			e.Known, e.Epoch, e.End = ok, int32(epoch), end
-		}
-		ends = append(ends, e)
+		ends = append(ends, m.ownLogEnd(r, q.GetBehind()))
 	}
 	return ends
+}
+
+func (m *Member) ownLogEnd(r *wire.PbReplica, behind bool) *wire.PbLogEnd {
+	if len(r.GetTopicId()) != len(uuid.UUID{}) || m.o.LogEnd == nil {
+		return &wire.PbLogEnd{}
+	}
+	topic := uuid.UUID(r.GetTopicId())
+	if behind && m.o.MarkBehind != nil {
+		if err := m.o.MarkBehind(topic, r.GetPartition()); err != nil {
+			m.o.Logger.Warn("cannot mark a log for its election", "topic_id", topic, "partition", r.GetPartition(), "err", err)
+			return &wire.PbLogEnd{}
+		}
+	}
+	e, ok := m.o.LogEnd(topic, r.GetPartition())
+	return &wire.PbLogEnd{
+		Known: ok && !e.Unservable, Epoch: int32(e.Epoch), End: e.End, HighWatermark: e.HighWatermark,
+		Causes: uint32(e.Causes), FirstHole: e.FirstHole, Unservable: e.Unservable, Former: e.Former,
+	}
 }

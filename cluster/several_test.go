@@ -102,8 +102,8 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 	m.Cluster, err = New(Options{
 		Quorum: m.quorum, BrokerID: id, ClusterID: uuid.UUID{5}, Peers: m.link, Config: &config.Broker{Topics: config.Topics{NumPartitions: 3}}, Static: s.static,
 		Start:       Start{Incarnation: life(id, n), Known: []uuid.UUID{life(id, n-1), life(id, n)}, Proof: metadata.ProofFull},
-		CannotWrite: m.full.Load, Unservable: func(uuid.UUID, int32) bool { return m.damaged.Load() },
-		TimeSync: func() time.Duration { return time.Millisecond + time.Duration(m.syncTime.Load()) },
+		CannotWrite: m.full.Load,
+		TimeSync:    func() time.Duration { return time.Millisecond + time.Duration(m.syncTime.Load()) },
 		MetadataProblem: func() error {
 			if m.stuck.Load() {
 				return syscall.ENOSPC
@@ -116,11 +116,11 @@ func (s *several) start(id metadata.BrokerID, l net.Listener, n byte) *member {
 			}
 			return nil
 		},
-		LogEnd: func(_ uuid.UUID, p int32) (metadata.LeaderEpoch, int64, bool) {
+		LogEnd: func(_ uuid.UUID, p int32) (controller.LogEnd, bool) {
 			if end := m.hangs.Load(); end != nil {
 				<-*end
 			}
-			return 0, m.ends[p], true
+			return controller.LogEnd{End: m.ends[p], Unservable: m.damaged.Load()}, true
 		},
 	})
 	if err != nil {

@@ -20,7 +20,6 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage"
-	"github.com/karstlog/karst/storage/files"
 )
 
 // A stopping broker checks this many times, with this pause, for a leader of the metadata log. An election takes less time.
@@ -35,14 +34,16 @@ func (n *Node) openMembership() error {
 	start := n.dirs.Start()
 	o := cluster.Options{
 		Quorum: n.quorum, BrokerID: n.id, ClusterID: n.clusterID, Config: n.o.Config, Static: n.o.Static, Logger: n.log, Registry: n.registry,
-		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known},
-		Proof: n.logCompletenessProof, CannotWrite: n.cannotWrite, Unservable: n.replicaOffline,
-		Failures: n.failures,
-		Confirm:  n.dirs.ConfirmStart,
-		LogEnd:   n.logEnd,
-		TimeSync: n.timeSync,
-		Load:     func() impair.Load { return replica.Load(n.set) },
-		Applied:  func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
+		Start: cluster.Start{Incarnation: start.Incarnation, Known: start.Known, IntactSince: start.IntactSince},
+		Proof: n.logCompletenessProof, CannotWrite: n.cannotWrite,
+		Lacks:      func() bool { return n.set.LackedAtStart() },
+		Failures:   n.failures,
+		Confirm:    n.confirmStart,
+		LogEnd:     func(topic uuid.UUID, p int32) (controller.LogEnd, bool) { return n.set.LogEnd(topic, p) },
+		MarkBehind: func(topic uuid.UUID, p int32) error { return n.set.MarkBehind(topic, p) },
+		TimeSync:   n.timeSync,
+		Load:       func() impair.Load { return replica.Load(n.set) },
+		Applied:    func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
 		o.Peers = n.member.Link()
@@ -79,23 +80,12 @@ func (n *Node) cannotWrite() bool {
 	return slices.ContainsFunc(n.dirs.Problems(), func(p storage.DirProblem) bool { return p.Kind != storage.DirOffline })
 }
 
-// replicaOffline reports whether this broker's replica of a partition is offline.
-func (n *Node) replicaOffline(topic uuid.UUID, partition int32) bool {
-	p, err := n.set.ByID(topic, partition)
-	return err == nil && p.Offline()
-}
-
-// logEnd returns the end of a replica's log, for an election in which no replica is known to be complete.
-func (n *Node) logEnd(topic uuid.UUID, partition int32) (metadata.LeaderEpoch, int64, bool) {
-	p, err := n.set.ByID(topic, partition)
-	if err != nil || p.Offline() { // a log's epochs are checked only when it gets its role
-		return 0, 0, false
+func (n *Node) confirmStart() error {
+	since, _ := n.cluster.IntactSince()
+	if err := n.dirs.SaveIntactSince(since); err != nil {
+		return err
 	}
-	l, ok := n.dirs.Get(files.TopicPartition{Topic: p.Topic(), Partition: partition})
-	if !ok {
-		return 0, 0, false
-	}
-	return metadata.LeaderEpoch(l.LastEpoch()), l.End(), true
+	return n.dirs.ConfirmStart()
 }
 
 func (n *Node) replicaOptions() replica.Options {
@@ -103,7 +93,7 @@ func (n *Node) replicaOptions() replica.Options {
 		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
 		Failures:    n.failures,
-		Incarnation: n.cluster.Incarnation, Departures: n.departures,
+		Incarnation: n.cluster.Incarnation, Departures: n.departures, CountLoss: n.cluster.CountLoss,
 		AlterCopies: func(ctx context.Context, c metadata.AlterCopies) error {
 			return n.quorum.ProposeEach(ctx, []metadata.Command{c})[0]
 		},

@@ -13,23 +13,28 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/files"
 )
 
 // openLogs opens the log directories.
 func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	n.enterPhase("recovering partitions")
 	before, existing := n.quorum.Image().Broker(n.id)
+	var registered uuid.UUID
+	if existing {
+		registered = before.Incarnation
+	}
 	if existing && before.RaftServer != "" {
 		existing = before.RaftServer == n.quorum.ServerID() // otherwise a broker whose data is lost had this id
 	}
 	settings := n.settingsAtStart()
 	c := settings.Storage
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
-		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id), Existing: existing, Incarnation: n.incarnation,
+		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id),
+		Existing: existing, Incarnation: n.incarnation, Registered: registered,
 		DataDir: n.o.Config.Data, Wall: n.o.Wall, Logger: n.log, Registerer: n.registry, Failures: n.failures,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
 		OnSynced:              func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
@@ -104,7 +109,6 @@ const levelTimeout = 10 * time.Second
 // recoverAndRegister recovers the logs, registers this broker, and waits until its replicas have
 // become leaders or followers.
 func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
-	found := n.dirs.Found() // Recover creates the missing logs
 	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
@@ -122,13 +126,6 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register the broker: %w", err), n.server.Close())
-	}
-	if !last.SameDisks {
-		n.cluster.ReportLostReplicas(func(topic string, partition int32) bool {
-			_, ok := slices.BinarySearchFunc(found, files.TopicPartition{Topic: topic, Partition: partition},
-				storage.FoundLog.Compare)
-			return ok
-		})
 	}
 	n.enterPhase("recovering partitions")
 	if err := n.finishImport(ctx, parts, last); err != nil {

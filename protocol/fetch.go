@@ -118,6 +118,16 @@ type FetchPartitionResult struct {
 	RemovedBelow, RemovalVersion int64
 	// SyncNow asks a follower to sync its log and to report that at once.
 	SyncNow bool
+	// Lacks is sent to a follower unless it is nil.
+	Lacks *LeaderLacks
+}
+
+// LeaderLacks tells a follower that its leader may lack committed records. The numbers are those of
+// a mark.Break.
+type LeaderLacks struct {
+	Epoch                      int32
+	Offset, HolesFrom, HolesTo int64
+	Unverified                 bool
 }
 
 // AbortedTransaction is an aborted transaction in the returned range. A read_committed consumer drops its records from First

@@ -324,6 +324,7 @@ func encodeRecords(r *FetchPartitionResult, p *Parts, flexible bool) {
 const (
 	removalsTag = 10002 // RemovedBelow and RemovalVersion
 	syncNowTag  = 10003 // has no content
+	lacksTag    = 10004 // LeaderLacks
 )
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
@@ -338,6 +339,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 		n++
 	}
 	if r.SyncNow {
+		n++
+	}
+	if r.Lacks != nil {
 		n++
 	}
 	dst = append(dst, n)
@@ -356,6 +360,13 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	}
 	if r.SyncNow {
 		dst = append(appendUvarint(dst, syncNowTag), 0)
+	}
+	if l := r.Lacks; l != nil {
+		dst = appendInt32(append(appendUvarint(dst, lacksTag), 4+3*8+1), l.Epoch)
+		dst = append(appendInt64(appendInt64(appendInt64(dst, l.Offset), l.HolesFrom), l.HolesTo), 0)
+		if l.Unverified {
+			dst[len(dst)-1] = 1
+		}
 	}
 	return dst
 }

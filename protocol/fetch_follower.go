@@ -102,6 +102,7 @@ type FollowedPartition struct {
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
 	SyncNow                      bool
+	Lacks                        LeaderLacks
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
@@ -142,6 +143,8 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
 		case syncNowTag:
 			p.SyncNow = true
+		case lacksTag:
+			p.Lacks = LeaderLacks{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
 		}
 		d.bad = d.bad || f.bad
 	})

@@ -29,12 +29,6 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	if stall := dir.watch.stalled.Load(); stall != nil {
 		return stall
 	}
-	if d.unaccounted[r.TopicPartition] && !r.New {
-		reason := r.TopicPartition.String() + " is in a checkpoint and has no directory"
-		if err := dir.recordPossibleLoss(reason); err != nil {
-			return err
-		}
-	}
 	if err := dir.reuseName(r.TopicPartition); err != nil {
 		return err
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 const ordersDir = "/d/orders-0"
@@ -71,6 +72,15 @@ func (r *rig) written() (*Dirs, *commitlog.Log) {
 	return d, l
 }
 
+// rejoin does what follows from a broker's registration, once its open logs have their roles.
+func rejoin(d *Dirs) error {
+	err := d.ConfirmStart()
+	for _, l := range d.table.logsOf(d.dirs[0]) {
+		err = errors.Join(err, l.ChangeMark(func(mark.Mark) mark.Mark { return mark.Mark{} }))
+	}
+	return err
+}
+
 // restartSound starts a process that must open the log without a doubt.
 func (r *rig) restartSound() (*Dirs, *commitlog.Log) {
 	r.t.Helper()
@@ -110,7 +120,7 @@ func (r *rig) repaired() (l *commitlog.Log, records int) {
 		r.t.Fatal("a repaired log counts as complete")
 	}
 	r.log(d, orders, 1)
-	r.must(d.ConfirmStart())
+	r.must(rejoin(d))
 	r.kill()
 	_, l = r.restartSound()
 	for _, b := range logtest.ReadAll(r.t, l, l.Start()) {
@@ -152,7 +162,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 					d = r.start()
 					r.refused(d)
 					r.refused(d)
-					r.must(d.ConfirmStart())
+					r.must(rejoin(d))
 					stop(r, d)
 				}
 				if l, records := r.repaired(); l.End() != 80 || records != 80-loss.lost {
@@ -167,7 +177,7 @@ func TestMissingDataIsReportedAndRepaired(t *testing.T) {
 			loss.do(r)
 			d = r.start()
 			r.refused(d)
-			r.must(d.ConfirmStart(), d.Stray(orders))
+			r.must(rejoin(d), d.Stray(orders))
 			r.fill(r.log(d, orders, 1), 3)
 			r.kill()
 			_, l := r.restartSound()
@@ -227,7 +237,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 }
 
 // No checkpoint is written yet, so that these losses cannot be proven.
-func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
+func TestSignsOfALossOutlastARegistration(t *testing.T) {
 	for name, lose := range map[string]func(*rig){
 		"file cut":       func(r *rig) { r.shorten(segmentPath(69), 200) },
 		"snapshot alone": func(r *rig) { r.removeAllButSnapshot(69) },
@@ -245,11 +255,13 @@ func TestDoubtsLastUntilTheStartIsConfirmed(t *testing.T) {
 			r.kill()
 			d = r.start()
 			r.log(d, orders, 1)
+			r.must(d.ConfirmStart())
 			r.close(d)
-			if d = r.start(); len(d.Start().Doubts) == 0 {
+			d = r.start()
+			if r.log(d, orders, 1).Mark().Causes != mark.Suspect || len(d.Start().Doubts) == 0 {
 				t.Fatalf("%s, killed at %d: no doubt", name, n)
 			}
-			r.must(d.ConfirmStart())
+			r.must(rejoin(d))
 			r.kill()
 			r.restartSound()
 		}
@@ -293,7 +305,7 @@ func TestRemovalOnPurposeIsNoDamage(t *testing.T) {
 					if _, err := d.Open(orders, r.id(1), small()); err != nil || !crashed && len(d.Start().Doubts) > 0 {
 						t.Fatalf("crash at %d: %v, doubts %q", n, err, d.Start().Doubts)
 					}
-					r.must(d.ConfirmStart(), d.checkpointAll())
+					r.must(rejoin(d), d.checkpointAll())
 					r.kill()
 					r.restartSound()
 				}
@@ -317,7 +329,7 @@ func TestPowerCutIsRememberedUntilTheLogIsRecovered(t *testing.T) {
 	if len(d.Start().Doubts) == 0 {
 		t.Error("the same boot counts as proof")
 	}
-	r.must(d.ConfirmStart())
+	r.must(rejoin(d))
 	r.kill()
 	r.restartSound()
 }
@@ -347,7 +359,7 @@ func TestChangesOfOtherProgramsAreNoDamage(t *testing.T) {
 			if l := r.log(d, orders, 1); l.Start() != 23 || l.End() != 69 || len(d.Start().Doubts) == 0 {
 				t.Fatalf("log is %d-%d, doubts %q", l.Start(), l.End(), d.Start().Doubts)
 			}
-			r.must(d.ConfirmStart())
+			r.must(rejoin(d))
 			r.kill()
 			r.restartSound()
 			r.kill()
@@ -410,7 +422,7 @@ func TestRestartAfterAFailedSyncReadsTheDisk(t *testing.T) {
 				t.Error("no doubt after an I/O error")
 			}
 			r.fill(l, 30)
-			r.must(l.Sync(), d.ConfirmStart())
+			r.must(l.Sync(), rejoin(d))
 			r.cut()
 			_, l = r.restartSound()
 			r.ends(l, 0, 110)

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // Dirs keeps a broker's logs in one or more log directories. It places, opens and deletes logs and runs their background
@@ -29,6 +30,7 @@ type Dirs struct {
 	configs commitlog.ConfigPool
 	cleaner cleaner
 	mover   mover
+	owed    owedMarks
 
 	confirmed     atomic.Bool                   // ConfirmStart was called
 	unaccounted   map[files.TopicPartition]bool // partitions that a checkpoint lists but that have no directory
@@ -93,6 +95,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		failures:      make(chan *directory, len(o.Paths)),
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
+	d.owed.of = map[replicaID]mark.Causes{}
 	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.mover.limiter = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}

@@ -6,19 +6,17 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
-// A doubt is a sign, short of proof, that a log directory has lost records: an I/O error in the
-// last run, a log that failed to open, or something suspicious that recovery found. The logs are
-// still served, but Start reports the doubts, so that the broker does not tell the cluster that its
-// logs are complete.
-//
-// A doubt is stored before its evidence is removed, and stays until ConfirmStart. Otherwise a
-// second restart would find a clean directory and forget the loss. A disk that has failed may
-// accept no more writes, so its failure is recorded as an empty file, the failure mark, also in the
-// node's data directory.
+// A doubt is a sign of lost records that cannot be written into a log's mark yet: an I/O error in
+// the last run, a damaged journal, or a log that failed to open. It is stored before its evidence
+// is removed, and a start turns it into marks (marks.go). A disk that has failed may accept no more
+// writes, so its failure is recorded as an empty file, the failure mark, also in the node's data
+// directory.
 
 // recordPossibleLoss durably stores a reason to suspect that this log directory has lost records.
 func (dir *directory) recordPossibleLoss(reason string) error {
@@ -91,14 +89,13 @@ func (dir *directory) recordLastRun(last *dirstate.State) error {
 	return err
 }
 
-// recordLateRecovery stores a reason to suspect lost records if a log may have lost unsynced
-// records, although Start would report a clean shutdown or the same boot. That happens if the last
-// run did not recover this log.
+// recordLateRecovery marks a log that may have lost unsynced records, although Start would report a
+// clean shutdown or the same boot. That happens if the last run did not recover this log.
 func (s *slot) recordLateRecovery() error {
-	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken || len(s.dir.doubts.List()) > 0 {
+	if run := &s.dir.start; s.hint.SameBoot || run.Previous == nil || run.Broken {
 		return nil
 	}
-	return s.dir.recordPossibleLoss(s.path() + " may not have been recovered since a power cut or an I/O error")
+	return commitlog.ChangeMarkAtRest(s.dir.fs, s.path(), mark.Mark{Causes: mark.Suspect}.Merge)
 }
 
 // recordOpenFailure stores the failure to open a log as a reason to suspect lost records. If the

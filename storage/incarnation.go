@@ -2,10 +2,14 @@ package storage
 
 import (
 	"errors"
+	"math"
+	"path/filepath"
 	"slices"
+	"strconv"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
 )
 
 // maxStarts limits how many runs of the broker karst.start lists. It keeps the last run that the
@@ -31,9 +35,11 @@ type Start struct {
 	// ones. Both are false if any run since the last one that the cluster registered began after both
 	// a crash and a reboot, because the records that were lost then are still missing.
 	Clean, SameBoot bool
-	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot. It is complete after OpenAll, and it
-	// survives restarts until ConfirmStart.
+	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot, with one marked log
+	// for each directory. It is complete after OpenAll.
 	Doubts []string
+	// IntactSince is what SaveIntactSince has last stored.
+	IntactSince uint64
 }
 
 // Start returns what the log directories record about this run of the process and earlier runs.
@@ -42,6 +48,13 @@ func (d *Dirs) Start() Start {
 	first := true
 	for _, dir := range d.dirs {
 		s.Doubts = append(s.Doubts, dir.doubts.List()...)
+		s.IntactSince = max(s.IntactSince, dir.intactSince)
+		for _, l := range d.table.logsOf(dir) {
+			if causes := l.Mark().Causes; causes != 0 {
+				s.Doubts = append(s.Doubts, l.Dir()+": "+causes.String())
+				break
+			}
+		}
 		if err := dir.offline(); err != nil {
 			s.Doubts = append(s.Doubts, err.Error())
 		}
@@ -64,12 +77,13 @@ func (d *Dirs) Start() Start {
 	return s
 }
 
-// ConfirmStart forgets the broker's earlier runs and all reasons to suspect lost records. Call it
-// once the cluster has registered this run.
+// ConfirmStart forgets the broker's earlier runs and the doubts, but no log's mark. Call it once
+// the cluster has registered this run.
 func (d *Dirs) ConfirmStart() error {
 	d.confirmed.Store(true)
 	var errs []error
 	for _, dir := range d.dirs {
+		errs = append(errs, files.IgnoreDiskFull(dir.noteAbsence()))
 		if dir.offline() != nil || len(dir.start.Known)+len(dir.doubts.List()) == 0 {
 			continue
 		}
@@ -77,6 +91,30 @@ func (d *Dirs) ConfirmStart() error {
 		errs = append(errs, dir.doubts.Clear(dir.fs, dir.path), dir.start.Write(dir.fs, dir.path))
 	}
 	return errors.Join(errs...)
+}
+
+// intactFile holds the number that SaveIntactSince was given.
+const intactFile = "karst.intact-since"
+
+// SaveIntactSince stores the index of the metadata log since which the logs have lost no unsynced
+// record. It must come before ConfirmStart, which forgets a power cut.
+func (d *Dirs) SaveIntactSince(index uint64) (err error) {
+	for _, dir := range d.dirs {
+		if dir.offline() == nil && dir.intactSince != index {
+			err = errors.Join(err, dir.writeRootFile(intactFile, strconv.AppendUint(nil, index, 10)))
+		}
+	}
+	return err
+}
+
+func (dir *directory) loadIntactSince() error {
+	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, intactFile))
+	if index, bad := strconv.ParseUint(string(text), 10, 64); bad == nil {
+		dir.intactSince = index
+	} else if text != nil {
+		dir.intactSince = math.MaxUint64 // no earlier moment is known to be safe
+	}
+	return err
 }
 
 // earlierRuns returns the ids of the broker's earlier runs that the next karst.start must list.

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // OpenRequest asks for one partition's log.
@@ -21,6 +22,8 @@ type OpenRequest struct {
 	TopicID uuid.UUID
 	Config  commitlog.Config
 	New     bool // the partition was made just now: it cannot be in a directory that is offline
+	// IfMissing marks the log if it has to be created.
+	IfMissing mark.Causes
 }
 
 // Open returns the log of tp. An existing log is opened, and recovered after a crash; if it has another topic id, it is
@@ -194,6 +197,7 @@ func (d *Dirs) finishOpen(ctx context.Context, j *openJob, limits recoveryLimits
 	case j.log == nil:
 		j.log, j.err = d.openLog(j, limits)
 	}
+	d.markIfCreated(j)
 	if j.err != nil {
 		if j.log != nil {
 			j.log.Abandon()
@@ -259,6 +263,6 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },
 		LeaveJournal:   dir.hooks.leave,
 		Offline:        dir.hooks.offline,
-		OnDoubt:        dir.recordPossibleLoss, OnTrimmed: dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
+		OnTrimmed:      dir.hooks.trimmed, OnDamaged: dir.hooks.damaged,
 	})
 }

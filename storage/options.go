@@ -33,6 +33,9 @@ type DirsOptions struct {
 	Existing bool
 
 	Incarnation uuid.UUID // the id of this run of the process; zero generates one
+	// Registered is the last run that the cluster has registered, or zero. The logs of a directory
+	// that does not know it are marked.
+	Registered uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
 	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is

@@ -209,6 +209,9 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
+	if err := errors.Join(dir.markLogs(), dir.loadLosses(), dir.loadIntactSince()); err != nil {
+		return err
+	}
 	if err := dirstate.RemoveShutdownMarkers(dir.fs, dir.path); err != nil {
 		return err
 	}

@@ -70,6 +70,17 @@ func (l *strayList) list() []Stray {
 	return slices.Clone(l.mu.all)
 }
 
+func (l *strayList) of(topic uuid.UUID, partition int32) (found []Stray) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, s := range l.mu.all {
+		if s.TopicID == topic && s.Partition == partition {
+			found = append(found, s)
+		}
+	}
+	return found
+}
+
 func (l *strayList) bytes() int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

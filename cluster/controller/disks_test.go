@@ -83,10 +83,10 @@ func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
 	v := s.view()
 	topic, _ := s.im.Topic("t")
 	ends := []LogEnd{{Replica: v.member(1), End: 30, Unservable: true}, {Replica: v.member(2), End: 10}, {Replica: v.member(3), End: 20}}
-	if c, ok := v.Recover(topic, 0, ends); !ok || c.Leader != 3 {
+	if c, ok := v.Recover(topic, 0, ends, 0); !ok || c.Leader != 3 {
 		t.Errorf("leader %d, %v", c.Leader, ok)
 	}
-	if _, ok := v.Recover(topic, 0, ends[1:]); ok {
+	if _, ok := v.Recover(topic, 0, ends[1:], 0); ok {
 		t.Error("decided without asking broker 1")
 	}
 
@@ -99,7 +99,7 @@ func TestUnservableLogCountsAsAskedAndCannotWin(t *testing.T) {
 	}
 
 	ends[1].Unservable, ends[2].Unservable = true, true
-	if _, ok := v.Recover(topic, 0, ends); ok {
+	if _, ok := v.Recover(topic, 0, ends, 0); ok {
 		t.Error("a leader although no log can be served")
 	}
 }
@@ -126,7 +126,7 @@ func TestEmptyPartitionRecoversOnceNoReplicaCanHoldRecords(t *testing.T) {
 		"damaged":      {[]LogEnd{{Replica: v.member(2), Unservable: true}}, false},
 	} {
 		ends := append(c.other, LogEnd{Replica: v.member(1)}, LogEnd{Replica: v.member(3)})
-		if change, ok := v.Recover(topic, 0, ends); ok != c.elects || change.Leader == 2 {
+		if change, ok := v.Recover(topic, 0, ends, 0); ok != c.elects || change.Leader == 2 {
 			t.Errorf("broker 2 is %s: leader %d, %v", name, change.Leader, ok)
 		}
 	}

@@ -84,11 +84,9 @@ func (v View) Resign(id metadata.BrokerID, of Partition) (metadata.PartitionChan
 	c.ISR = members(rest.ISR)
 	if p.Leader == id || !v.usable(p.Leader) {
 		c.Leader = metadata.NoBroker
-		v.elect(&c, t, &rest, rest.ISR)
+		v.elect(&c, &rest, rest.ISR)
 	}
-	if c.Kind == metadata.ChangeClean {
-		v.updateELR(&c, &rest)
-	}
+	v.updateELR(&c, &rest)
 	return c, true
 }
 

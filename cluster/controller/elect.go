@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -28,7 +29,7 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 	if p.Leader != metadata.NoBroker {
 		return c, &ElectionNotNeededError{}
 	}
-	v.elect(&c, t, p, v.isrWithoutFenced(p))
+	v.elect(&c, p, v.isrWithoutFenced(p))
 	if c.Leader == metadata.NoBroker && !v.electUnclean(&c, p) {
 		return c, &NoEligibleLeaderError{}
 	}
@@ -39,24 +40,23 @@ func (v View) ElectLeader(of Partition, unclean bool) (metadata.PartitionChange,
 }
 
 // ElectLongest is the unclean ElectLeader for a caller that knows where the replicas' logs end. It
-// loses as little as possible: the longest log that can be served leads. If no replica has reported
-// its log end, the order of the replicas decides.
+// loses as little as possible: the best log that can be served leads. It also replaces a leader
+// that cannot serve and is alone in sync. If no replica has reported its log end, the order of the
+// replicas decides.
 func (v View) ElectLongest(of Partition, ends []LogEnd) (metadata.PartitionChange, error) {
 	c, err := v.ElectLeader(of, true)
-	if err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0 {
+	leader := v.reportedLogEnd(c.Leader, ends)
+	stuck := errors.As(err, new(*ElectionNotNeededError)) && leader != nil && leader.Unservable &&
+		len(c.ISR)+len(c.ELR) == 1
+	if !stuck && (err != nil || c.Kind != metadata.ChangeUnclean || len(ends) == 0) {
 		return c, err
 	}
-	var best *LogEnd
-	for _, id := range c.Replicas {
-		if e := v.reportedLogEnd(id, ends); e != nil && v.usable(id) && e.isBetterThan(best) {
-			best = e
-		}
-	}
+	t, _ := v.Image.Topic(of.Topic)
+	best := Longest(v.newBallot(&t.Partitions[of.Partition], ends).all())
 	if best == nil {
 		return c, &NoEligibleLeaderError{}
 	}
-	c.Leader, c.ISR = best.Replica.Broker, []metadata.Member{best.Replica}
-	return c, nil
+	return v.electAlone(t, of.Partition, best.Replica), nil
 }
 
 func (v View) mayLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {

@@ -74,11 +74,9 @@ func (v View) repairPartition(t *metadata.Topic, partition int32) (metadata.Part
 	leads := slices.Contains(isr, p.Leader) && v.usable(p.Leader)
 	if !leads {
 		c.Leader = metadata.NoBroker
-		v.elect(&c, t, p, isr)
+		v.elect(&c, p, isr)
 	}
-	if c.Kind == metadata.ChangeClean {
-		v.updateELR(&c, p)
-	}
+	v.updateELR(&c, p)
 	changed := c.Leader != p.Leader || !sameMembers(c.ISR, p.ISR) || !slices.Equal(c.ELR, p.ELR)
 	return c, changed
 }
@@ -110,7 +108,7 @@ func (v View) isrWithoutFenced(p *metadata.Partition) []metadata.BrokerID {
 }
 
 // elect chooses a leader for a leaderless partition, if any replica qualifies.
-func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition, isr []metadata.BrokerID) {
+func (v View) elect(c *metadata.PartitionChange, p *metadata.Partition, isr []metadata.BrokerID) {
 	after := *p
 	after.ISR = isr
 	id, ok := v.successor(&after, c.MinInsync)
@@ -119,8 +117,6 @@ func (v View) elect(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.
 		c.Leader = id
 	case ok: // the new leader comes from the ELR
 		c.Leader, c.ISR = id, []metadata.Member{v.member(id)}
-	case v.allowsUncleanElection(t.Name):
-		v.electUnclean(c, p)
 	}
 }
 
@@ -135,42 +131,6 @@ func (v View) electUnclean(c *metadata.PartitionChange, p *metadata.Partition) b
 		}
 	}
 	return false
-}
-
-// LogEnd is where a replica's log ends.
-type LogEnd struct {
-	Replica metadata.Member      // the broker and incarnation that reported it
-	Epoch   metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
-	End     int64
-	// Unservable means that the log is damaged or offline. The replica counts as having answered,
-	// but cannot be elected.
-	Unservable bool
-}
-
-// isBetterThan reports whether the log e is usable and longer than the log other, which may be nil.
-func (e *LogEnd) isBetterThan(other *LogEnd) bool {
-	if e.Unservable {
-		return false
-	}
-	return other == nil || e.Epoch > other.Epoch || e.Epoch == other.Epoch && e.End > other.End
-}
-
-// Longest returns the end of the longest log that is neither damaged nor offline, or nil.
-func Longest(ends []LogEnd) (best *LogEnd) {
-	for i := range ends {
-		if ends[i].isBetterThan(best) {
-			best = &ends[i]
-		}
-	}
-	return best
-}
-
-// NeedsRecovery reports whether a partition must elect the replica with the longest log, and can do
-// so now. That is so if its last in-sync replica may have lost records in a restart (Unproven), and
-// all brokers in LastKnown are unfenced. The caller then collects their log end offsets and calls
-// Recover.
-func (v View) NeedsRecovery(p *metadata.Partition) bool {
-	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
 
 // Awaiting counts the leaderless partitions whose election needs an absent broker, and names their topics.
@@ -189,49 +149,6 @@ func (v View) Awaiting(id metadata.BrokerID) (partitions int, topics []string) {
 		}
 	}
 	return partitions, topics
-}
-
-// Recover elects the member of LastKnown with the longest log: by last epoch, then by end offset.
-// This is not an unclean election, because no other replica can have more acknowledged records. It
-// returns false if ends lacks a member's current incarnation, or if no log can be served.
-//
-// If all of LastKnown are empty, their disks may have been replaced, and another replica may hold
-// the last copy, which it would drop to follow an empty leader. Then every other replica must have
-// reported an empty log too. Otherwise a person decides.
-func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd) (metadata.PartitionChange, bool) {
-	p := &t.Partitions[partition]
-	if !v.NeedsRecovery(p) {
-		return metadata.PartitionChange{}, false
-	}
-	var best *LogEnd
-	for _, id := range p.LastKnown {
-		e := v.reportedLogEnd(id, ends)
-		if e == nil {
-			return metadata.PartitionChange{}, false
-		}
-		if e.isBetterThan(best) {
-			best = e
-		}
-	}
-	mayHoldRecords := func(id metadata.BrokerID) bool {
-		e := v.reportedLogEnd(id, ends)
-		return !slices.Contains(p.LastKnown, id) && (e == nil || e.Unservable || e.End > 0)
-	}
-	if best == nil || best.End == 0 && slices.ContainsFunc(p.Replicas, mayHoldRecords) {
-		return metadata.PartitionChange{}, false
-	}
-	c := v.stateAsChange(t, partition)
-	c.Kind, c.Leader, c.ELR = metadata.ChangeRecovered, best.Replica.Broker, nil
-	c.ISR = []metadata.Member{best.Replica}
-	return c, true
-}
-
-// reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.
-func (v View) reportedLogEnd(id metadata.BrokerID, ends []LogEnd) *LogEnd {
-	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
-		return &ends[i]
-	}
-	return nil
 }
 
 func (v View) member(id metadata.BrokerID) metadata.Member {

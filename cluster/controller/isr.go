@@ -16,7 +16,8 @@ type ISRChange struct {
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
-	// committed records, and does not stay eligible.
+	// committed records, and does not stay eligible. A successor that was not eligible begins alone, and
+	// needs mark.Behind.
 	Successor *metadata.Member
 }
 
@@ -42,6 +43,9 @@ func (v View) ChangeISR(self metadata.Member, c ISRChange) (metadata.AlterPartit
 	v.updateELR(&change, p)
 	if c.Successor != nil {
 		change.Leader, change.ELR = c.Successor.Broker, minus(change.ELR, []metadata.BrokerID{self.Broker})
+		if !slices.Contains(p.ISR, change.Leader) && !slices.Contains(p.ELR, change.Leader) {
+			change = v.electAlone(t, c.Partition, *c.Successor)
+		}
 	}
 	return metadata.AlterPartitions{
 		Broker: self.Broker, Incarnation: self.Incarnation, Changes: []metadata.PartitionChange{change},

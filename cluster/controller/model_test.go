@@ -281,15 +281,15 @@ func (w *world) step() {
 
 func (w *world) recover(n int32, v View) {
 	p := &w.topic().Partitions[n]
-	if !v.NeedsRecovery(p) {
+	if !v.NeedsRecovery(w.topic(), p) {
 		return
 	}
 	var ends []LogEnd
 	for _, id := range p.Replicas {
 		ends = append(ends, LogEnd{Replica: v.member(id), Epoch: p.LeaderEpoch, End: int64(w.has[replica{n, id}])})
 	}
-	if c, ok := v.Recover(w.topic(), n, ends); ok {
-		if w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}) == nil {
+	if c, ok := v.Recover(w.topic(), n, ends, 0); ok {
+		if w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c.PartitionChange}}) == nil {
 			w.seen["recovered"]++
 		}
 	}

@@ -41,7 +41,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
 	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
-	if err := v.dropFormerReplicas(&c, t, p); err != nil {
+	if err := v.dropFormerReplicas(&c, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
 	if done, ok := v.withReassignmentDone(c, t, p); ok {
@@ -70,7 +70,7 @@ func (v View) checkTarget(r Reassignment, size int) error {
 
 // dropFormerReplicas removes former replicas from ISR and ELR, and elects another leader if
 // necessary.
-func (v View) dropFormerReplicas(c *metadata.PartitionChange, t *metadata.Topic, p *metadata.Partition) error {
+func (v View) dropFormerReplicas(c *metadata.PartitionChange, p *metadata.Partition) error {
 	var isr []metadata.BrokerID
 	for _, id := range p.ISR {
 		if slices.Contains(c.Replicas, id) {
@@ -87,11 +87,9 @@ func (v View) dropFormerReplicas(c *metadata.PartitionChange, t *metadata.Topic,
 	c.ISR = members(isr)
 	if !slices.Contains(isr, p.Leader) || !v.usable(p.Leader) {
 		c.Leader = metadata.NoBroker
-		v.elect(c, t, &after, isr)
+		v.elect(c, &after, isr)
 	}
-	if c.Kind == metadata.ChangeClean {
-		v.updateELR(c, &after)
-	}
+	v.updateELR(c, &after)
 	return nil
 }
 
@@ -122,7 +120,7 @@ func (v View) withReassignmentDone(c metadata.PartitionChange, t *metadata.Topic
 	done.Replicas = minus(c.Replicas, c.Removing)
 	done.Adding, done.Removing, done.NewEpoch = nil, nil, true
 	done.MinInsync = v.minISR(t.Name, len(done.Replicas))
-	if err := v.dropFormerReplicas(&done, t, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
+	if err := v.dropFormerReplicas(&done, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
 		return c, false
 	}
 	return done, true

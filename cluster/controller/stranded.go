@@ -69,7 +69,7 @@ func (v View) replaceStrandedReplica(t *metadata.Topic, index int32, id metadata
 		c.Replicas = v.addSpareReplicas(c.Replicas, len(p.Replicas), load)
 	}
 	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
-	err := v.dropFormerReplicas(&c, t, p)
+	err := v.dropFormerReplicas(&c, p)
 	return c, err
 }
 

@@ -64,14 +64,14 @@ func (f Follower) handleOutOfRange(a FetchResponse, log LogState) Action {
 	case log.End < a.LogStart:
 		return guardDropOfDeleted(Action{Kind: Restart, To: a.LogStart}, log)
 	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
-		return Action{Kind: Truncate, To: a.LeaderEnd, Loses: a.LeaderEnd < log.HighWatermark}
+		return Action{Kind: Truncate, To: a.LeaderEnd}
 	}
 	return Action{Kind: Wait}
 }
 
 // protectCommitted refuses an action that takes committed records from a replica in the ISR or the
 // ELR. An unclean election and a recovery by the longest log leave the leader alone in the ISR, so
-// after those the followers do truncate.
+// after those the followers do truncate, and keep the records aside (keep.go).
 func protectCommitted(a Action, log LogState) Action {
 	if log.Eligible && a.Kind == Truncate && a.To < log.HighWatermark {
 		return Action{Kind: Refuse, To: a.To}

@@ -2,6 +2,7 @@ package partition
 
 import (
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // LogState describes the offsets and epochs of a follower's own log.
@@ -16,6 +17,7 @@ type LogState struct {
 
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    Archived
+	Mark       mark.Mark
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -28,8 +30,10 @@ type Action struct {
 	Kind ActionKind
 	// To is the offset to truncate to, or to restart at.
 	To int64
-	// Loses marks a Truncate that drops committed records which the leader lacks and has not deleted.
-	Loses bool
+	// Keep must be set aside first.
+	Keep Keep
+	// Break is the leader's. The caller stores it in the log before an Append writes anything.
+	Break mark.Break
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
@@ -102,6 +106,9 @@ type FetchResponse struct {
 	LogStart      int64 // also with OutOfRange and MovedToArchive
 	LeaderEnd     int64 // with OutOfRange only
 	Removals      Removals
+	Break         mark.Break // of the leader's log
+	// Unverified says, with Diverging, that the leader began without comparing its log with another.
+	Unverified bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64
 }
@@ -131,6 +138,12 @@ const (
 // HandleResponse returns the action for a fetch response. endOf searches the follower's own log for the largest epoch at or below
 // the given one, and its end; -1, -1 if there is none.
 func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
+	action := f.chooseAction(a, log, endOf)
+	action.Keep, action.Break = a.mustKeep(action, log, a.divergence(action, log, endOf)), a.Break
+	return action
+}
+
+func (f Follower) chooseAction(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
 	if a.To != f.NextFetch(log) {
 		return Action{Kind: Ignore}
 	}
@@ -149,8 +162,7 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 		if a.overtakenByRetention(log) {
 			return guardDropOfDeleted(Action{Kind: Truncate, To: to}, log)
 		}
-		deleted := a.Diverging.Epoch < 0 && a.Diverging.End >= log.HighWatermark
-		return protectCommitted(Action{Kind: Truncate, To: to, Loses: to < log.HighWatermark && !deleted}, log)
+		return protectCommitted(Action{Kind: Truncate, To: to}, log)
 	case a.Removals.missedBy(log):
 		return recopyAction(a, log)
 	case a.straddlesLogEnd(log):

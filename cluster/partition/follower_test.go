@@ -40,9 +40,9 @@ func TestFollowerDecides(t *testing.T) {
 		{"records", log, FetchResponse{HighWatermark: 45, LogStart: 3}, Action{Kind: Append, HighWatermark: 45, LogStart: 3}},
 		{"the leader has less of the epoch", log, FetchResponse{Diverging: &EpochEnd{6, 44}}, Action{Kind: Truncate, To: 44}},
 		{"the leader lacks the epoch", log, FetchResponse{Diverging: &EpochEnd{5, 45}}, Action{Kind: Truncate, To: 40}},
-		{"the follower lacks the leader's", log, FetchResponse{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20, Loses: true}},
-		{"the leader has less of an older one", log, FetchResponse{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15, Loses: true}},
-		{"nothing in common", log, FetchResponse{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0, Loses: true}},
+		{"the follower lacks the leader's", log, FetchResponse{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20}},
+		{"the leader has less of an older one", log, FetchResponse{Diverging: &EpochEnd{2, 15}}, Action{Kind: Truncate, To: 15}},
+		{"nothing in common", log, FetchResponse{Diverging: &EpochEnd{1, 7}}, Action{Kind: Truncate, To: 0}},
 		{"older than all the leader has", log, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Truncate, To: 0}},
 		{"below the leader's start", log, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},
 		{
@@ -70,7 +70,7 @@ func TestFollowerDecides(t *testing.T) {
 		{"not the leader", log, FetchResponse{Failure: Elsewhere}, Action{Kind: Wait}},
 	} {
 		c.a.To = f.NextFetch(c.log)
-		if d := cmp.Diff(c.want, f.HandleResponse(c.a, c.log, endOf)); d != "" {
+		if d := cmp.Diff(c.want, f.chooseAction(c.a, c.log, endOf)); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
 	}

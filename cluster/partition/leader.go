@@ -197,9 +197,9 @@ func (l *Leader) updateFollowers(now time.Time) {
 		if f.committed && !was && f.end < 0 {
 			f.caughtUp, f.fetchedAt = now, now // the follower gets replica.lag.time.max.ms to fetch
 		}
-		if !l.view.Eligible(id) {
+		if eligible := l.view.Eligible(id); !eligible && f.surplus != lastCopy {
 			f.surplus = noSurplus
-		} else if f.end >= 0 { // an eligible follower has matched this log, which verifies its end
+		} else if eligible && f.end >= 0 { // an eligible follower has matched this log, which verifies its end
 			*l.verification.tail = Tail{}
 		}
 		f.proposed = l.isProposed(id)

@@ -26,18 +26,19 @@ type logEndVerification struct {
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
 }
 
-// extraRecordsKind says what kind of records an eligible follower has that the leader lacks.
+// extraRecordsKind says what kind of records a follower has that the leader lacks.
 type extraRecordsKind int
 
 const (
 	noSurplus        extraRecordsKind = iota
 	maybeCommitted                    // records that an unverified leader may have lost
 	committedRecords                  // records below the follower's high watermark
+	lastCopy                          // the same, on a follower that is not eligible; see yieldsTo
 )
 
 // defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
 // is the response that the follower would get otherwise.
-func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now time.Time) bool {
+func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log LeaderLog, now time.Time) bool {
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
 	switch {
@@ -48,6 +49,11 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	}
 	longer := a.Diverging != nil && v.initial.shorterThan(a.To)
 	if !l.view.Eligible(f.broker) {
+		f.surplus = noSurplus
+		if longer && l.yieldsTo(f, x, a, log) {
+			f.surplus = lastCopy
+			return true
+		}
 		if !longer || !l.logEndUnverified() {
 			return false
 		}
@@ -66,6 +72,14 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, now tim
 	return f.surplus != noSurplus
 }
 
+// yieldsTo reports whether a follower that is not eligible should lead: it has all of this log, and
+// committed records beyond it. That reveals a disk which went back in time without a trace. It is
+// too late once this leader has appended or deleted anything.
+func (l *Leader) yieldsTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
+	return f.mayJoin && l.end == l.epochStart && a.Diverging.End == l.end && x.HighWatermark > l.end &&
+		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying
+}
+
 // logEndUnverified reports whether the end of the leader's log has yet to be compared with another
 // replica's, and there is an eligible replica to compare it with.
 func (l *Leader) logEndUnverified() bool {
@@ -75,7 +89,7 @@ func (l *Leader) logEndUnverified() bool {
 // followerAhead returns a follower that is ahead of the leader and may lead; nil if there is none.
 func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && l.view.Eligible(f.broker) {
+		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) {
 			return f
 		}
 	}
@@ -102,6 +116,10 @@ func (l *Leader) Verifying(now time.Time) bool {
 func (l *Leader) handOver(to *follower) *Proposal {
 	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
 	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
+	if to.surplus == lastCopy {
+		p.ISR = []Member{successor}
+		return p
+	}
 	for _, id := range l.view.Replicas {
 		switch f := l.follower(id); {
 		case f == nil && to.surplus != committedRecords:

@@ -31,11 +31,16 @@ func (t Tail) shorterThan(q FetchRequest) bool {
 	return t.led && (q.LastEpoch > t.inherited.Epoch || q.LastEpoch == t.inherited.Epoch && q.From > t.inherited.End)
 }
 
-// Copied updates the log's Tail after an Append action that wrote the given number of bytes. The
-// log end counts as verified once the follower has reached the leader's high watermark and has all
-// records of earlier leader epochs.
+// CaughtUp reports whether the log lacks nothing at its end after an Append action that wrote the
+// given number of bytes: it has reached the leader's high watermark, and has all records of earlier
+// leader epochs.
+func (f Follower) CaughtUp(a Action, bytes int, log LogState) bool {
+	return log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch)
+}
+
+// Copied verifies the log's Tail if the log has caught up.
 func (f Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
-	if log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch) {
+	if f.CaughtUp(a, bytes, log) {
 		*tail = Tail{}
 	}
 }

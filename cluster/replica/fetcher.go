@@ -69,11 +69,13 @@ type fetchers struct {
 		of       map[*Partition]*followedPartition
 		fresh    []*fetcher           // fetchers that run has yet to start
 		outdated []*followedPartition // see reportOutdated
+		toKeep   map[*followedPartition]partition.Keep
 	}
 	more        chan struct{}
-	interrupted atomic.Int64 // sessions that ended with an error
-	truncated   atomic.Int64 // partial and full truncations
-	lost        atomic.Int64 // truncations that dropped committed records
+	keep        chan struct{} // wakes runKeeper
+	interrupted atomic.Int64  // sessions that ended with an error
+	truncated   atomic.Int64  // partial and full truncations
+	lost        atomic.Int64  // truncations that dropped committed records
 }
 
 // fetcher fetches all partitions that one other broker leads and this broker follows.
@@ -109,6 +111,7 @@ type followedPartition struct {
 	restarting, restarted atomic.Bool
 	// syncWanted is the log's end offset at the time when the leader last asked for a sync.
 	syncWanted atomic.Int64
+	kept       atomic.Pointer[partition.Keep] // what runKeeper has last set aside
 
 	// Guarded by f.mu.
 	listed      bool                   // the partition is in f.mu.dirty

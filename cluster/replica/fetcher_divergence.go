@@ -6,13 +6,8 @@ import "github.com/karstlog/karst/cluster/partition"
 func (s *session) truncateDivergedLog(d *followedPartition, a partition.Action) error {
 	log, epoch := d.p.log, int32(d.machine.Epoch)
 	s.f.all.truncated.Add(1)
-	logger := s.logger(d).With("from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
-	if a.Loses {
-		s.f.all.lost.Add(1)
-		logger.Error("follower truncates committed records that its leader lacks")
-	} else {
-		logger.Info("follower truncates its diverged log")
-	}
+	s.logger(d).Info("follower truncates its diverged log",
+		"from", log.End(), "to", a.To, "high_watermark", log.HighWatermark())
 	return log.TruncateTo(epoch, a.To)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // handlePartition processes one partition of a fetch response.
@@ -43,6 +44,9 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	if res.RemovalVersion != 0 {
 		d.reportsRemovals.Store(true)
 	}
+	l := res.Lacks
+	a.Break = mark.Break{Epoch: l.Epoch, Offset: l.Offset, Holes: mark.Range{From: l.HolesFrom, To: l.HolesTo}}
+	a.Unverified = l.Unverified
 	a.Removals = removalsIn(res, asked.From, d.p.Settings().Log.Compact)
 	if b, _, err := batch.Next(res.Records); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
@@ -61,7 +65,16 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 		}
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
 	}
-	action := d.machine.HandleResponse(a, d.p.logState(), d.p.endOf)
+	s.carryOut(d, d.machine.HandleResponse(a, d.p.logState(), d.p.endOf), res)
+}
+
+// carryOut takes the follower's action on a response, and decides when to fetch again.
+func (s *session) carryOut(d *followedPartition, action partition.Action, res *protocol.FollowedPartition) {
+	f := s.f
+	if !d.hasKept(action.Keep) {
+		f.backOff(d)
+		return
+	}
 	if action.Kind == partition.RestartAtArchive {
 		d.restartAtArchive(true, action.LogStart)
 		return
@@ -119,7 +132,7 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 // appendRecords appends the leader's records, and adopts the leader's high watermark and log start.
 func (s *session) appendRecords(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
-	err := log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
+	err := errors.Join(log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version), s.f.all.set.inheritBreak(d.p, a.Break))
 	if err == nil && len(records) > 0 {
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
 	}
@@ -136,6 +149,9 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 		return err
 	}
 	s.f.reportStart(d, min(a.LogStart, log.Start()))
+	if log.Mark().Causes != 0 && d.p.isFollowerIn(d.machine.Epoch) && d.machine.CaughtUp(a, len(records), d.p.logState()) {
+		return log.ChangeMark(mark.Mark.CaughtUp)
+	}
 	return nil
 }
 

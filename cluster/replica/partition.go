@@ -8,7 +8,7 @@
 //
 // # Replication
 //
-// Fetches between brokers have four tagged fields of Karst's own:
+// Fetches between brokers have five tagged fields of Karst's own:
 //
 //   - 10000 is the follower's synced offset, which karst.durability=fsync needs.
 //   - 10001 is the follower's high watermark, which shows a leader that it lacks committed records.
@@ -16,6 +16,7 @@
 //     one must copy the log again.
 //   - 10003 asks followers for a sync. A dead letter must outlive its leader and a power cut, and
 //     so must the offsets of a transaction with an fsync partition.
+//   - 10004 says that the leader may lack committed records, so that followers keep theirs aside.
 //
 // A broker applies its new leaderships first, and holds a follower's fetch until it knows that
 // leader epoch. Thousands of refused fetches would slow down the broker that they wait for.
@@ -120,8 +121,11 @@ type Partition struct {
 	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check it
 	// under the lock; see leadershipConfirmer. It changes under mu.
 	maybeUnconfirmed atomic.Bool
-	// rewindFailed is set if the partition went offline because its log could not be rewound.
-	rewindFailed atomic.Bool
+	// hasLastCopy is set while records that the leader lacks are still to be set aside.
+	hasLastCopy atomic.Bool
+	// reopenable is set if the partition went offline because its log could not be prepared for its
+	// role, which may work later.
+	reopenable atomic.Bool
 	// pointer is the partition's archive pointer, or nil if it has no archive. awaitsArchive is set
 	// while this broker is the elected leader but its log lacks archived records. Both change under
 	// Set.applying.

@@ -16,7 +16,7 @@ func (p *Partition) logState() partition.LogState {
 		Eligible:  isInISROrELR(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(),
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -257,6 +258,7 @@ type FollowerRead struct {
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
 	SyncNow                      bool
+	Lacks                        *protocol.LeaderLacks
 }
 
 // readForFollower reads the records at a follower's cursor. After records or an error, the follower
@@ -299,6 +301,11 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
 	case c.answer.Failure != partition.None: // the offset was out of range when the fetch arrived
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
+	}
+	if b := p.log.Mark().Break; b.Epoch > 0 || c.answer.Unverified {
+		res.Lacks = &protocol.LeaderLacks{
+			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To, Unverified: c.answer.Unverified,
+		}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
 	res.SyncNow, c.syncNow = c.syncNow, false

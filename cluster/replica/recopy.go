@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // Compaction eventually removes tombstones and transaction markers. A follower that was away for
@@ -124,7 +125,7 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 // Set.applying.
 func (s *Set) replaceLog(ctx context.Context, p *Partition) {
 	r := p.openRequest()
-	r.New = true
+	r.New, r.IfMissing = true, mark.Recopied
 	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
 		p.fail(p.offlineError(err))

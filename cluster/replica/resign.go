@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // resignInterval is how often the set checks for replicas that cannot be served or written.
@@ -107,7 +108,7 @@ func (s *Set) findFailures() (f failedReplicas) {
 		case m.Leader >= 0 && p.isDamaged():
 			f.damaged = append(f.damaged, p)
 		}
-		if (p.log == nil || p.rewindFailed.Load()) && isTransient(r.err) {
+		if (p.log == nil || p.reopenable.Load()) && isTransient(r.err) {
 			f.unopened = append(f.unopened, p)
 		}
 	}
@@ -154,13 +155,18 @@ func isTransient(err error) bool {
 // isBroken reports whether the log is offline or damaged.
 func (p *Partition) isBroken() bool {
 	r := p.role.Load()
-	return r.err != nil && !p.Gone() || p.log != nil && p.log.Damaged() != nil
+	return r.err != nil && !p.Gone() || p.hasBadRecords()
 }
 
 // isDamaged reports whether the log's data is corrupt, as opposed to a failed directory.
 func (p *Partition) isDamaged() bool {
 	var damage *files.CorruptError
-	return errors.As(p.role.Load().err, &damage) || p.log != nil && p.log.Damaged() != nil
+	return errors.As(p.role.Load().err, &damage) || p.hasBadRecords()
+}
+
+// hasBadRecords reports whether an open log has damage, or the holes that a repair has made of it.
+func (p *Partition) hasBadRecords() bool {
+	return p.log != nil && (p.log.Damaged() != nil || p.log.Mark().HasHoles())
 }
 
 // Offline reports whether the replica's log could not be opened or has failed.
@@ -181,7 +187,7 @@ func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	s.logger.Warn("damaged replica is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
 		"broker", m.Leader)
 	r := p.openRequest()
-	r.New = true
+	r.New, r.IfMissing = true, mark.Recopied
 	if err := s.dirs.Stray(r.TopicPartition); err != nil {
 		return err
 	}

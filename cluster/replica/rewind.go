@@ -41,7 +41,7 @@ func (s *Set) rewind(p *Partition, m metadata.Partition) {
 	}
 	if err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		p.rewindFailed.Store(true)
+		p.reopenable.Store(true)
 		p.fail(p.offlineError(err))
 	} else if before >= 0 {
 		p.readable.Store(p.appended.Load())

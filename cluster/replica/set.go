@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -56,6 +57,8 @@ type Options struct {
 	// AlterCopies proposes the metadata changes that the leaders of copying partitions need. A
 	// single broker needs it too: if it is nil, no copy can end.
 	AlterCopies func(context.Context, metadata.AlterCopies) error
+	// CountLoss is called for each log that leads although it lacks records. It may be nil.
+	CountLoss func()
 	// SumOf asks a leader for the checksum of a range of a partition; see Set.Sum. If it is nil,
 	// replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
@@ -99,6 +102,8 @@ type Set struct {
 	owned     func() bool
 	logger    *slog.Logger
 	restarted bool // an earlier run has used the log directories
+	lacked    bool // see LackedAtStart
+	countLoss func()
 
 	byName *topicIndex[string]
 	byID   *topicIndex[uuid.UUID]
@@ -129,6 +134,7 @@ func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
 		byName: newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
+		countLoss: o.CountLoss,
 	}
 	s.mu.changed = make(chan struct{})
 	s.initReplication(o)
@@ -175,6 +181,7 @@ func (s *Set) initReplication(o Options) {
 	s.sessions.mu.byBroker = map[metadata.BrokerID]*FollowerSession{}
 	s.fetchers = &fetchers{set: s, settings: o.Fetch, dial: o.Dial, more: make(chan struct{}, 1)}
 	s.fetchers.mu.bySource = map[metadata.BrokerID]*fetcher{}
+	s.fetchers.keep, s.fetchers.mu.toKeep = make(chan struct{}, 1), map[*followedPartition]partition.Keep{}
 	s.fetchers.mu.of = map[*Partition]*followedPartition{}
 	s.env.synced, s.env.following = s.fetchers.reportSync, s.fetchers.isFollowing
 	s.env.failed = s.onPartitionFailed
@@ -200,6 +207,7 @@ func (s *Set) Run(ctx context.Context) error {
 	defer g.Wait()
 	defer cancel()
 	g.Go(func() { s.fetchers.run(ctx) })
+	g.Go(func() { s.fetchers.runKeeper(ctx) })
 	g.Go(func() { s.handleFailedReplicas(ctx) })
 	g.Go(func() { s.saveLogStarts(ctx) })
 	g.Go(func() { s.strays.run(ctx) })

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync"
 
@@ -10,11 +11,17 @@ import (
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
 // what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
 func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
+	var ifMissing mark.Causes
+	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.Start().Known, b.Incarnation) ||
+		!known && len(im.Brokers()) > 0 { // a broker that was removed may have left replicas
+		ifMissing = mark.NewDisk
+	}
 	var requests []storage.OpenRequest
 	for t := range im.Topics() {
 		settings := sync.OnceValue(func() *Settings { return s.settings(im, t.Name) })
@@ -26,13 +33,21 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 				config.Hold = config.Hold || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
 					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
-					Config: config,
+					Config: config, IfMissing: ifMissing,
 				})
 			}
 		}
 	}
-	return s.dirs.OpenAll(ctx, requests, func(files.TopicPartition, *commitlog.Log, error) {})
+	return s.dirs.OpenAll(ctx, requests, func(tp files.TopicPartition, log *commitlog.Log, err error) {
+		if t, _ := im.Topic(tp.Topic); len(t.Partitions[tp.Partition].Replicas) > 1 {
+			s.lacked = s.lacked || files.IsCorrupt(err) || log != nil && log.Mark().Causes.Lacks()
+		}
+	})
 }
+
+// LackedAtStart reports whether Recover has found a log that lacks records which another replica
+// may have.
+func (s *Set) LackedAtStart() bool { return s.lacked }
 
 // Apply brings the set to the state of im. delta is the change since the previous image. The first
 // call ignores delta and opens all logs that im assigns to this broker, many at a time. Only Run
@@ -86,6 +101,7 @@ func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition)
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
 	behind := s.archiveCatchUpIfNeeded(p, im, old, &m)
+	s.settleMark(p, &m)
 	p.Become(m, s.peers.peersOf(im, m.Replicas)...)
 	if behind != nil {
 		s.env.catchUps.add(behind)
@@ -266,6 +282,10 @@ func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m me
 	}
 	t.set(index, nil)
 	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
+	if p.hasLastCopy.Load() {
+		s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return errors.Join(s.dirs.Stray(tp), s.keepStrays(p)) })
+		return
+	}
 	if !s.fencedIn(im) && !s.fencedIn(s.Image()) {
 		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return

@@ -757,6 +757,7 @@ func (x *PbProbeAnswer) GetPadding() []byte {
 type PbLogEnds struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replicas      []*PbReplica           `protobuf:"bytes,1,rep,name=replicas" json:"replicas,omitempty"`
+	Behind        bool                   `protobuf:"varint,2,opt,name=behind" json:"behind,omitempty"` // first give the logs mark.Behind; one for which that fails is not known
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -796,6 +797,13 @@ func (x *PbLogEnds) GetReplicas() []*PbReplica {
 		return x.Replicas
 	}
 	return nil
+}
+
+func (x *PbLogEnds) GetBehind() bool {
+	if x != nil {
+		return x.Behind
+	}
+	return false
 }
 
 type PbReplica struct {
@@ -911,11 +919,16 @@ func (x *PbLogEndsAnswer) GetEnds() []*PbLogEnd {
 }
 
 type PbLogEnd struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Known         bool                   `protobuf:"varint,1,opt,name=known" json:"known,omitempty"`
-	Epoch         int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"` // of the last batch
-	End           int64                  `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
-	Unservable    bool                   `protobuf:"varint,4,opt,name=unservable" json:"unservable,omitempty"` // the log is damaged or offline; known is false then
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Known      bool                   `protobuf:"varint,1,opt,name=known" json:"known,omitempty"`
+	Epoch      int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"` // of the last batch
+	End        int64                  `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
+	Unservable bool                   `protobuf:"varint,4,opt,name=unservable" json:"unservable,omitempty"` // the log is damaged or offline; known is false then
+	// Releases up to level 4 send none of these. See controller.LogEnd.
+	Former        bool   `protobuf:"varint,5,opt,name=former" json:"former,omitempty"`
+	HighWatermark int64  `protobuf:"varint,6,opt,name=high_watermark,json=highWatermark" json:"high_watermark,omitempty"`
+	Causes        uint32 `protobuf:"varint,7,opt,name=causes" json:"causes,omitempty"`
+	FirstHole     int64  `protobuf:"varint,8,opt,name=first_hole,json=firstHole" json:"first_hole,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -976,6 +989,34 @@ func (x *PbLogEnd) GetUnservable() bool {
 		return x.Unservable
 	}
 	return false
+}
+
+func (x *PbLogEnd) GetFormer() bool {
+	if x != nil {
+		return x.Former
+	}
+	return false
+}
+
+func (x *PbLogEnd) GetHighWatermark() int64 {
+	if x != nil {
+		return x.HighWatermark
+	}
+	return 0
+}
+
+func (x *PbLogEnd) GetCauses() uint32 {
+	if x != nil {
+		return x.Causes
+	}
+	return 0
+}
+
+func (x *PbLogEnd) GetFirstHole() int64 {
+	if x != nil {
+		return x.FirstHole
+	}
+	return 0
 }
 
 // PbDescribeQuorum asks the leader of the metadata log how far the others are.
@@ -1332,23 +1373,29 @@ const file_control_proto_rawDesc = "" +
 	"\rPbProbeAnswer\x12\x16\n" +
 	"\x06silent\x18\x01 \x01(\bR\x06silent\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12\x18\n" +
-	"\apadding\x18\x03 \x01(\fR\apadding\">\n" +
+	"\apadding\x18\x03 \x01(\fR\apadding\"V\n" +
 	"\tPbLogEnds\x121\n" +
-	"\breplicas\x18\x01 \x03(\v2\x15.karst.wire.PbReplicaR\breplicas\"D\n" +
+	"\breplicas\x18\x01 \x03(\v2\x15.karst.wire.PbReplicaR\breplicas\x12\x16\n" +
+	"\x06behind\x18\x02 \x01(\bR\x06behind\"D\n" +
 	"\tPbReplica\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\"u\n" +
 	"\x0fPbLogEndsAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12(\n" +
-	"\x04ends\x18\x03 \x03(\v2\x14.karst.wire.PbLogEndR\x04ends\"h\n" +
+	"\x04ends\x18\x03 \x03(\v2\x14.karst.wire.PbLogEndR\x04ends\"\xde\x01\n" +
 	"\bPbLogEnd\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x1e\n" +
 	"\n" +
 	"unservable\x18\x04 \x01(\bR\n" +
-	"unservable\"\x12\n" +
+	"unservable\x12\x16\n" +
+	"\x06former\x18\x05 \x01(\bR\x06former\x12%\n" +
+	"\x0ehigh_watermark\x18\x06 \x01(\x03R\rhighWatermark\x12\x16\n" +
+	"\x06causes\x18\a \x01(\rR\x06causes\x12\x1d\n" +
+	"\n" +
+	"first_hole\x18\b \x01(\x03R\tfirstHole\"\x12\n" +
 	"\x10PbDescribeQuorum\"\x87\x01\n" +
 	"\bPbQuorum\x12\x14\n" +
 	"\x05leads\x18\x01 \x01(\bR\x05leads\x12\x12\n" +

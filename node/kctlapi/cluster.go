@@ -173,6 +173,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	if verdict, fresh := h.o.Cluster.Impairments(); fresh {
 		out.Impairments = readmodel.DescribeImpairments(verdict, h.o.Quorum.Image(), time.Now())
 	}
+	out.Losses = len(h.o.Dirs.Losses())
 	out.LapsedLeaders = h.o.Set.LapsedLeaders()
 	out.OfflineReplicas, _ = h.o.Set.Offline()
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())

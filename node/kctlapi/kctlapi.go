@@ -81,6 +81,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
+		private.DismissLosses.Queue(w, private.Losses{Failure: busy}, h.dismissLosses),
 		private.Revoke.Route(h.revoke),
 	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
 }

@@ -22,6 +22,8 @@ const maxProblems = 1000
 func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.Logs {
 	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
 	a.Settings, a.Strays = h.outdatedSettings(), h.sumStrays()
+	a.Losses = h.losses()
+	a.Losses = a.Losses[:min(len(a.Losses), maxProblems)]
 	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
 	}
@@ -62,7 +64,7 @@ func (h *Handlers) fillDirectories(logs []private.Log) {
 	for i, l := range logs {
 		tp := files.TopicPartition{Topic: l.Topic, Partition: l.Partition}
 		if dir, ok := dirs[tp]; ok {
-			logs[i].Dir, _ = filepath.Abs(filepath.Join(dir, tp.String())) // empty after an error
+			logs[i].Dir = absolute(filepath.Join(dir, tp.String()))
 		}
 	}
 }

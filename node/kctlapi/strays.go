@@ -23,7 +23,9 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 	for _, s := range h.sortedStrays() {
 		left := max(0, time.Until(s.Expires).Milliseconds())
 		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
-			sums = append(sums, private.Strays{Topic: s.Topic, Reason: s.Reason, Kept: s.Kept, ExpiresInMs: left})
+			sums = append(sums, private.Strays{
+				Topic: s.Topic, Reason: s.Reason, Kept: s.Kept, ExpiresInMs: left, Path: absolute(s.Path),
+			})
 		}
 		sum := &sums[len(sums)-1]
 		sum.Partitions, sum.Bytes = append(sum.Partitions, s.Partition), sum.Bytes+s.Bytes

@@ -29,6 +29,11 @@ func hideLogs(a *private.Logs, who caller) {
 			a.Strays[i] = private.Strays{Topic: private.Hidden, Bytes: s.Bytes}
 		}
 	}
+	for i, l := range a.Losses {
+		if !who.Sees(acl.Topic, l.Topic) {
+			a.Losses[i] = private.LostRecords{Topic: private.Hidden}
+		}
+	}
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
 		if !who.Sees(acl.Topic, p.Topic) {

@@ -89,6 +89,7 @@ func Checks() []Check {
 		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", Topics, unusableListeners, nil},
 		{"disk-filling", "a log directory is nearly full, and when it will be", Disks, disksFilling, diskPause},
 		{"disk-size-unknown", "a file system does not report its size", 0, diskSizeUnknown, nil},
+		{recordsLostID, "losses of records that nobody has dismissed", Logs, recordsLost, nil},
 		{"stray-logs", "logs that are set aside and still take space", Logs, strayLogs, nil},
 		{"log-damaged", "replicas whose bytes are not those that were written", Logs | Topics, logsDamaged, nil},
 		{"log-unopened", "replicas whose logs cannot be opened", Logs, logsUnopened, nil},

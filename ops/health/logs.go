@@ -56,15 +56,19 @@ func directoryOf(l private.Log) string {
 	return humanize.ShellWord(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
 
-// logsDamaged reports damaged logs. Its fix repairs only the directory of one log, because the
-// broker's other damaged logs may have replicas.
 func logsDamaged(s *Snapshot) []Finding {
-	return s.logsOfKind(private.LogDamaged, func(_ int32, l private.Log) Finding {
-		fix := fmt.Sprintf("it is the only copy, so stop the broker. On its machine and as its user, "+
-			"`kctl storage repair %s --dry-run` shows which records are lost, and `kctl storage repair %[1]s --yes` "+
-			"gives them up. Then start it", directoryOf(l))
-		if len(s.partitionOf(l).Replicas) > 1 {
+	return s.logsOfKind(private.LogDamaged, func(broker int32, l private.Log) Finding {
+		p := s.partitionOf(l)
+		fix := fmt.Sprintf("stop the broker. On its machine and as its user, `kctl storage repair %s --dry-run` shows "+
+			"which records it has lost, and `kctl storage repair %[1]s --yes` gives them up. Then start it", directoryOf(l))
+		switch {
+		case len(p.Replicas) <= 1:
+			fix = "it is the only copy, so " + fix
+		case slices.ContainsFunc(p.ISR, func(id int32) bool { return id != broker }):
 			fix = "nothing, as long as another replica is in sync: it is copied anew from there. Look at the disk"
+		default:
+			fix = "no other replica is in sync, so start the brokers that are down. If this finding stays, " + fix +
+				", and the best log of all replicas leads"
 		}
 		return Finding{Severity: Critical, Evidence: atOffsets(l), Fix: fix}
 	})

@@ -33,6 +33,9 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 	if strays.Kept {
 		flag, otherwise = " --kept", "nothing else does"
 	}
+	if strays.Path != "" {
+		strays.Reason += "; the first is " + strays.Path
+	}
 	return Finding{
 		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),

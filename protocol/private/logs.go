@@ -37,6 +37,8 @@ type Logs struct {
 	Failing []FailingPart `json:"failing,omitempty"`
 	// Strays sums up the stray logs, which are on disk but not served, by topic and reason.
 	Strays []Strays `json:"strays,omitempty"`
+	// Losses lists the first of the losses that Node.Losses counts.
+	Losses []LostRecords `json:"losses,omitempty"`
 	// GossipUnreached lists the live brokers to whose gossip port this one cannot connect.
 	GossipUnreached []int32 `json:"gossip_unreached,omitempty"`
 }

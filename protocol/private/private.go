@@ -145,6 +145,8 @@ type Node struct {
 	// serve, because nobody confirms that it still leads them.
 	LapsedLeaders int    `json:"lapsed_leaders,omitempty"`
 	GossipAddr    string `json:"gossip_address,omitempty"`
+	// Losses counts the losses of records that nobody has dismissed.
+	Losses int `json:"losses,omitempty"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.

@@ -35,5 +35,6 @@ type Strays struct {
 	Bytes       int64   `json:"bytes"`
 	Reason      string  `json:"reason"`
 	Kept        bool    `json:"kept,omitempty"`
-	ExpiresInMs int64   `json:"expires_in_ms"` // until the first log expires, unless the logs are kept
+	ExpiresInMs int64   `json:"expires_in_ms"`  // until the first log expires, unless the logs are kept
+	Path        string  `json:"path,omitempty"` // of the first log; releases up to level 4 send none
 }

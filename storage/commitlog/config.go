@@ -156,9 +156,6 @@ type Options struct {
 	// BeforeLongRecovery is called before a log of more than 1 MiB is recovered from a crash. It
 	// may block, to limit how many such recoveries run at a time.
 	BeforeLongRecovery func()
-	// OnDoubt is called when recovery finds signs of lost records that are not proof of damage. It is called before
-	// recovery removes these signs; an error fails Open.
-	OnDoubt func(reason string) error
 	// OnTrimmed is called when ApplyRetention should run soon: AdvanceStart has left a whole
 	// segment to delete, or the archive of a log on a full disk has grown. It must not block.
 	OnTrimmed func(l *Log)

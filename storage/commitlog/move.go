@@ -203,7 +203,7 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 		return err
 	}
 	err := errors.Join(m.writeProducerSnapshot(), m.copyDeletedSegmentState(), l.gaps.copyTo(m.to, m.tmp),
-		l.removals.copyTo(m.to, m.tmp))
+		l.removals.copyTo(m.to, m.tmp), ChangeMarkAtRest(m.to, m.tmp, l.Mark().Merge))
 	if err != nil {
 		return err
 	}

@@ -99,6 +99,7 @@ func (ld *loader) unchangedSinceStop() bool {
 	if err != nil {
 		return false
 	}
+	ld.log.loadMark(entries)
 	y, err := readLayout(entries)
 	if len(y.Bases) > 0 {
 		ld.log.segments.base.Store(y.Bases[0])

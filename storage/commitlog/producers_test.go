@@ -142,8 +142,8 @@ func TestProducersAreBounded(t *testing.T) {
 	}
 }
 
-// mark appends the end of the transaction of a producer.
-func mark(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
+// appendMarkerOf appends the end of the transaction of a producer.
+func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) Appended {
 	t.Helper()
 	a, err := l.Append(fixture.EndTxn(pid, epoch, commit, 1), markerIn(0))
 	if err != nil {
@@ -164,9 +164,9 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	}{
 		{func() {}, 0},
 		{func() { l.SetHighWatermark(4) }, 1},
-		{func() { mark(t, l, 1, 0, true) }, 1}, // 4: the marker may be lost yet
+		{func() { appendMarkerOf(t, l, 1, 0, true) }, 1}, // 4: the marker may be lost yet
 		{func() { l.SetHighWatermark(5) }, 2},
-		{func() { mark(t, l, 2, 0, false) }, 2}, // 5
+		{func() { appendMarkerOf(t, l, 2, 0, false) }, 2}, // 5
 		{func() { l.SetHighWatermark(6) }, 6},
 	}
 	for i, s := range steps {
@@ -201,8 +201,8 @@ func TestTransactionRules(t *testing.T) {
 	if _, err := l.Append(fixture.EndTxn(1, 1, true, 1), inEpoch(0)); !errors.As(err, new(*producer.TxnStateError)) {
 		t.Fatalf("marker by way of Append: %v", err)
 	}
-	mark(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
-	mark(t, l, 1, 2, true) // once more: it is taken, and ends nothing
+	appendMarkerOf(t, l, 1, 2, true) // transaction version 2: the marker has the next epoch
+	appendMarkerOf(t, l, 1, 2, true) // once more: it is taken, and ends nothing
 	staleMarker := fixture.EndTxn(1, 2, true, 0)
 	if _, err := l.Append(staleMarker, markerIn(0)); !errors.As(err, new(*producer.CoordinatorEpochError)) {
 		t.Fatalf("marker of a deposed coordinator: %v", err)
@@ -221,7 +221,7 @@ func TestAbortedSurviveRestartsAndDamage(t *testing.T) {
 		pid := int64(i % 7)
 		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: pid, Seq: int32(i / 7), Size: 300}))
 		if i%3 == 2 {
-			mark(t, l, pid, 0, i%2 == 0)
+			appendMarkerOf(t, l, pid, 0, i%2 == 0)
 		}
 	}
 	l.SetHighWatermark(l.End())
@@ -271,7 +271,7 @@ func TestRecoveryMakesAbortedDurable(t *testing.T) {
 	l := openTest(t, mem)
 	for i := range int32(8) {
 		mustAppend(t, l, fixture.Transactional(fixture.Spec{Idempotent: true, PID: 1, Seq: i, Size: 900}))
-		mark(t, l, 1, 0, false)
+		appendMarkerOf(t, l, 1, 0, false)
 		if i%4 != 0 {
 			continue
 		}
@@ -302,7 +302,7 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 		if err := l.Sync(); err != nil {
 			t.Fatal(err)
 		}
-		mark(t, l, 1, 0, false)
+		appendMarkerOf(t, l, 1, 0, false)
 	}
 	want := l.Aborted(0, l.End())
 	mustAppend(t, l, fixture.Spec{})

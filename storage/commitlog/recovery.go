@@ -116,6 +116,7 @@ func (r *recovery) listSegments() error {
 		return err
 	}
 	r.gaps.read(entries)
+	r.dir.log.loadMark(entries)
 	if r.dirListing, err = readLayout(entries); err != nil {
 		return err
 	}

@@ -6,17 +6,14 @@ import (
 	"path/filepath"
 
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
-// reportPossibleLoss logs that the log may have lost records, and passes the reason to
-// Options.OnDoubt. The caller may remove the signs of that loss only if the result is nil.
+// reportPossibleLoss marks the log as suspect. The caller may remove the signs of the loss only if
+// the result is nil.
 func (r *recovery) reportPossibleLoss(format string, args ...any) error {
-	reason := fmt.Sprintf(format, args...)
-	r.o.Logger.Warn("log may be incomplete", "reason", reason)
-	if r.o.OnDoubt == nil {
-		return nil
-	}
-	return r.o.OnDoubt(reason)
+	r.o.Logger.Warn("log may be incomplete", "reason", fmt.Sprintf(format, args...))
+	return r.dir.log.ChangeMark(mark.Mark{Causes: mark.Suspect}.Merge)
 }
 
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's

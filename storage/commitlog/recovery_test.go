@@ -48,10 +48,10 @@ func TestWhatRecoveryMayCut(t *testing.T) {
 			file := files.SegmentName(0) + files.SuffixLog
 			before := c.change(logtest.Contents(t, disk, file))
 			logtest.Put(t, disk, file, before)
-			doubt := false
 			l, err := tryOpen(disk, func(o *Options) {
-				o.SameBoot, o.Tracked, o.OnDoubt = sameBoot, true, func(string) error { doubt = true; return nil }
+				o.SameBoot, o.Tracked = sameBoot, true
 			})
+			doubt := err == nil && l.Mark().Causes != 0
 			if want == damage && (!files.IsCorrupt(err) || !bytes.Equal(before, logtest.Contents(t, disk, file))) ||
 				want != damage && (err != nil || l.End() != want || doubt != (c.doubt && sameBoot)) {
 				t.Errorf("%s, same boot %v: %v, doubt %v; want end %d", name, sameBoot, err, doubt, want)

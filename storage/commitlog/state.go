@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/mark"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -15,6 +16,7 @@ type state struct {
 	config     atomic.Pointer[Config]
 	health     health
 	damage     atomic.Pointer[Damage]
+	mark       atomic.Pointer[mark.Mark] // nil until the directory was listed
 
 	segments segmentList
 	gaps     *gapMarks

@@ -251,6 +251,9 @@ func (s *Survey) Finish() {
 	}
 }
 
+// End returns the offset up to which the survey has read the log.
+func (s *Survey) End() int64 { return s.end.next }
+
 // MarkGaps records the offset gaps that remain after a repair, so that Open accepts them. first is
 // the base offset of the first segment.
 func (s *Survey) MarkGaps(first int64) error {

@@ -12,17 +12,24 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // doubtsFile lists, one per line, why the logs of a directory may be incomplete. An empty file also counts.
 const doubtsFile = "karst.doubts"
 
-// maxDoubts limits how many reasons to suspect lost records are stored for a log directory. A
-// single reason already has the full effect.
+// maxDoubts limits how many mere suspicions are stored for a log directory. A single one already
+// has the full effect.
 const maxDoubts = 16
 
-// Doubts are signs, short of proof, that a log directory has lost records. They are stored until
-// the cluster has registered a later run of the broker.
+// The reasons that say more than a suspicion end like this. Earlier releases have stored them too.
+const (
+	repairedSuffix = " was repaired" // after a partition's directory
+	salvagedSuffix = " was damaged"  // after the journal
+)
+
+// Doubts are signs that a log directory has lost records, on their way to the marks of its logs.
+// They are stored until the cluster has registered a later run of the broker.
 type Doubts struct {
 	writing sync.Mutex
 	reasons atomic.Pointer[[]string]
@@ -34,6 +41,21 @@ func (x *Doubts) List() []string {
 		return *p
 	}
 	return nil
+}
+
+// CausesFor returns what the doubts mean for one of the directory's logs.
+func (x *Doubts) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
+	for _, reason := range x.List() {
+		switch dir, repaired := strings.CutSuffix(reason, repairedSuffix); {
+		case repaired && files.PartitionOf(dir) == tp:
+			causes |= mark.Repaired
+		case strings.HasSuffix(reason, salvagedSuffix):
+			causes |= mark.Salvaged
+		default:
+			causes |= mark.Suspect
+		}
+	}
+	return causes
 }
 
 // Load reads the reasons to suspect lost records that earlier runs of the broker have stored.
@@ -51,7 +73,7 @@ func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 	reasons := x.List()
-	if len(reasons) >= maxDoubts || slices.Contains(reasons, reason) {
+	if len(reasons) >= maxDoubts && !strings.HasSuffix(reason, salvagedSuffix) || slices.Contains(reasons, reason) {
 		return nil
 	}
 	reasons = append(slices.Clip(reasons), reason)

@@ -1,6 +1,5 @@
 package dirstate
 
-// KeepFile is a file that keeps the stray partition directory that holds it from being deleted. An
-// import writes the file into the stray directories that it finds, because each may be the only
-// copy of a topic.
+// KeepFile is a file that keeps the stray partition directory that holds it from being deleted,
+// because it may be the last copy of its records. An import writes it, and so does a loss.
 const KeepFile = "karst.keep"

@@ -16,7 +16,7 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 		return nil // the log is a copy outside any log directory
 	}
 	var d Doubts
-	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+" was repaired"), RemoveShutdownMarkers(fsys, s.path))
+	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+repairedSuffix), RemoveShutdownMarkers(fsys, s.path))
 }
 
 // EndRepair writes the clean shutdown marker again, without the repaired log. The marker's offsets

@@ -98,3 +98,19 @@ func readParsed[T any](fs vfs.FS, path string, maxBytes int64, parse func([]byte
 	}
 	return parsed, nil
 }
+
+// CopyRange copies the bytes [from, end) of file f into the file to, beginning at position at.
+func CopyRange(f, to vfs.File, from, end, at int64) error {
+	buf := make([]byte, 256<<10)
+	for from < end {
+		p := buf[:min(int64(len(buf)), end-from)]
+		if n, err := f.ReadAt(p, from); n < len(p) {
+			return errors.Join(err, io.ErrUnexpectedEOF)
+		}
+		if _, err := to.WriteAt(p, at); err != nil {
+			return err
+		}
+		from, at = from+int64(len(p)), at+int64(len(p))
+	}
+	return nil
+}

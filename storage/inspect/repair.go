@@ -3,7 +3,6 @@ package inspect
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,13 +13,14 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
-// Repair discards the unreadable records of a log that has no other copy, so that the rest can be
-// served. Empty batches take the lost offsets, up to the recorded end of the log, so that they are
-// not assigned twice. The original of a rewritten file is kept with the suffix .damaged. The next
-// start reads the whole log and rebuilds its indexes. If check is true, Repair only reports the
-// damage. The log must not be in use.
+// Repair discards the unreadable records of a log, so that the rest can be served, and marks the
+// log. Empty batches take the lost offsets, up to the recorded end of the log, so that they are not
+// assigned twice. The original of a rewritten file is kept with the suffix .damaged. The next start
+// reads the whole log and rebuilds its indexes. If check is true, Repair only reports the damage.
+// The log must not be in use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
 	if !check { // a later replay would write to positions that the repair has moved
@@ -52,7 +52,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	}
 	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
-		r.begin, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
+		r.begin, r.mark, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
 	} {
 		if err := step(); err != nil {
 			return out, err
@@ -74,14 +74,26 @@ type repair struct {
 
 func (r *repair) begin() error { return r.state.BeginRepair(r.fs, r.dir) }
 
+// mark records what the log is about to lose.
+func (r *repair) mark() error {
+	m := mark.Mark{Causes: mark.Repaired}
+	for _, f := range r.survey.Found {
+		m.Holes = m.Holes.Span(mark.Range{From: f.From, To: f.To})
+		if f.To >= r.survey.End() && r.o.CleanEnd == nil {
+			m.Causes |= mark.Shortened
+		}
+	}
+	if err := files.MakeDir(r.fs, r.dir); err != nil {
+		return err
+	}
+	return commitlog.ChangeMarkAtRest(r.fs, r.dir, m.Merge)
+}
+
 // ensureSegment gives a log that lost all its segments an empty segment at the end offset that the
 // checkpoints record.
 func (r *repair) ensureSegment() error {
 	if len(r.bases) > 0 {
 		return nil
-	}
-	if err := files.MakeDir(r.fs, r.dir); err != nil {
-		return err
 	}
 	if !r.o.TopicID.IsZero() {
 		if err := files.WritePartitionMetadata(r.fs, r.dir, files.PartitionMetadata{TopicID: r.o.TopicID}); err != nil {
@@ -141,7 +153,7 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 	}
 	at, from := int64(0), int64(0)
 	copyTo := func(end int64) error {
-		err := copyShifted(f, to, from, end, at)
+		err := files.CopyRange(f, to, from, end, at)
 		at += end - from
 		return err
 	}
@@ -181,23 +193,7 @@ func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(copyShifted(f, to, 0, size, 0), to.Sync(), to.Close())
-}
-
-// copyShifted copies the bytes [from, end) of file f into the file to, beginning at position at.
-func copyShifted(f, to vfs.File, from, end, at int64) error {
-	buf := make([]byte, 256<<10)
-	for from < end {
-		p := buf[:min(int64(len(buf)), end-from)]
-		if n, err := f.ReadAt(p, from); n < len(p) {
-			return errors.Join(err, io.ErrUnexpectedEOF)
-		}
-		if _, err := to.WriteAt(p, at); err != nil {
-			return err
-		}
-		from, at = from+int64(len(p)), at+int64(len(p))
-	}
-	return nil
+	return errors.Join(files.CopyRange(f, to, 0, size, 0), to.Sync(), to.Close())
 }
 
 // removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshot at the

@@ -1,0 +1,188 @@
+package controller
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// When the metadata names no replica that is sure to have all committed records, the logs decide.
+// The members of such an election are the replicas that were last in the ISR or the ELR.
+
+// AbsentWait is how long an intact replica waits for absent ones, which may have more, before it
+// leads in place of members that lack records.
+const AbsentWait = 15 * time.Second
+
+// StartsToRegister returns metadata.RegisterBroker.Starts. A broker that names its registered start
+// leads again wherever it was alone in the ISR. So if it lacks records that another replica may
+// have, it names none, and those partitions compare their logs.
+func (v View) StartsToRegister(known []uuid.UUID, lacks bool) []uuid.UUID {
+	if b, ok := v.Image.Broker(v.Self); lacks && ok && slices.Contains(known, b.Incarnation) {
+		return nil
+	}
+	return known
+}
+
+// LogEnd is where a replica's log ends.
+type LogEnd struct {
+	Replica       metadata.Member      // the broker and incarnation that reported it
+	Epoch         metadata.LeaderEpoch // the last batch's epoch; -1 for an empty log
+	End           int64
+	HighWatermark int64
+	Causes        mark.Causes
+	FirstHole     int64 // with mark.Repaired
+	// Unservable means that the log is damaged or offline. The replica counts as having answered,
+	// but cannot be elected. With Former, Epoch and End are those from before the damage.
+	Unservable, Former bool
+}
+
+func (e LogEnd) whole() bool { return !e.Unservable && !e.Causes.Lacks() }
+
+func (e LogEnd) hasHoles() bool { return e.Causes&mark.Repaired != 0 }
+
+// outranks compares the last epochs, then the end offsets, then the marks. other may be nil.
+func (e LogEnd) outranks(other *LogEnd) bool {
+	return other == nil ||
+		cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.End, other.End), cmp.Compare(other.Causes, e.Causes)) > 0
+}
+
+// covers reports whether e has all that a damaged log had.
+func (e LogEnd) covers(damaged LogEnd) bool {
+	known := damaged.Former || !damaged.Unservable && damaged.Causes.KeepsEnd()
+	return known && e.whole() && e.End >= damaged.End && (e.Epoch == damaged.Epoch || damaged.Epoch < 0)
+}
+
+// Longest returns the end of the best log that is neither damaged nor offline, or nil. That is the
+// longest one, unless it has holes and an intact log reaches into them.
+func Longest(ends []LogEnd) (best *LogEnd) {
+	var intact *LogEnd
+	for i, e := range ends {
+		if !e.Unservable && e.outranks(best) {
+			best = &ends[i]
+		}
+		if !e.Unservable && !e.hasHoles() && e.outranks(intact) {
+			intact = &ends[i]
+		}
+	}
+	if intact != nil && intact.End > best.FirstHole {
+		return intact
+	}
+	return best
+}
+
+// NeedsRecovery reports whether a partition must elect the replica with the best log, and can do so
+// now. That is so if its last in-sync replica may have lost records in a restart (Unproven), and
+// all brokers in LastKnown are unfenced. A topic that allows unclean elections waits for nobody.
+// The caller then collects the log ends and calls Recover.
+func (v View) NeedsRecovery(t *metadata.Topic, p *metadata.Partition) bool {
+	if p.Leader != metadata.NoBroker {
+		return false
+	}
+	_, clean := v.Image.Successor(p)
+	return v.membersPresent(p) || !clean && slices.ContainsFunc(p.Replicas, v.usable) && v.allowsUncleanElection(t.Name)
+}
+
+func (v View) membersPresent(p *metadata.Partition) bool {
+	return p.Unproven && !slices.ContainsFunc(p.LastKnown, func(id metadata.BrokerID) bool { return !v.usable(id) })
+}
+
+// Recovery is an election by the logs.
+type Recovery struct {
+	metadata.PartitionChange
+	// Behind says that the new leader may lack committed records without knowing it. Its log must get
+	// mark.Behind before the change is proposed.
+	Behind bool
+}
+
+// Recover elects the best log of a partition that has been waiting for the given time. It returns
+// false if the partition must wait for an answer, a broker or a person.
+func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited time.Duration) (Recovery, bool) {
+	p := &t.Partitions[partition]
+	if !v.NeedsRecovery(t, p) {
+		return Recovery{}, false
+	}
+	b := v.newBallot(p, ends)
+	var best *LogEnd
+	var complete bool
+	if v.membersPresent(p) && len(b.members) == len(p.LastKnown) {
+		best, complete = b.decide(waited)
+	}
+	if best == nil && v.allowsUncleanElection(t.Name) && (!b.silent || waited >= AbsentWait) {
+		best, complete = Longest(b.all()), false
+	}
+	if best == nil {
+		return Recovery{}, false
+	}
+	r := Recovery{v.electAlone(t, partition, best.Replica), !complete && best.whole()}
+	if v.membersPresent(p) && slices.Contains(p.LastKnown, r.Leader) {
+		r.Kind = metadata.ChangeRecovered
+	}
+	return r, true
+}
+
+func (v View) electAlone(t *metadata.Topic, partition int32, leader metadata.Member) metadata.PartitionChange {
+	c := v.stateAsChange(t, partition)
+	c.Kind, c.Leader, c.ISR, c.ELR = metadata.ChangeUnclean, leader.Broker, []metadata.Member{leader}, nil
+	return c
+}
+
+// ballot holds the answers of the replicas that may be elected.
+type ballot struct {
+	members, others []LogEnd
+	silent          bool // a live replica has not answered
+	unseen          bool // some other replica than a member has a log that cannot be compared
+}
+
+func (v View) newBallot(p *metadata.Partition, ends []LogEnd) (b ballot) {
+	for _, id := range p.Replicas {
+		switch e := v.reportedLogEnd(id, ends); {
+		case e == nil || !v.usable(id):
+			b.silent, b.unseen = b.silent || v.usable(id), true
+		case slices.Contains(p.LastKnown, id):
+			b.members = append(b.members, *e)
+		default:
+			b.others, b.unseen = append(b.others, *e), b.unseen || e.Unservable
+		}
+	}
+	return b
+}
+
+func (b ballot) all() []LogEnd { return slices.Concat(b.members, b.others) }
+
+// decide returns the log that may lead without a person's word, or nil. complete says that it has
+// all that the members can be asked to have, which after a power cut is what they had synced.
+func (b ballot) decide(waited time.Duration) (best *LogEnd, complete bool) {
+	best, member := Longest(b.all()), Longest(b.members)
+	trusted := slices.ContainsFunc(b.members, LogEnd.whole)
+	hasRecords := func(e LogEnd) bool { return e.End > 0 }
+	switch {
+	case best != nil && !trusted && slices.ContainsFunc(b.members, best.covers):
+		return best, true
+	case member == nil: // a mount or a repair may bring their records back
+		return nil, false
+	case member.End == 0 && (trusted || member.Causes&mark.NewDisk != 0) &&
+		(b.unseen || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
+		return nil, false
+	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
+		// A later epoch on another replica proves nothing: its records may never have been committed.
+		return member, true
+	case !trusted && b.unseen && (waited < AbsentWait || !slices.ContainsFunc(b.others, LogEnd.intact)):
+		return nil, false
+	}
+	return best, false
+}
+
+// intact is whole, but for the mark of an election that was not completed.
+func (e LogEnd) intact() bool { return !e.Unservable && !(e.Causes &^ mark.Behind).Lacks() }
+
+// reportedLogEnd returns the log end that a broker's current incarnation has reported, or nil.
+func (v View) reportedLogEnd(id metadata.BrokerID, ends []LogEnd) *LogEnd {
+	if i := slices.IndexFunc(ends, func(e LogEnd) bool { return e.Replica == v.member(id) }); i >= 0 {
+		return &ends[i]
+	}
+	return nil
+}

@@ -1,0 +1,51 @@
+package controller
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// Broker 1 was alone in sync, and is back without proof.
+func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
+	const waits = metadata.NoBroker
+	older, intact := LogEnd{End: 100, Causes: mark.OlderDisk}, LogEnd{End: 1000}
+	repaired, missing := LogEnd{End: 1000, Causes: mark.Repaired, FirstHole: 50}, LogEnd{End: 1000, Unservable: true, Former: true}
+	for name, c := range map[string]struct {
+		ends   []LogEnd // by broker; the others are silent
+		waited time.Duration
+		leader metadata.BrokerID
+		behind bool
+	}{
+		"older":                       {[]LogEnd{older, {End: 900}, intact}, 0, 3, true},
+		"older, and as long":          {[]LogEnd{older, {End: 100}, {End: 100}}, 0, 2, true},
+		"older, and the longest":      {[]LogEnd{older, {End: 9}, {}}, 0, 1, false},
+		"all are older":               {[]LogEnd{older, {End: 200, Causes: mark.OlderDisk}, older}, 0, 2, false},
+		"one may have more":           {[]LogEnd{older, intact}, time.Second, waits, false},
+		"it stays away":               {[]LogEnd{older, intact}, AbsentWait, 2, true},
+		"no intact one is there":      {[]LogEnd{older, older}, time.Hour, waits, false},
+		"the real disk may return":    {[]LogEnd{{Causes: mark.NewDisk}, intact, intact}, time.Hour, waits, false},
+		"repaired":                    {[]LogEnd{repaired, intact}, 0, 2, false},
+		"repaired, and longer":        {[]LogEnd{repaired, {End: 900}, {}}, 0, 2, true},
+		"nobody has its holes":        {[]LogEnd{repaired, {End: 50}, {}}, 0, 1, false},
+		"missing":                     {[]LogEnd{missing, intact}, 0, 2, false},
+		"missing, and had more":       {[]LogEnd{missing, {End: 900}, {}}, time.Hour, waits, false},
+		"missing, of unknown length":  {[]LogEnd{{Unservable: true}, intact, intact}, time.Hour, waits, false},
+		"whole":                       {[]LogEnd{{End: 100}, {Epoch: 1, End: 110, HighWatermark: 90}}, 0, 1, false},
+		"whole, but shown to be less": {[]LogEnd{{End: 100}, {End: 110, HighWatermark: 105}}, 0, 2, true},
+	} {
+		v, alone := threeBrokers(t).view(), []metadata.BrokerID{1}
+		topic := &metadata.Topic{Name: "t", Partitions: []metadata.Partition{{
+			Replicas: []metadata.BrokerID{1, 2, 3}, Leader: metadata.NoBroker, ISR: alone, LastKnown: alone, Unproven: true,
+		}}}
+		for i := range c.ends {
+			c.ends[i].Replica = v.member(metadata.BrokerID(i + 1))
+		}
+		r, ok := v.Recover(topic, 0, c.ends, c.waited)
+		if ok != (c.leader != waits) || ok && (r.Leader != c.leader || r.Behind != c.behind) {
+			t.Errorf("%s: %v, leader %d, behind %v", name, ok, r.Leader, r.Behind)
+		}
+	}
+}

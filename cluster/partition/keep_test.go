@@ -1,0 +1,52 @@
+package partition
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// The follower has the offsets 10 to 50 in epoch 2, and knows that those below 30 are committed.
+func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
+	const none = -1
+	endOf := func(e metadata.LeaderEpoch) EpochEnd {
+		if e < 2 {
+			return EpochEnd{-1, -1}
+		}
+		return EpochEnd{2, 50}
+	}
+	known, shorter := mark.Break{Epoch: 1}, mark.Break{Epoch: 3, Offset: 40}
+	holes := func(from, to int64) mark.Break {
+		return mark.Break{Epoch: 3, Offset: 50, Holes: mark.Range{From: from, To: to}}
+	}
+	for name, c := range map[string]struct {
+		a             FetchResponse
+		from          int64
+		told, certain bool
+	}{
+		"a failover":               {FetchResponse{Diverging: &EpochEnd{2, 40}}, none, false, false},
+		"one after an old loss":    {FetchResponse{Diverging: &EpochEnd{2, 40}, Break: known}, none, false, false},
+		"retention":                {FetchResponse{Failure: OutOfRange, LogStart: 70}, none, false, false},
+		"a trim to its end":        {FetchResponse{Diverging: &EpochEnd{-1, 50}}, none, false, false},
+		"committed records":        {FetchResponse{Diverging: &EpochEnd{2, 20}}, 20, true, true},
+		"those of a compacted log": {FetchResponse{Diverging: &EpochEnd{2, 20}, Removals: Removals{Below: 25}}, 20, true, true},
+		"an empty leader":          {FetchResponse{Diverging: &EpochEnd{-1, 0}}, 10, true, true},
+		"a leader that lost some":  {FetchResponse{Diverging: &EpochEnd{2, 40}, Break: shorter}, 40, true, false},
+		"and has deleted more":     {FetchResponse{Failure: OutOfRange, LogStart: 70, Break: shorter}, 40, true, false},
+		"a leader that cannot say": {FetchResponse{Diverging: &EpochEnd{2, 40}, Unverified: true}, 40, false, false},
+		"a repaired start":         {FetchResponse{Diverging: &EpochEnd{-1, 50}, Break: holes(0, 50)}, 10, true, true},
+		"a hole":                   {FetchResponse{Break: holes(22, 24)}, 22, true, true},
+		"a hole beyond its end":    {FetchResponse{Break: holes(60, 70)}, none, false, false},
+	} {
+		log, f := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{Break: known}}, Follower{Epoch: 9}
+		c.a.To = f.NextFetch(log)
+		got, want := f.HandleResponse(c.a, log, endOf).Keep, mark.Range{From: c.from, To: 50}
+		if c.from == none {
+			want = mark.Range{}
+		}
+		if got.Range != want || (got.Loss != mark.Loss{}) != c.told || got.Loss.Certain != c.certain {
+			t.Errorf("%s: keeps %+v", name, got)
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// This file carries out what packages mark and partition decide about lost records. Each step makes
+// the records and the loss durable before it removes their evidence.
+
+// LogEnd describes a replica's log for an election. It returns false if the log has no role yet,
+// because its epochs are checked only then.
+func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
+	p, err := s.ByID(topic, index)
+	if err != nil || p.Gone() {
+		return controller.LogEnd{}, false
+	}
+	if p.Offline() || p.log.Err() != nil {
+		last, known := s.dirs.FormerEnd(p.openRequest().TopicPartition)
+		return controller.LogEnd{Unservable: true, Former: known, Epoch: metadata.LeaderEpoch(last.Epoch), End: last.End}, true
+	}
+	m := p.log.Mark()
+	return controller.LogEnd{
+		Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End(), HighWatermark: p.log.HighWatermark(),
+		Causes: m.Causes, FirstHole: m.Holes.From,
+	}, true
+}
+
+// MarkBehind gives mark.Behind to a replica that is about to be elected.
+func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
+	p, err := s.ByID(topic, index)
+	if err != nil {
+		return err
+	}
+	if r := p.role.Load(); r.err != nil || r.leads { // a late request
+		return r.err
+	}
+	return p.log.ChangeMark(mark.Mark{Causes: mark.Behind}.Merge)
+}
+
+// settleMark ends the causes of a log that is about to lead, and tells of what is lost. If that
+// cannot be stored, the partition goes offline, because followers would drop the last copies.
+func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
+	if r := p.role.Load(); m.Leader != s.self || r.err != nil || p.awaitsArchive.Load() != nil ||
+		m.LeaderEpoch < r.meta.LeaderEpoch || p.log.Mark().Causes == 0 {
+		return
+	}
+	before := p.log.Mark()
+	next, losses := before.Lead(int32(m.LeaderEpoch), p.log.End(), len(m.ISR)+len(m.ELR) == 1)
+	var err error
+	for _, l := range losses {
+		err = errors.Join(err, s.tellLoss(p, l, ""))
+	}
+	if err == nil {
+		err = p.log.ChangeMark(func(mark.Mark) mark.Mark { return next })
+	}
+	switch {
+	case len(losses) == 0: // a mark that stays only costs the next start its proof
+	case err != nil:
+		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.index, "err", err)
+		p.reopenable.Store(true)
+		p.fail(p.offlineError(fmt.Errorf("store a loss of records: %w", err)))
+	case before.Causes&mark.Behind == 0 && s.countLoss != nil: // the election has counted those
+		s.countLoss()
+	}
+}
+
+func (s *Set) tellLoss(p *Partition, l mark.Loss, aside string) error {
+	s.logger.Error("records that were acknowledged may be lost", "topic", p.Topic(), "partition", p.index,
+		"from", l.From, "to", l.To, "cause", l.Why, "kept_in", aside)
+	return errors.Join(s.keepStrays(p), s.dirs.TellLoss(p.log, l, aside))
+}
+
+// keepStrays leaves it to a person to free what this broker has set aside of a partition. A topic
+// that allows unclean elections has accepted such losses, so its strays expire.
+func (s *Set) keepStrays(p *Partition) error {
+	if p.Settings().Topic.Replication.UncleanElection {
+		return nil
+	}
+	return s.dirs.KeepStrays(p.TopicID(), p.index)
+}
+
+// inheritBreak stores the leader's mark.Break in a follower's log.
+func (s *Set) inheritBreak(p *Partition, b mark.Break) error {
+	if b.Epoch <= p.log.Mark().Break.Epoch {
+		return nil
+	}
+	if err := s.keepStrays(p); err != nil { // a damaged log may have been set aside for this one
+		return err
+	}
+	return p.log.ChangeMark(mark.Mark{Break: b}.Merge)
+}
+
+// hasKept reports whether the follower may go on with its action. Otherwise it asks runKeeper for
+// the copy, which can take long, and the fetcher goes on with its other partitions.
+func (d *followedPartition) hasKept(k partition.Keep) bool {
+	if kept := d.kept.Load(); k.Empty() || kept != nil && *kept == k {
+		return true
+	}
+	all := d.f.all
+	all.mu.Lock()
+	all.mu.toKeep[d] = k
+	all.mu.Unlock()
+	d.p.hasLastCopy.Store(true)
+	tick.Wake(all.keep)
+	return false
+}
+
+// runKeeper copies the records aside that followers are about to drop, until ctx ends.
+func (a *fetchers) runKeeper(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-a.keep:
+		}
+		a.mu.Lock()
+		jobs := a.mu.toKeep
+		a.mu.toKeep = map[*followedPartition]partition.Keep{}
+		a.mu.Unlock()
+		for d, k := range jobs {
+			if err := a.keepAside(ctx, d, k); err != nil {
+				d.reportWriteResult(fmt.Errorf("it stops following until it can set aside offsets %d to %d, "+
+					"which its leader lacks: %w", k.From, k.To-1, err))
+			}
+		}
+	}
+}
+
+func (a *fetchers) keepAside(ctx context.Context, d *followedPartition, k partition.Keep) error {
+	p := d.p
+	if kept := d.kept.Load(); kept != nil && *kept == k || !p.isFollowerIn(d.machine.Epoch) || p.log.End() != k.To {
+		return nil // it was asked for twice
+	}
+	path, err := a.set.dirs.KeepAside(ctx, p.log, k.From)
+	if err != nil {
+		return err
+	}
+	if k.Loss != (mark.Loss{}) {
+		if err := a.set.tellLoss(p, k.Loss, path); err != nil {
+			return err
+		}
+	}
+	if k.Loss.Certain {
+		a.lost.Add(1)
+	}
+	p.hasLastCopy.Store(false)
+	d.kept.Store(&k)
+	return nil
+}

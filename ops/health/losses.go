@@ -1,0 +1,83 @@
+package health
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const recordsLostID = "records-lost"
+
+// namedLosses is how many losses of one topic and broker a finding describes.
+const namedLosses = 3
+
+// recordsLost makes a finding for each topic and broker. A past loss keeps no client from working,
+// so it is no reason for an unhealthy cluster.
+func recordsLost(s *Snapshot) (out []Finding) {
+	listed := map[int32]int{}
+	for _, a := range s.Logs {
+		listed[a.Broker] = len(a.Losses)
+		for rest := a.Losses; len(rest) > 0; {
+			n := 1
+			for n < len(rest) && rest[n].Topic == rest[0].Topic {
+				n++
+			}
+			out, rest = append(out, lossFinding(a.Broker, rest[:n])), rest[n:]
+		}
+	}
+	for _, m := range s.Members() {
+		if n := m.Node.Losses - listed[m.ID]; n > 0 {
+			out = append(out, Finding{
+				Severity: Critical, Subject: BrokerSubject(m.ID),
+				Evidence: fmt.Sprintf("broker %d has %s of lost records that nobody has dismissed",
+					m.ID, humanize.Count(n, "report")),
+				Fix: "`kctl partition dismiss-loss --all --dry-run` lists them",
+			})
+		}
+	}
+	return out
+}
+
+func lossFinding(broker int32, losses []private.LostRecords) Finding {
+	topic := losses[0].Topic
+	f := Finding{Severity: Critical, Subject: fmt.Sprintf("%s on broker %d", topic, broker), Topic: topic}
+	var texts []string
+	f.Fix = "write the records again, from their source, a backup or the broker's other disk"
+	for i, l := range losses {
+		if i < namedLosses {
+			texts = append(texts, DescribeLoss(l))
+		}
+		if l.Path != "" {
+			f.Fix = "docs/operations.md shows how to get the records out of a log that was set aside"
+		}
+	}
+	if more := len(losses) - len(texts); more > 0 {
+		texts = append(texts, fmt.Sprintf("%s lists %d more",
+			commandOn("`kctl partition dismiss-loss %s --dry-run`", topic), more))
+	}
+	f.Evidence = strings.Join(texts, "; ")
+	f.Fix += ". Then " + commandOn("`kctl partition dismiss-loss %s --yes`", topic) + " ends this finding"
+	return f
+}
+
+// DescribeLoss says in one clause what was lost, why and when, and where the records are kept.
+func DescribeLoss(l private.LostRecords) string {
+	verb, what := "may have lost", "records at unknown offsets"
+	if l.Certain {
+		verb = "has lost"
+	}
+	if l.To >= 0 {
+		what = fmt.Sprintf("records within offsets %d to %d", l.From, l.To-1)
+	} else if l.From >= 0 {
+		what = fmt.Sprintf("an unknown number of records from offset %d on", l.From)
+	}
+	text := fmt.Sprintf("%s-%d %s %s (noticed %s): %s", l.Topic, l.Partition, verb, what,
+		time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)
+	if l.Path != "" {
+		text += fmt.Sprintf(", which has kept them in %s (%s)", l.Path, humanize.Size(l.Bytes))
+	}
+	return text
+}

@@ -1,0 +1,31 @@
+package private
+
+// DismissLosses makes the answering broker forget losses that a person has seen. Releases up to
+// level 4 lack it.
+var DismissLosses = Method[DismissRequest, Losses]{10013}
+
+// DismissRequest names losses by their ids. It may name none.
+type DismissRequest struct {
+	IDs []string `json:"ids,omitempty"`
+}
+
+// Losses lists the losses that remain.
+type Losses struct {
+	Losses []LostRecords `json:"losses"`
+	Failure
+}
+
+// LostRecords describes committed records that a partition does not serve any more, or may not.
+type LostRecords struct {
+	ID        string `json:"id"`
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	From      int64  `json:"from"` // the first offset; -1: not known
+	To        int64  `json:"to"`   // one past the last offset; -1: not known
+	Certain   bool   `json:"certain"`
+	Reason    string `json:"reason"` // a full clause
+	AtMs      int64  `json:"at_ms"`  // when it was noticed, since 1970
+	// Path is the stray log that has the records, and Bytes its size. Path is empty without one.
+	Path  string `json:"path,omitempty"`
+	Bytes int64  `json:"bytes,omitempty"`
+}

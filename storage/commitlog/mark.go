@@ -1,0 +1,91 @@
+package commitlog
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// A log's mark is the name of an empty file, like a gapMark. So it needs no room, and a start finds
+// it in the listing that it reads anyway.
+
+var whole mark.Mark // shared by all logs without a mark
+
+// Mark returns what is known about records that the log lacks. It does not load the log.
+func (l *Log) Mark() mark.Mark {
+	if m := l.mark.Load(); m != nil {
+		return *m
+	}
+	return whole
+}
+
+// ChangeMark changes the log's mark durably. After an error the log has its old mark.
+func (l *Log) ChangeMark(change func(mark.Mark) mark.Mark) error {
+	if m := l.Mark(); change(m) == m {
+		return nil
+	}
+	if err := l.dir().stallError(); err != nil {
+		return err
+	}
+	l.writer.mu.Lock() // so that a move cannot switch directories meanwhile
+	defer l.writer.mu.Unlock()
+	if err := l.health.check(); err != nil { // another log may have the directory's name by now
+		return err
+	}
+	next := change(l.Mark())
+	err := ChangeMarkAtRest(l.fs(), l.path(), func(mark.Mark) mark.Mark { return next })
+	if err == nil {
+		l.mark.Store(&next)
+	}
+	return err
+}
+
+// loadMark takes the mark from the first listing of the log's directory.
+func (s *state) loadMark(entries []fs.DirEntry) {
+	if m, names := markIn(entries); len(names) > 0 {
+		s.mark.CompareAndSwap(nil, new(m))
+	}
+	s.mark.CompareAndSwap(nil, &whole)
+}
+
+// markIn returns the mark in a listing, and its files. An interrupted change leaves several.
+func markIn(entries []fs.DirEntry) (all mark.Mark, names []string) {
+	for _, e := range entries {
+		if m, ok := mark.ParseFileName(e.Name()); ok {
+			all, names = all.Merge(m), append(names, e.Name())
+		}
+	}
+	return all, names
+}
+
+// MarkAtRest returns the mark of a log that is not open.
+func MarkAtRest(fsys vfs.FS, dir string) (mark.Mark, error) {
+	entries, err := fsys.ReadDir(dir)
+	m, _ := markIn(entries)
+	return m, err
+}
+
+// ChangeMarkAtRest durably changes the mark of a log that is not open.
+func ChangeMarkAtRest(fsys vfs.FS, dir string, change func(mark.Mark) mark.Mark) error {
+	entries, err := fsys.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	m, old := markIn(entries)
+	next := change(m).FileName()
+	if next != "" {
+		if err := errors.Join(files.WriteUnsynced(fsys, filepath.Join(dir, next), nil), fsys.SyncDir(dir)); err != nil {
+			return err
+		}
+	}
+	for _, name := range old {
+		if name != next {
+			err = errors.Join(err, fsys.Remove(filepath.Join(dir, name)), fsys.SyncDir(dir))
+		}
+	}
+	return err
+}

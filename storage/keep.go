@@ -1,0 +1,78 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// KeepAside copies a log's records from an offset on into a stray, durably, and returns its path.
+// The stray expires unless KeepStrays follows. The log must not change meanwhile.
+//
+// The copy is made under the name of an unfinished move, which the next start would delete.
+func (d *Dirs) KeepAside(ctx context.Context, l *commitlog.Log, from int64) (string, error) {
+	s := d.table.slotOf(l)
+	if s == nil {
+		return "", commitlog.ErrReplaced
+	}
+	if stall := s.stall(); stall != nil {
+		return "", stall
+	}
+	dir, id := s.dir, s.nameOf(l, mark.Range{From: from})
+	path := filepath.Join(dir.path, files.AsideName(s.tp, id, files.SuffixStray))
+	if _, err := dir.fs.Stat(path); err == nil {
+		return path, dir.fs.SyncDir(dir.path)
+	}
+	unique, err := uuid.New(d.o.Rand)
+	if err != nil {
+		return "", err
+	}
+	tmp := filepath.Join(dir.path, files.AsideName(s.tp, unique, files.SuffixFuture))
+	if err = s.writeExcerpt(ctx, l, from, tmp); err == nil {
+		err = dir.fs.Rename(tmp, path)
+	}
+	if err != nil {
+		return "", errors.Join(err, dir.fs.RemoveAll(tmp))
+	}
+	dir.addStray(path, false)
+	return path, dir.fs.SyncDir(dir.path)
+}
+
+func (s *slot) writeExcerpt(ctx context.Context, l *commitlog.Log, from int64, to string) error {
+	x, err := commitlog.ExcerptFrom(l, from)
+	if err != nil {
+		return err
+	}
+	if room := s.dir.watch.budget.Load(); room < x.Bytes {
+		return &files.FullError{Dir: s.dir.path, Err: fmt.Errorf("%s must be freed", humanize.Size(x.Bytes-room))}
+	}
+	if err := s.dir.fs.MkdirAll(to, 0o755); err != nil {
+		return err
+	}
+	if err := files.WritePartitionMetadata(s.dir.fs, to, files.PartitionMetadata{TopicID: s.id}); err != nil {
+		return err
+	}
+	return x.Write(ctx, s.dir.fs, to)
+}
+
+// KeepStrays keeps all strays of a partition until a person frees them. Once the partition has lost
+// records, any of them may be the last copy.
+func (d *Dirs) KeepStrays(topic uuid.UUID, partition int32) (err error) {
+	for _, dir := range d.dirs {
+		for _, s := range dir.strays.of(topic, partition) {
+			if _, gone := dir.fs.Stat(s.Path); gone == nil {
+				err = errors.Join(err, files.WriteUnsynced(dir.fs, filepath.Join(s.Path, dirstate.KeepFile), nil),
+					dir.fs.SyncDir(s.Path))
+			}
+		}
+	}
+	return err
+}

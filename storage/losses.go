@@ -1,0 +1,162 @@
+package storage
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// lossesFile has a line of JSON for each loss that nobody has dismissed. It lies beside the
+// partitions and not in them, because a loss must outlive the move of a replica.
+const lossesFile = "karst.losses"
+
+// Loss is a mark.Loss of some partition, as it is stored.
+type Loss struct {
+	ID        string    `json:"id"`
+	Topic     string    `json:"topic"`
+	Partition int32     `json:"partition"`
+	From      int64     `json:"from"`
+	To        int64     `json:"to"`
+	Certain   bool      `json:"certain"`
+	Why       string    `json:"why"`
+	At        time.Time `json:"at"`
+	Aside     string    `json:"aside,omitempty"` // the name of the stray that was given the records
+}
+
+// lossList holds the losses of one log directory.
+type lossList struct {
+	writing sync.Mutex // held during I/O, which a reader must not wait for
+	mu      struct {
+		sync.Mutex
+		byID map[string]Loss
+	}
+}
+
+func (x *lossList) list() []Loss {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return slices.Collect(maps.Values(x.mu.byID))
+}
+
+func (x *lossList) change(edit func(map[string]Loss)) {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.mu.byID == nil {
+		x.mu.byID = map[string]Loss{}
+	}
+	edit(x.mu.byID)
+}
+
+// loadLosses skips a torn line: the evidence of a loss stays until its line is synced.
+func (dir *directory) loadLosses() error {
+	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, lossesFile))
+	for line := range bytes.Lines(text) {
+		var l Loss
+		if json.Unmarshal(line, &l) == nil {
+			dir.losses.change(func(all map[string]Loss) { all[l.ID] = l })
+		} else if len(bytes.TrimSpace(line)) > 0 {
+			dir.o.Logger.Warn("ignoring a damaged line", "dir", dir.path, "file", lossesFile, "line", string(line))
+		}
+	}
+	return err
+}
+
+// appendLine begins with the newline, which ends a line that was torn.
+func (l Loss) appendLine(text []byte) []byte {
+	line, _ := json.Marshal(l) // it has only strings, numbers and a time of the clock
+	return append(append(text, '\n'), line...)
+}
+
+// nameOf derives an id from some offsets of a log as it is now, so that a step which is repeated
+// after a crash leaves nothing twice.
+func (s *slot) nameOf(l *commitlog.Log, r mark.Range) uuid.UUID {
+	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, l.LastEpoch(), l.End(), r))
+	return uuid.UUID(sum[:])
+}
+
+// TellLoss stores a loss until DismissLosses. aside is the path that KeepAside has returned, or
+// empty. After an error, the loss is listed only in this run.
+func (d *Dirs) TellLoss(log *commitlog.Log, lost mark.Loss, aside string) error {
+	s := d.table.slotOf(log)
+	if s == nil {
+		return commitlog.ErrReplaced
+	}
+	dir, l := s.dir, Loss{
+		ID: s.nameOf(log, lost.Range).String(), Topic: s.tp.Topic, Partition: s.tp.Partition,
+		From: lost.From, To: lost.To, Certain: lost.Certain, Why: lost.Why, At: d.o.Wall().UTC(),
+	}
+	_, l.Aside = filepath.Split(aside)
+	add := func(all map[string]Loss) { all[l.ID] = l }
+	if stall := s.stall(); stall != nil {
+		dir.losses.change(add)
+		return stall
+	}
+	dir.losses.writing.Lock()
+	defer dir.losses.writing.Unlock()
+	dir.losses.change(add)
+	f, err := dir.fs.OpenFile(filepath.Join(dir.path, lossesFile), os.O_RDWR|os.O_CREATE, 0o644)
+	if err != nil {
+		return err
+	}
+	size, err := f.Size()
+	if err == nil {
+		_, err = f.WriteAt(l.appendLine(nil), size)
+	}
+	return errors.Join(err, f.Sync(), f.Close(), dir.fs.SyncDir(dir.path))
+}
+
+// Losses lists the losses that nobody has dismissed, in no order. It never waits for a disk.
+func (d *Dirs) Losses() (all []Loss) {
+	for _, dir := range d.dirs {
+		all = append(all, dir.losses.list()...)
+	}
+	return all
+}
+
+// DismissLosses durably forgets the losses with the given ids. It deletes no record.
+func (d *Dirs) DismissLosses(ids []string) (err error) {
+	chosen := map[string]bool{}
+	for _, id := range ids {
+		chosen[id] = true
+	}
+	for _, dir := range d.dirs {
+		if slices.ContainsFunc(dir.losses.list(), func(l Loss) bool { return chosen[l.ID] }) {
+			err = errors.Join(err, dir.dismissLosses(chosen))
+		}
+	}
+	return err
+}
+
+func (dir *directory) dismissLosses(chosen map[string]bool) error {
+	if stall := dir.watch.stalled.Load(); stall != nil {
+		return stall
+	}
+	dir.losses.writing.Lock()
+	defer dir.losses.writing.Unlock()
+	var text []byte
+	for _, l := range dir.losses.list() {
+		if !chosen[l.ID] {
+			text = l.appendLine(text)
+		}
+	}
+	if err := dir.writeRootFile(lossesFile, text); err != nil {
+		return err
+	}
+	dir.losses.change(func(all map[string]Loss) {
+		maps.DeleteFunc(all, func(id string, _ Loss) bool { return chosen[id] })
+	})
+	return nil
+}

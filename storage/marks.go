@@ -1,0 +1,120 @@
+package storage
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// What a start learns about a whole log directory becomes a mark on each of its logs, before any is
+// opened. The evidence stays until ConfirmStart, so a start that is interrupted marks them again.
+
+// markLogs marks the logs that were found in the directory.
+func (dir *directory) markLogs() error {
+	var all mark.Causes
+	if dir.missedRegisteredRun() {
+		all = mark.OlderDisk
+	} else if len(dir.doubts.List()) == 0 {
+		return nil
+	}
+	slots := dir.table.slotsOf(dir)
+	errs := make([]error, len(slots))
+	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
+		s := slots[i]
+		m := mark.Mark{Causes: all | dir.doubts.CausesFor(s.tp)}
+		if !s.hint.Missing {
+			errs[i] = commitlog.ChangeMarkAtRest(dir.fs, s.path(), m.Merge)
+		} else if !m.Causes.KeepsEnd() {
+			s.hint.Ends = nil // see FormerEnd
+		}
+	})
+	return errors.Join(errs...)
+}
+
+// missedRegisteredRun reports whether the broker has written its logs somewhere else since it last
+// used this directory.
+func (dir *directory) missedRegisteredRun() bool {
+	if dir.o.Registered.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.Registered) {
+		return false
+	}
+	_, err := dir.o.FS.Stat(dir.absenceNote())
+	return err != nil
+}
+
+// absenceNote is an empty file in the data directory. It says that the broker has run while this
+// log directory was offline, so that none of its logs was written.
+func (dir *directory) absenceNote() string {
+	return filepath.Join(dir.o.DataDir, fmt.Sprintf("karst.offline-%08x", files.Checksum([]byte(dir.key))))
+}
+
+// noteAbsence brings the absenceNote up to date with this run.
+func (dir *directory) noteAbsence() (err error) {
+	switch {
+	case dir.o.DataDir == "":
+		return nil
+	case dir.scanned:
+		err = dir.o.FS.Remove(dir.absenceNote())
+	default:
+		err = files.WriteUnsynced(dir.o.FS, dir.absenceNote(), nil)
+	}
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return errors.Join(err, dir.o.FS.SyncDir(dir.o.DataDir))
+}
+
+// owedMarks remembers OpenRequest.IfMissing until the log is open, which may take several attempts.
+type owedMarks struct {
+	sync.Mutex
+	of map[replicaID]mark.Causes
+}
+
+type replicaID struct {
+	topic     uuid.UUID
+	partition int32
+}
+
+// markIfCreated gives a new log the mark that this request or an earlier one has asked for.
+func (d *Dirs) markIfCreated(j *openJob) {
+	id, owed := replicaID{j.r.TopicID, j.r.Partition}, &d.owed
+	owed.Lock()
+	causes := j.r.IfMissing | owed.of[id]
+	delete(owed.of, id)
+	owed.Unlock()
+	if d.unaccounted[j.r.TopicPartition] && !j.r.New {
+		causes |= mark.Suspect
+	}
+	if j.err == nil && j.slot.hint.Created {
+		j.err = j.log.ChangeMark(mark.Mark{Causes: causes}.Merge)
+	}
+	if j.err != nil && causes != 0 {
+		owed.Lock()
+		defer owed.Unlock()
+		owed.of[id] = causes
+	}
+}
+
+// FormerEnd returns where a log that cannot be opened ended when it was last whole. It returns
+// false unless a clean stop has recorded that.
+func (d *Dirs) FormerEnd(tp files.TopicPartition) (commitlog.EpochEnd, bool) {
+	s, err := d.table.acquire(tp)
+	if err != nil {
+		return commitlog.EpochEnd{}, false
+	}
+	defer d.table.release(s)
+	if s.log != nil || s.hint.Ends == nil || s.stall() != nil {
+		return commitlog.EpochEnd{}, false
+	}
+	m, err := commitlog.MarkAtRest(s.dir.fs, s.path())
+	return commitlog.EpochEnd{Epoch: s.hint.Ends.Epoch, End: s.hint.Ends.End},
+		s.hint.Missing || err == nil && m.Causes.KeepsEnd()
+}
