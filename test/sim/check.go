@@ -27,6 +27,9 @@ type truth struct {
 	losses  int                  // number of unavoidable data losses
 	lostIn  metadata.LeaderEpoch // of the leader that showed the last one
 
+	exposed bool // some loss was excused
+	told    bool // a broker has told of a loss
+
 	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
 	recopied recopied
 
@@ -185,7 +188,7 @@ func (w *World) checkLeader(r *replica) {
 	w.checkAppend(r)
 	t := w.truthOf(r.part)
 	topic, ok := w.newest().TopicByID(r.part.topic)
-	if !ok || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
+	if !ok || w.ledger != nil || topic.Partitions[r.part.index].LeaderEpoch > r.view.LeaderEpoch {
 		return // its image is old: nobody follows it
 	}
 	if t.unclean > max(t.epoch, 0) {
@@ -330,7 +333,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 			continue
 		}
 		t := w.truthOf(p)
-		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.kept.doubts) {
+		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.inDoubt()) {
 			continue // committed records were synced
 		}
 		if c := w.copies[p]; c != nil {
@@ -360,7 +363,7 @@ func (w *World) excuse(p part, m *metadata.Partition) {
 }
 
 func (w *World) lose(p part, t *truth, keep int64) {
-	keep = max(keep, t.archived)
+	keep, t.exposed = max(keep, t.archived), true
 	w.logf("%s-%d: may lose what is at %d and above, committed is %d", p.name, p.index, keep, len(t.recs))
 	t.firm = min(t.firm, keep)
 	for _, x := range t.recs[min(keep, int64(len(t.recs))):] {

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // Each broker compacts its own replicas with the real compactor, at its own times and by its own
@@ -74,6 +75,7 @@ func (r *replica) recopy() {
 	n.w.recopies++
 	n.w.checkRecopy(r)
 	n.drop(r)
+	n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
 	n.imageChanged()
 	if r := n.replicas[r.part]; r != nil {
 		r.tail = partition.UnverifiedTail()

@@ -142,7 +142,7 @@ func (b *activeController) alter(changes []metadata.PartitionChange) {
 func (b *activeController) recover() {
 	for t := range b.n.image.Topics() {
 		for i := range t.Partitions {
-			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(p) && b.n.w.chance(0.3) {
+			if p := &t.Partitions[i]; b.n.view().NeedsRecovery(t, p) && b.n.w.chance(0.3) {
 				b.collect(t, int32(i), p.Replicas)
 			}
 		}
@@ -156,10 +156,8 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 		m := b.n.w.nodeByID(id)
 		b.n.w.net.request(b.n.conn(m, toControl), func() {
 			m.deliver(func() {
-				end := controller.LogEnd{Replica: m.self(), Unservable: m.kept.unservable[p]}
-				if r := m.replicas[p]; r != nil {
-					end.Epoch, end.End = metadata.LeaderEpoch(r.log.LastEpoch()), r.log.End()
-				} else if !end.Unservable {
+				end, ok := m.logEnd(p)
+				if !ok {
 					return
 				}
 				m.w.net.send(m.conn(b.n, toControl), func() {
@@ -173,20 +171,41 @@ func (b *activeController) collect(t *metadata.Topic, index int32, from []metada
 	}
 }
 
-// operate plays an operator's last resort: an unclean election for a partition whose last replicas came back empty.
+// operate plays an operator who does not wait: it elects a leader for a partition whose last
+// replicas came back without their records, and repairs a log that no other can replace.
 func (w *World) operate() {
 	if l := w.raft.leader; l != nil && l.controller != nil && !l.controller.fixing {
-		for t := range l.image.Topics() {
-			for i := range t.Partitions {
-				c, err := l.view().ElectLeader(controller.Partition{Topic: t.Name, Partition: int32(i)}, true)
-				if err == nil && t.Partitions[i].Unproven {
-					w.logf("operator: unclean leader %d of %s-%d", c.Leader, t.Name, i)
-					l.controller.alter([]metadata.PartitionChange{c})
-				}
+		for _, p := range w.parts {
+			if t, ok := l.image.TopicByID(p.topic); ok && l.up { // a repair may have stopped it
+				l.controller.forceElection(p, &t.Partitions[p.index])
 			}
 		}
 	}
 	w.after(time.Second, w.operate)
+}
+
+func (b *activeController) forceElection(p part, m *metadata.Partition) {
+	w := b.n.w
+	if !m.Unproven && (w.ledger == nil || m.Leader == metadata.NoBroker) {
+		return
+	}
+	var ends []controller.LogEnd
+	for _, id := range m.Replicas {
+		if end, ok := w.nodeByID(id).logEnd(p); ok && w.nodeByID(id).up {
+			ends = append(ends, end)
+		}
+	}
+	switch c, err := b.n.view().ElectLongest(controller.Partition{Topic: p.name, Partition: p.index}, ends); {
+	case len(ends) == 0:
+	case err == nil:
+		w.logf("operator: unclean leader %d of %s-%d", c.Leader, p.name, p.index)
+		w.truthOf(p).exposed = true
+		w.nodeByID(c.Leader).markBehind(p)
+		b.alter([]metadata.PartitionChange{c})
+	case w.ledger != nil && controller.Longest(ends) == nil:
+		n := w.nodeByID(ends[0].Replica.Broker)
+		w.chaos.stop(n, func() { n.stop(); n.repairMissing(p) })
+	}
 }
 
 // reassign moves a partition to other brokers, or gives up a move that is in progress.
@@ -240,9 +259,16 @@ func (b *activeController) decide(id uuid.UUID, index int32, ends []controller.L
 	if b.n.controller != b || !ok {
 		return
 	}
-	if c, ok := b.n.view().Recover(t, index, ends); ok {
+	// The wait for absent replicas is longer than these worlds, so it is over in half of them.
+	if c, ok := b.n.view().Recover(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentWait); ok {
+		if leader := b.n.w.nodeByID(c.Leader); c.Behind {
+			if !leader.up {
+				return
+			}
+			leader.markBehind(part{id, t.Name, index})
+		}
 		b.n.w.logf("controller %d recovers %s-%d with leader %d", b.n.id, t.Name, index, c.Leader)
-		b.alter([]metadata.PartitionChange{c})
+		b.alter([]metadata.PartitionChange{c.PartitionChange})
 	}
 }
 
@@ -266,6 +292,13 @@ func (n *node) register(proof metadata.Proof) {
 	c := metadata.RegisterBroker{
 		Broker: metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.rack},
 		Starts: slices.Clone(n.kept.starts), Proof: proof,
+	}
+	if v := (controller.View{Image: n.w.newest(), Self: n.id}); len(n.replicas) == 0 { // as after a barrier
+		causes, lacks := n.markLogs(v.Image)
+		c.Starts = v.StartsToRegister(c.Starts, lacks)
+		if causes != 0 {
+			c.Proof = metadata.ProofNone
+		}
 	}
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
@@ -364,6 +397,9 @@ func (n *node) proposeISR(p part, x *partition.Proposal, done func(partition.Out
 	if err != nil {
 		n.later(0, func() { done(partition.Refused) })
 		return
+	}
+	if to := c.Changes[0]; to.Kind == metadata.ChangeUnclean {
+		n.w.nodeByID(to.Leader).markBehind(p)
 	}
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		switch {

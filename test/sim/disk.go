@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // damage kills all brokers and damages one replica of a partition whose three or more replicas are in sync. Nothing that
@@ -39,7 +40,7 @@ func (w injector) damage() {
 		n.inspectDisk(true)
 	})
 	t := w.truthOf(p)
-	t.damaged[n], t.victim = true, n
+	t.damaged[n], t.victim, w.diskHarmed = true, n, true
 	for _, other := range w.nodes {
 		w.stop(other, other.crash)
 	}
@@ -49,7 +50,7 @@ func (w injector) damage() {
 // One broker is damaged at a time: doubts about any log cost a broker its place in all partitions.
 func (w injector) victim(p part) *replica {
 	if slices.ContainsFunc(w.parts, func(q part) bool { return w.exists(q) && w.truthOf(q).victim != nil }) ||
-		slices.ContainsFunc(w.nodes, func(n *node) bool { return n.kept.doubts }) {
+		slices.ContainsFunc(w.nodes, (*node).inDoubt) {
 		return nil
 	}
 	topic, ok := w.newest().TopicByID(p.topic)
@@ -217,6 +218,7 @@ func (n *node) resign() {
 		case m.Leader != metadata.NoBroker:
 			n.w.logf("broker %d copies %s-%d anew", n.id, p.name, p.index)
 			n.removeLog(p)
+			n.markAtRest(p, mark.Mark{Causes: mark.Recopied})
 			n.imageChanged()
 		}
 	}
@@ -228,6 +230,8 @@ func (n *node) resign() {
 func (n *node) removeLog(p part) {
 	delete(n.kept.points, p)
 	delete(n.kept.unservable, p)
+	delete(n.kept.formerEnds, p)
+	delete(n.left, p)
 	if err := errors.Join(n.leaveJournal(p), n.disk.RemoveAll(n.dirOf(p)), n.disk.SyncDir(logDir)); err != nil {
 		n.w.fail("broker %d: remove %s-%d: %v", n.id, p.name, p.index, err)
 	}

@@ -54,6 +54,12 @@ const (
 	LostPackets Fault = "lost-packets" // on all links of one broker
 	SlowDisk    Fault = "slow-disk"
 
+	EmptyDisk   Fault = "empty-disk" // see injector.worsen
+	OlderDisk   Fault = "older-disk"
+	MissingLog  Fault = "missing-log"
+	RepairedLog Fault = "repaired-log"
+	Snapshot    Fault = "snapshot" // of all disks, for OlderDisk
+
 	SourceTrim     Fault = "source-trim"     // the source deletes records
 	SourceTruncate Fault = "source-truncate" // an unclean election there
 	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
@@ -122,6 +128,8 @@ func (w injector) inflict(f Fault) {
 		w.disturbSource(f)
 	case ClosedPort, CutLinks, LostPackets, SlowDisk:
 		w.halfBreak(f, n)
+	case EmptyDisk, OlderDisk, MissingLog, RepairedLog, Snapshot:
+		w.worsen(f, n)
 	case Usurp:
 		w.usurp(n)
 	case Away:

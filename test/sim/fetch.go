@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // parkedFetch waits at a leader for something new.
@@ -43,7 +44,7 @@ func (r *replica) park(again func()) {
 // fetch sends the follower's next request to the leader.
 func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
-	if f == nil || leader == nil || r.inFlight != 0 || r.busy || r.n.w.now < r.n.fetchesFrom {
+	if f == nil || leader == nil || r.inFlight != 0 || r.busy || r.n.w.now < r.n.fetchesFrom || r.log.Mark().HasHoles() {
 		return
 	}
 	for !r.begun {
@@ -105,6 +106,7 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
 	a, effects := r.leader.Serve(x, q, log, r.n.mono())
 	r.act(effects)
+	a.Break, a.LogStart = r.log.Mark().Break, r.log.Start()
 	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
 	if a.Failure != partition.None || a.Diverging != nil {
 		reply(a, nil)
@@ -137,6 +139,7 @@ func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
+	r.keepAside(action.Keep)
 	if action.Kind == partition.Recopy {
 		r.recopy()
 		return
@@ -161,6 +164,7 @@ func (r *replica) do(a partition.Action, p []byte) {
 	var err error
 	switch a.Kind {
 	case partition.Append:
+		r.changeMark(mark.Mark{Break: a.Break}.Merge)
 		err = r.log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version)
 		if err == nil && len(p) > 0 {
 			if _, err = r.log.AppendAsFollower(epoch, p); err == nil {
@@ -172,8 +176,9 @@ func (r *replica) do(a partition.Action, p []byte) {
 		if err == nil && (r.fsync && len(p) > 0 || joins) {
 			r.requestSync()
 		}
-		if err == nil {
+		if err == nil && r.follower.CaughtUp(a, len(p), r.state()) {
 			r.follower.Copied(a, len(p), r.state(), &r.tail)
+			r.changeMark(mark.Mark.CaughtUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
 		if err == nil && a.LogStart > r.log.Start() {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -71,9 +72,11 @@ type kept struct {
 	boot       uuid.UUID   // under which the last start was written
 	clean      bool        // the last stop was clean
 	broken     bool        // since the confirmed start, what was not synced may have been lost
-	doubts     bool        // since the confirmed start, recovery found signs of loss
+	doubts     bool        // since the confirmed start, a sync or the opening of a log has failed
 	points     map[part]checkpoint
-	unservable map[part]bool // logs that are known to be damaged
+	unservable map[part]bool               // logs that are known to be damaged
+	formerEnds map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
+	aside      []int64                     // the values in its strays
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
@@ -115,7 +118,7 @@ func newNode(w *World, host int) *node {
 
 // format is an empty disk.
 func (n *node) format() {
-	n.kept = kept{points: map[part]checkpoint{}, unservable: map[part]bool{}}
+	n.kept = kept{points: map[part]checkpoint{}, unservable: map[part]bool{}, formerEnds: map[part]partition.EpochEnd{}}
 	if err := cmp.Or(n.disk.MkdirAll(logDir, 0o755), n.disk.SyncDir("/")); err != nil {
 		panic(err)
 	}
@@ -232,7 +235,7 @@ func (n *node) wipe() {
 	n.disk = vfs.NewMem(n.w.rng.Uint64())
 	n.format()
 	n.boot = n.w.newID()
-	n.left = nil
+	n.left, n.w.diskHarmed = nil, true
 	n.wiped = n.wiped || n.voter
 	n.voter, n.stored = false, 0
 	n.w.afterLoss(n, true)
@@ -309,6 +312,7 @@ func (n *node) flush() {
 func (n *node) tick() {
 	for _, r := range n.sorted() {
 		r.tick()
+		r.replaceRepaired()
 	}
 	n.resign()
 	if n.w.o.TxnProducers > 0 && n.w.chance(0.4) {

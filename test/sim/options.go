@@ -29,6 +29,7 @@ type Options struct {
 	FetchBytes           int           // of a follower
 	SegmentBytes         int32
 	Journal              bool // small syncs go to the brokers' journals
+	WorseDisks           bool // see worse_disks.go
 
 	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
 	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
@@ -54,6 +55,7 @@ const (
 	StoreSeeds       = 8_000_000 // not with a source
 	JournalSeeds     = 16_000_000
 	ZoneSeeds        = 32_000_000
+	DiskSeeds        = 64_000_000 // with no other feature
 )
 
 // Draw makes the options of a seed.
@@ -89,6 +91,25 @@ func Draw(seed uint64) Options {
 	}
 	if seed/ZoneSeeds%2 == 1 {
 		o = o.WithZones()
+	}
+	if seed/DiskSeeds%2 == 1 {
+		o = o.WithWorseDisks()
+	}
+	return o
+}
+
+// WithWorseDisks gives disks back empty, older, with a partition missing, or repaired, between
+// restarts. The seed chooses among all sizes of up to three replicas.
+func (o Options) WithWorseDisks() Options {
+	rng := rand.New(rand.NewPCG(o.Seed, 7))
+	size := [][2]int{{1, 1}, {2, 1}, {2, 2}, {3, 1}, {3, 2}, {3, 3}, {3, 1}}[o.Seed%7]
+	o.Topics = []TopicOptions{{Partitions: 2, Replicas: size[0], MinInsync: size[1]}}
+	o.WorseDisks, o.SafeClients, o.Consumers, o.Producers = true, true, 0, 1
+	o.Brokers, o.Pace = []int{3, 5, 5}[rng.IntN(3)], time.Duration(20+rng.IntN(500))*time.Millisecond
+	o.Chaos, o.FaultEvery = 12*time.Second, time.Duration(500+rng.IntN(1500))*time.Millisecond
+	o.Faults = []Fault{Kill, KillAll, Restart, Isolate, Snapshot}
+	for range 4 {
+		o.Faults = append(o.Faults, []Fault{EmptyDisk, OlderDisk, OlderDisk, MissingLog, RepairedLog}[rng.IntN(5)])
 	}
 	return o
 }

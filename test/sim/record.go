@@ -187,7 +187,7 @@ func (r *replica) remember(p []byte) error {
 // fillGap takes the offsets that compaction has removed, up to end, for the committed ones. So the
 // checks of replication see only what is there; checkTables finds what should be there and is not.
 func (r *replica) fillGap(end int64) {
-	if !r.log.Config().Compact {
+	if !r.log.Config().Compact && r.n.w.ledger == nil { // a repair leaves gaps too
 		return
 	}
 	committed := r.n.w.truthOf(r.part).recs

@@ -91,7 +91,6 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 		SameBoot: sameBoot, Tracked: true,
 		Cache: n.cache, Full: &n.full, Stalled: &n.diskStall, Wall: n.wall, BeforeTruncate: lower,
 		LeaveJournal: func(*commitlog.Log) error { return n.leaveJournal(p) },
-		OnDoubt:      func(string) error { n.kept.doubts = true; return nil },
 		Offline:      func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})
 	if err != nil {
@@ -126,7 +125,7 @@ func (r *replica) state() partition.LogState {
 		Start: r.log.Start(), End: r.log.End(), HighWatermark: r.log.HighWatermark(), LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()),
 		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
 		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
-		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(),
+		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
 	}
 }
 
@@ -173,6 +172,7 @@ func (r *replica) newRole() {
 func (r *replica) lead() {
 	r.n.w.logf("%s leads epoch %d, end %d, hw %d, isr %v", r, r.view.LeaderEpoch, r.log.End(), r.log.HighWatermark(), r.view.ISR)
 	r.sayOpenTransactions()
+	r.settleMark()
 	l, effects := partition.NewLeader(partition.LeaderOptions{
 		Self: r.n.self(), View: r.view,
 		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
@@ -206,6 +206,8 @@ func (r *replica) setHighWatermark(hw int64) {
 	r.log.SetHighWatermark(hw)
 	switch after, c := r.log.HighWatermark(), r.n.w.copies[r.part]; {
 	case after <= before:
+	case r.n.w.ledger != nil:
+		r.n.w.ledger.noteCommitted(r, before, after)
 	case c != nil:
 		c.checkCommitted(r, before, after)
 	default:

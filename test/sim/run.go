@@ -62,7 +62,9 @@ func (w *World) runClients(until time.Duration) {
 	if w.failure == nil && w.store != nil {
 		w.store.settleDown()
 	}
-	if w.failure == nil {
+	if w.failure == nil && w.ledger != nil {
+		w.ledger.judge(w)
+	} else if w.failure == nil {
 		w.judge()
 	}
 }
@@ -76,6 +78,9 @@ func newWorld(o Options, say io.Writer) *World {
 	}
 	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
+	if o.WorseDisks {
+		w.ledger = newLedger()
+	}
 	if o.Store != nil {
 		w.store = newStore(w)
 	}
@@ -129,6 +134,9 @@ func (w *World) begin() {
 		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
 	w.o.Chaos += w.now
+	if w.ledger != nil && w.chance(0.3) {
+		w.operate()
+	}
 	if len(w.o.Faults) > 0 {
 		w.after(w.between(0, w.o.FaultEvery), w.chaos.nextFault)
 	}

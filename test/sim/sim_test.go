@@ -55,7 +55,7 @@ func TestSimulation(t *testing.T) {
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
 			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
-			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i)
+			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskSeeds+*first+i)
 		}
 	}
 	for i := range uint64(n / 3) {
@@ -222,4 +222,9 @@ func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
 		o.SafeClients = true
 		return o
 	})
+}
+
+// TestDisksThatComeBackWorse: no replica deletes a committed record, and no known loss goes untold.
+func TestDisksThatComeBackWorse(t *testing.T) {
+	biased(t, 150**more, func(o Options) Options { return o.WithWorseDisks() })
 }

@@ -8,6 +8,7 @@
 // In others the topics are copies of a source (source.go); copy_check.go has their invariants.
 // Others have a store, and tier or back up their topics; archive_check.go has theirs.
 // Worlds with racks also choose their voters and find impaired brokers (impaired.go).
+// Where disks come back empty, older or repaired, worse_disks.go has the only rule.
 //
 // Nothing here knows the real time or starts a goroutine, so a seed replays bit for bit.
 package sim
@@ -61,6 +62,9 @@ type World struct {
 	copies               map[part]*copyTruth // in a world with a source
 	rewinds, comparisons int64
 	store                *store // nil without one
+
+	ledger     *ledger // in a world whose disks come back worse
+	diskHarmed bool
 
 	verdicts int64                            // how often a controller has changed its mind on what is impaired
 	onAck    func(p part, took time.Duration) // may be nil
