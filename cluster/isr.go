@@ -19,23 +19,21 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 	errs := make([]error, len(changes))
 	all := metadata.AlterPartitions{Broker: self.Broker, Incarnation: self.Incarnation}
 	var at []int
-	behind := map[controller.Partition]metadata.BrokerID{}
+	unmarked := m.markSuccessors(ctx, view, changes)
 	for i, ch := range changes {
 		cmd, err := view.ChangeISR(self, ch)
+		if unmarked[i] {
+			err = &metadata.IneligibleReplicaError{Broker: ch.Successor.Broker, Reason: "not reachable"}
+		}
 		if err != nil {
 			errs[i] = err
 			continue
 		}
 		all.Changes, at = append(all.Changes, cmd.Changes...), append(at, i)
-		if c := &cmd.Changes[0]; c.Kind == metadata.ChangeUnclean {
-			t, _ := view.Image.TopicByID(c.TopicID)
-			behind[controller.Partition{Topic: t.Name, Partition: c.Partition}] = c.Leader
-		}
 	}
 	if len(at) == 0 {
 		return errs
 	}
-	m.metrics.unclean.Add(float64(len(m.markBehind(ctx, view.Image, behind))))
 	// Use one command: changing many partitions of a topic costs about as much as changing one.
 	err := m.o.Quorum.ProposeEach(ctx, []metadata.Command{all})[0]
 	im := m.Image()
@@ -46,6 +44,29 @@ func (m *Member) ChangeISR(ctx context.Context, changes []controller.ISRChange) 
 		}
 	}
 	return errs
+}
+
+// markSuccessors gives mark.Behind to the successors that were not in sync. It returns the indexes
+// of the changes for which that has failed.
+func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes []controller.ISRChange) map[int]bool {
+	self := metadata.Member{Broker: m.o.BrokerID}
+	behind, index := map[controller.Partition]metadata.BrokerID{}, map[controller.Partition]int{}
+	for i, ch := range changes {
+		if ch.Successor == nil {
+			continue
+		}
+		if cmd, err := v.ChangeISR(self, ch); err == nil && cmd.Changes[0].Kind == metadata.ChangeUnclean {
+			t, _ := v.Image.TopicByID(ch.TopicID)
+			name := controller.Partition{Topic: t.Name, Partition: ch.Partition}
+			behind[name], index[name] = ch.Successor.Broker, i
+		}
+	}
+	marked, failed := m.markBehind(ctx, v.Image, behind), map[int]bool{}
+	m.metrics.unclean.Add(float64(len(marked)))
+	for name, i := range index {
+		failed[i] = len(marked[name]) == 0
+	}
+	return failed
 }
 
 // epochsChanged reports whether a partition has changed since the proposal, in which case the

@@ -151,6 +151,7 @@ func (a *fetchers) keepAside(ctx context.Context, d *followedPartition, k partit
 	}
 	if k.Loss.Certain {
 		a.lost.Add(1)
+		a.set.logger.Error("follower has set aside committed records that its leader lacks", "dir", path)
 	}
 	p.hasLastCopy.Store(false)
 	d.kept.Store(&k)

@@ -184,9 +184,10 @@ func Causes(found []Finding) (n int) {
 
 // Outages are the findings about brokers that are down or impaired and about bad links, with their
 // consequences.
+// Losses that nobody has dismissed come with them.
 func Outages(c Cluster) []Finding {
 	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool {
-		return !f.root && (f.Cause == "" || !f.unhealthy)
+		return !f.root && f.ID != recordsLostID && (f.Cause == "" || !f.unhealthy)
 	})
 }
 

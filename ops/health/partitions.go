@@ -77,7 +77,8 @@ func leaderless(s *Snapshot) []Finding {
 		}
 		f.ownFix = !slices.ContainsFunc(f.brokers, s.isImpaired)
 		if s.Controller >= 0 && !slices.ContainsFunc(f.brokers, func(id int32) bool { return !s.alive(id) }) {
-			f.Fix = "all their brokers run, but none is known to have every committed record; " +
+			f.Fix = "all their brokers run, but none is known to have every committed record. If one was started " +
+				"without its disk, restart it with that disk; otherwise " +
 				commandOn("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
 		}
 		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.brokerAnswers) {

@@ -154,6 +154,17 @@ func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow,
 	return results, fault.Kafka(resp.ErrorCode, nil)
 }
 
+// ElectionNeedless returns the test for partitions that an election would leave as they are.
+func ElectionNeedless(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow) func(PartitionRow) bool {
+	if how == kadm.ElectPreferredReplica {
+		return PartitionRow.Preferred
+	}
+	cluster, _ := c.Survey(ctx) // Kafka has no such survey, and replaces no leader
+	return func(p PartitionRow) bool {
+		return p.Leader >= 0 && (len(p.ISR) > 1 || len(p.Replicas) == 1 || cluster.Nodes[p.Leader].OfflineReplicas == 0)
+	}
+}
+
 // ChosenPartitions returns the selected partitions, or all if the selection is empty.
 func ChosenPartitions(ctx context.Context, c ops.Client, only map[string][]int32) ([]PartitionRow, error) {
 	topics, err := c.Topics(ctx, slices.Sorted(maps.Keys(only)), true)

@@ -60,6 +60,14 @@ func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 		late.sendOffset(late.name, 5)
 		all := append(s.bothOrders(func(*transactor) {}), late)
 		s.cycle()
+		for _, m := range s.machines { // a clean restart must not make a broker forget the cut
+			m.stop(nil)
+			<-m.ended
+			if m.unplug != nil {
+				m.unplug()
+			}
+			s.boot(m)
+		}
 		late.write("a") // only now it has a synced partition
 		for _, x := range all {
 			want := map[bool]error{false: kerr.UnknownProducerID, true: kerr.TransactionAbortable}[x.bumps]

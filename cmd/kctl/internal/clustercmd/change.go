@@ -125,6 +125,7 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	if c.Bool("status") || c.Bool("cancel") {
 		return showOrCancel(l, c, id, ask)
 	}
+	brokerops.WarnOfLeftBehind(ctx, l.Ops(), sn, id)
 	p, err := ask(private.DecommissionRequest{DryRun: true})
 	switch {
 	case err != nil:

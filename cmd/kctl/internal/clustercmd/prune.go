@@ -50,7 +50,7 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 			"kctl broker prune 2 --dry-run",
 			"kctl broker prune 2 orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.BoolFlag{Name: "kept", Usage: "also those that hold a karst.keep file, as an import leaves them"},
+			&cli.BoolFlag{Name: "kept", Usage: "also those that hold a karst.keep file, as a loss or an import leaves them"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, prune),
 	})

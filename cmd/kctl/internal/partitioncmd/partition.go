@@ -28,6 +28,7 @@ func Command(s *ui.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			partitionListCommand(s),
 			partitionElectCommand(s),
+			partitionDismissLossCommand(s),
 			partitionReassignCommand(s),
 			partitionRebalanceCommand(s),
 		},
@@ -157,7 +158,7 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			"kctl partition elect --unclean orders:1"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "preferred", Usage: "the first replica of each partition, if it is in sync (the default)"},
-			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica for partitions without a leader"},
+			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica for partitions whose leader is gone or cannot serve"},
 			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, partitionElect),
@@ -165,9 +166,6 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 }
 
 func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
-	if c.Bool("all") == (c.Args().Len() > 0) {
-		return nil, exit.Usagef("give partitions as TOPIC or TOPIC:P,P, or --all")
-	}
 	how, kind := kadm.ElectPreferredReplica, "preferred"
 	if c.Bool("unclean") {
 		if c.Bool("preferred") {
@@ -175,7 +173,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 		}
 		how, kind = kadm.ElectLiveReplica, "unclean"
 	}
-	only, err := admin.ParseTopicPartitions(c.Args().Slice())
+	only, err := selectedPartitions(c)
 	if err != nil {
 		return nil, err
 	}
@@ -188,9 +186,7 @@ func partitionElect(s *ui.Session, c *cli.Context) ([]electionRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	needless := func(p partitionops.PartitionRow) bool {
-		return how == kadm.ElectPreferredReplica && p.Preferred() || how == kadm.ElectLiveReplica && p.Leader >= 0
-	}
+	needless := partitionops.ElectionNeedless(ctx, l.Ops(), how)
 	if len(only) == 0 {
 		chosen = slices.DeleteFunc(chosen, needless)
 	}

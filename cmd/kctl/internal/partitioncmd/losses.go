@@ -1,0 +1,100 @@
+package partitioncmd
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/partitionops"
+)
+
+type lossRow struct {
+	partitionops.Loss
+	status string
+}
+
+func lossColumns() []output.Column[lossRow] {
+	offset := func(n int64) any {
+		if n < 0 {
+			return nil
+		}
+		return n
+	}
+	return []output.Column[lossRow]{
+		{Key: "topic", Doc: "the topic", Value: func(r lossRow) any { return r.Topic }},
+		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(r lossRow) any { return r.Partition }},
+		{Key: "broker", Right: true, Doc: "the broker that tells of it", Value: func(r lossRow) any { return r.Broker }},
+		{Key: "first", Right: true, Doc: "first offset; null if unknown", Value: func(r lossRow) any { return offset(r.From) }},
+		{Key: "last", Right: true, Doc: "last offset; null if unknown", Value: func(r lossRow) any { return offset(r.To - 1) }},
+		{Key: "certain", Doc: "false if it may be that nothing was lost", Value: func(r lossRow) any { return r.Certain }},
+		{
+			Key: "noticed", Doc: "when the broker noticed it",
+			Value: func(r lossRow) any { return time.UnixMilli(r.AtMs).UTC().Format(time.RFC3339) },
+		},
+		{Key: "status", Doc: "done; planned with --dry-run; failed", Value: func(r lossRow) any { return r.status }},
+		{Key: "reason", Wide: true, Doc: "how it came about", Value: func(r lossRow) any { return r.Reason }},
+		{Key: "path", Wide: true, Doc: "the stray log with the records, or empty", Value: func(r lossRow) any { return r.Path }},
+	}
+}
+
+func partitionDismissLossCommand(s *ui.Session) *cli.Command {
+	return cmdline.Asks.Command(&cli.Command{
+		Name:      "dismiss-loss",
+		Usage:     "end the finding about records that a partition has lost",
+		ArgsUsage: "TOPIC[:P,P]... | --all",
+		Description: cmdline.Describe("The brokers tell of a loss until you dismiss it. This deletes no record: "+
+			"what a broker has set aside stays until `kctl broker prune --kept`.",
+			"kctl partition dismiss-loss --all --dry-run",
+			"kctl partition dismiss-loss orders:0"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, lossColumns(), dismissLosses),
+	})
+}
+
+// selectedPartitions returns the partitions of the arguments, or none for --all.
+func selectedPartitions(c *cli.Context) (map[string][]int32, error) {
+	if c.Bool("all") == (c.Args().Len() > 0) {
+		return nil, exit.Usagef("give partitions as TOPIC or TOPIC:P,P, or --all")
+	}
+	return admin.ParseTopicPartitions(c.Args().Slice())
+}
+
+func dismissLosses(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
+	only, err := selectedPartitions(c)
+	if err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutPing)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	sn, err := admin.TakeSnapshot(ctx, l)
+	if err != nil {
+		return nil, err
+	}
+	losses, err := partitionops.Losses(ctx, l.Ops(), sn, only)
+	if err != nil {
+		return nil, err
+	}
+	status, err := l.Run(c, partitionops.Dismissal(l.Ops(), losses))
+	if status == ops.Unchanged {
+		s.Say("no broker tells of such a loss")
+	}
+	for _, loss := range losses {
+		row := lossRow{loss, status}
+		if loss.Dismissed {
+			row.status = ops.Done
+		}
+		rows = append(rows, row)
+	}
+	return rows, err
+}

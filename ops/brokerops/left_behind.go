@@ -1,0 +1,36 @@
+package brokerops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// WarnOfLeftBehind names what waits for a person on a live broker, and would leave the cluster with
+// it: logs that it has set aside for good, and losses that nobody has dismissed.
+func WarnOfLeftBehind(ctx context.Context, c ops.Client, cluster health.Cluster, id int32) {
+	if _, live := cluster.Nodes[id]; !live {
+		return
+	}
+	logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	if err := cmp.Or(err, logs.Err()); err != nil {
+		c.Warn("it is unknown whether broker %d has set records aside: %s", id, fault.Text(err))
+	}
+	for _, s := range logs.Strays {
+		if s.Kept {
+			c.Warn("broker %d has set aside %s of %s, which may be the last copy and does not move: %s", id,
+				humanize.Size(s.Bytes), s.Topic, cmp.Or(s.Path, fmt.Sprintf("see `kctl broker prune %d --dry-run`", id)))
+		}
+	}
+	for _, l := range logs.Losses {
+		if l.Topic != private.Hidden {
+			c.Warn("this report leaves with broker %d: %s", id, health.DescribeLoss(l))
+		}
+	}
+}

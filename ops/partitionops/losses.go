@@ -1,0 +1,74 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Loss is a loss of records, with the broker that tells of it.
+type Loss struct {
+	private.LostRecords
+	Broker    int32
+	Dismissed bool
+}
+
+// Losses lists the losses of the selected partitions, or all if the selection is empty.
+func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[string][]int32) (all []Loss, _ error) {
+	for _, m := range cluster.Members() {
+		if !m.Responded {
+			c.Warn("broker %d does not answer, so the losses that it knows of are left out", m.ID)
+		}
+		if m.Node.Losses == 0 {
+			continue
+		}
+		losses, err := dismiss(ctx, c, m.ID, nil)
+		if err != nil {
+			return nil, err
+		}
+		for _, l := range losses {
+			partitions, named := only[l.Topic]
+			if len(only) == 0 || named && (len(partitions) == 0 || slices.Contains(partitions, l.Partition)) {
+				all = append(all, Loss{LostRecords: l, Broker: m.ID})
+			}
+		}
+	}
+	return all, nil
+}
+
+// Dismissal makes the brokers forget exactly the given losses, and sets their Dismissed.
+func Dismissal(c ops.Client, losses []Loss) ops.Change {
+	if len(losses) == 0 {
+		return ops.Change{}
+	}
+	ids, lines := map[int32][]string{}, []string(nil)
+	for _, l := range losses {
+		ids[l.Broker] = append(ids[l.Broker], l.ID)
+		lines = append(lines, fmt.Sprintf("the report of broker %d that %s", l.Broker, health.DescribeLoss(l.LostRecords)))
+	}
+	return ops.Change{Losses: ops.Loses(lines...), Word: losses[0].Topic, Apply: func(ctx context.Context) (all error) {
+		errs := map[int32]error{}
+		for broker := range ids {
+			_, errs[broker] = dismiss(ctx, c, broker, ids[broker])
+			all = errors.Join(all, errs[broker])
+		}
+		for i, l := range losses {
+			losses[i].Dismissed = errs[l.Broker] == nil
+		}
+		return all
+	}}
+}
+
+func dismiss(ctx context.Context, c ops.Client, broker int32, ids []string) ([]private.LostRecords, error) {
+	a, err := private.DismissLosses.Call(ctx, c.Kafka.Broker(int(broker)), private.DismissRequest{IDs: ids})
+	if err := cmp.Or(err, a.Err()); err != nil {
+		return nil, fmt.Errorf("broker %d: %w", broker, err)
+	}
+	return a.Losses, nil
+}

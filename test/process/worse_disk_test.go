@@ -1,0 +1,222 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// worseDisk is a cluster whose broker 3 gets a worse disk. The topic t has the records a and b.
+type worseDisk struct{ mirrorSite }
+
+func newWorseDisk(t *testing.T, replicas string) worseDisk {
+	s := worseDisk{losing(t, 3, "auto.leader.rebalance.enable=false", "replica.high.watermark.checkpoint.interval.ms=100")}
+	s.place("t", replicas, "min.insync.replicas=1")
+	return s
+}
+
+func (s worseDisk) logDir() string { return filepath.Join(s.Broker(3).Data, "log") }
+
+func (s worseDisk) partitionDir() string { return filepath.Join(s.logDir(), "t-0") }
+
+// leaveAlone stops brokers after they have learned of the high watermark, so that they leave the ISR.
+func (s worseDisk) leaveAlone(ids ...int) {
+	s.t.Helper()
+	s.AwaitHealth()
+	want := fmt.Sprintf("\nt 0 %d\n", len(s.committed("t", 0)))
+	for _, id := range ids {
+		testkit.Eventually(s.t, "the follower has the high watermark", func() bool {
+			text, _ := os.ReadFile(filepath.Join(s.Broker(id).Data, "log", "replication-offset-checkpoint"))
+			return strings.Contains(string(text), want)
+		})
+	}
+	for _, id := range ids {
+		s.Broker(id).Stop()
+	}
+}
+
+func (s worseDisk) stopAll() {
+	s.leaveAlone(1, 2)
+	s.Broker(3).Stop()
+}
+
+// snapshot copies broker 3's data directory, and returns what puts the copy in its place.
+func (s worseDisk) snapshot() (restore func()) {
+	data, saved := s.Broker(3).Data, filepath.Join(s.t.TempDir(), "saved")
+	s.MustShell(fmt.Sprintf("cp -a '%s' '%s'", data, saved))
+	return func() { s.MustShell(fmt.Sprintf("rm -rf '%s' && cp -a '%s' '%[1]s'", data, saved)) }
+}
+
+// liveSnapshot is snapshot without a restart, so that nothing in the copy shows its age.
+func (s worseDisk) liveSnapshot() (restore func()) {
+	s.Broker(3).Signal(syscall.SIGSTOP)
+	defer s.Broker(3).Signal(syscall.SIGCONT)
+	return s.snapshot()
+}
+
+func (s worseDisk) remove(dir string) {
+	if err := os.RemoveAll(dir); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// damageAndRepair changes the record with the given value on broker 3, and repairs its logs twice.
+func (s worseDisk) damageAndRepair(value string) {
+	path := filepath.Join(s.partitionDir(), "00000000000000000000.log")
+	segment, err := os.ReadFile(path)
+	if err != nil || os.WriteFile(path, bytes.Replace(segment, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644) != nil {
+		s.t.Fatal("cannot damage ", path, err)
+	}
+	s.MustKctl("storage", "repair", s.logDir(), "--yes")
+	s.MustKctl("storage", "repair", s.logDir(), "--yes")
+}
+
+// demandOnBroker3 lets broker 3 lead, and reads the topic there.
+func (s worseDisk) demandOnBroker3(values string) {
+	s.t.Helper()
+	s.AwaitHealth()
+	s.MustKctl("partition", "elect", "t")
+	s.demandValues("t", values)
+}
+
+func (s worseDisk) dismiss(evidence ...string) {
+	s.t.Helper()
+	s.AwaitFinding("records-lost")
+	s.says("cluster health --wait", 0, "HEALTHY", "records-lost")
+	s.says("partition dismiss-loss --all --dry-run", 0, evidence...)
+	s.FollowAdvice("records-lost", "--yes")
+}
+
+func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
+	testkit.SlowParallel(t)
+	t.Run("without the partition, and repaired", func(t *testing.T) {
+		s := newWorseDisk(t, "3,1,2")
+		s.write("t", "rotten", "d")
+		for _, harm := range []func(){
+			func() { s.remove(s.partitionDir()) },
+			func() { s.remove(s.partitionDir()); s.MustKctl("storage", "repair", s.logDir(), "--yes") },
+			func() { s.damageAndRepair("rotten") },
+		} {
+			s.stopAll()
+			harm()
+			s.Start()
+			s.demandOnBroker3("a b rotten d")
+			s.AwaitNoFinding("records-lost")
+		}
+	})
+	t.Run("older", func(t *testing.T) {
+		s := newWorseDisk(t, "3,1,2")
+		s.Broker(3).Stop()
+		restore := s.snapshot()
+		s.Broker(3).Start()
+		s.write("t", "c")
+		s.stopAll()
+		restore()
+		s.Start()
+		s.demandOnBroker3("a b c")
+		s.dismiss("t-0 may have lost an unknown number of records from offset 3 on")
+	})
+	t.Run("older, without a trace", func(t *testing.T) {
+		s := newWorseDisk(t, "3,1,2")
+		restore := s.liveSnapshot()
+		s.write("t", "c")
+		s.stopAll()
+		restore()
+		s.Start()
+		s.demandOnBroker3("a b c")
+		s.dismiss("from offset 3 on")
+	})
+	t.Run("new, and started twice", func(t *testing.T) {
+		s := newWorseDisk(t, "3,1,2")
+		s.stopAll()
+		s.remove(s.Broker(3).Data)
+		s.Start()
+		s.Broker(3).Kill()
+		s.Broker(3).Start()
+		s.FollowAdvice("leaderless", "elect")
+		s.demandOnBroker3("a b")
+		s.dismiss("from offset 2 on")
+	})
+}
+
+func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
+	s := newWorseDisk(t, "3,1,2")
+	s.write("t", "rotten", "d")
+	s.AwaitHealth()
+	s.Broker(3).Kill()
+	s.damageAndRepair("rotten")
+	s.Broker(3).Start()
+	s.demandOnBroker3("a b rotten d")
+	s.AwaitNoFinding("records-lost")
+}
+
+func TestLateReplicaKeepsItsRecordsAsideAlsoUnderTheLastRelease(t *testing.T) {
+	s := newWorseDisk(t, "3,1")
+	s.write("t", "precious")
+	s.leaveAlone(1)
+	s.Broker(3).Kill()
+	// The segment loses its records, and nothing says that it had any.
+	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
+	s.Broker(3).Start()
+	s.write("t", "x")
+	s.Broker(3).Kill()
+	s.Broker(3).Start()
+	s.Broker(1).Start()
+	s.demandOnBroker3("x")
+	demandKept := func() {
+		t.Helper()
+		demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)), "precious")
+	}
+	demandKept()
+	s.says("cluster decommission 1 --dry-run", 0, "may be the last copy", "this report leaves with broker 1")
+
+	_, released := proc.LastRelease(t)
+	for _, binary := range []string{released, proc.Binary(t)} {
+		s.Broker(1).Stop()
+		s.Broker(1).SetBinary(binary)
+		s.Broker(1).Start()
+		s.AwaitHealth()
+		s.says("broker prune 1 --yes", 0, "left alone")
+	}
+	s.dismiss("t-0 has lost records within offsets 0 to 2", "-stray")
+	demandKept()
+	s.FollowAdvice("stray-logs")
+}
+
+func TestUncleanElectionReplacesALeaderThatCannotServe(t *testing.T) {
+	s := newWorseDisk(t, "3,1")
+	s.leaveAlone(1)
+	s.Broker(3).Stop()
+	s.MustShell(fmt.Sprintf("cd '%s' && rm t-0/*.log && mkdir t-0/00000000000000000000.log", s.logDir()))
+	s.Broker(3).Launch()
+	s.Broker(1).Start()
+	s.AwaitFinding("replicas-offline")
+	s.says("partition elect --unclean --all --yes", 0, "done")
+	s.demandValues("t", "a b")
+	s.AwaitFinding("records-lost")
+}
+
+func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
+	s := newWorseDisk(t, "3")
+	s.commitAt("t", 2)
+	s.AwaitHealth()
+	s.Broker(3).Stop()
+	s.remove(s.Broker(3).Data)
+	s.Broker(3).Start()
+	s.write("t", "x")
+	s.says("group wait t --lag 0 --timeout 2s", 6)
+	s.MustKctl("partition", "reassign", "t", "--to", "1", "--yes", "--wait")
+	s.Broker(3).Kill()
+	s.Broker(3).Start()
+	s.dismiss("t-0 may have lost an unknown number of records from offset 0 on", "came back without the log")
+	s.Broker(3).Kill()
+	s.Broker(3).Start()
+	s.AwaitNoFinding("records-lost")
+}
