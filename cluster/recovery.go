@@ -136,7 +136,8 @@ func (m *Member) askReplicas(ctx context.Context, im *metadata.Image, of []contr
 			if e.GetKnown() || e.GetUnservable() {
 				ends[p] = append(ends[p], controller.LogEnd{
 					Replica: from, Epoch: metadata.LeaderEpoch(e.GetEpoch()), End: e.GetEnd(),
-					HighWatermark: e.GetHighWatermark(), Causes: mark.Causes(e.GetCauses()), FirstHole: e.GetFirstHole(),
+					HighWatermark: e.GetHighWatermark(), Causes: mark.Causes(e.GetCauses()),
+					FirstHole:  e.GetFirstHole(),
 					Unservable: e.GetUnservable(), Former: e.GetFormer(),
 				})
 			}
@@ -192,7 +193,8 @@ func (m *Member) ownLogEnd(r *wire.PbReplica, behind bool) *wire.PbLogEnd {
 	topic := uuid.UUID(r.GetTopicId())
 	if behind && m.o.MarkBehind != nil {
 		if err := m.o.MarkBehind(topic, r.GetPartition()); err != nil {
-			m.o.Logger.Warn("cannot mark a log for its election", "topic_id", topic, "partition", r.GetPartition(), "err", err)
+			m.o.Logger.Warn("cannot mark a log for its election",
+				"topic_id", topic, "partition", r.GetPartition(), "err", err)
 			return &wire.PbLogEnd{}
 		}
 	}

@@ -16,8 +16,8 @@ type ISRChange struct {
 	PartitionEpoch metadata.PartitionEpoch
 	ISR            []metadata.Member
 	// Successor, if set, is the member of ISR that takes the leadership over. A leader that leaves itself out of ISR lacks
-	// committed records, and does not stay eligible. A successor that was not eligible begins alone, and
-	// needs mark.Behind.
+	// committed records, and does not stay eligible. A successor that was not eligible begins
+	// alone, and needs mark.Behind.
 	Successor *metadata.Member
 }
 

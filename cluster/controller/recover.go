@@ -47,7 +47,8 @@ func (e LogEnd) hasHoles() bool { return e.Causes&mark.Repaired != 0 }
 // outranks compares the last epochs, then the end offsets, then the marks. other may be nil.
 func (e LogEnd) outranks(other *LogEnd) bool {
 	return other == nil ||
-		cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.End, other.End), cmp.Compare(other.Causes, e.Causes)) > 0
+		cmp.Or(cmp.Compare(e.Epoch, other.Epoch), cmp.Compare(e.End, other.End),
+			cmp.Compare(other.Causes, e.Causes)) > 0
 }
 
 // covers reports whether e has all that a damaged log had.
@@ -93,8 +94,8 @@ func (v View) membersPresent(p *metadata.Partition) bool {
 // Recovery is an election by the logs.
 type Recovery struct {
 	metadata.PartitionChange
-	// Behind says that the new leader may lack committed records without knowing it. Its log must get
-	// mark.Behind before the change is proposed.
+	// Behind says that the new leader may lack committed records without knowing it. Its log must
+	// get mark.Behind before the change is proposed.
 	Behind bool
 }
 
@@ -168,7 +169,8 @@ func (b ballot) decide(waited time.Duration) (best *LogEnd, complete bool) {
 		(b.unseen || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false
 	case trusted && (best.HighWatermark <= member.End || best.Replica == member.Replica):
-		// A later epoch on another replica proves nothing: its records may never have been committed.
+		// A later epoch on another replica proves nothing: its records may never have been
+		// committed.
 		return member, true
 	case !trusted && b.unseen && (waited < AbsentWait || !slices.ContainsFunc(b.others, LogEnd.intact)):
 		return nil, false

@@ -12,7 +12,8 @@ import (
 func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 	const waits = metadata.NoBroker
 	older, intact := LogEnd{End: 100, Causes: mark.OlderDisk}, LogEnd{End: 1000}
-	repaired, missing := LogEnd{End: 1000, Causes: mark.Repaired, FirstHole: 50}, LogEnd{End: 1000, Unservable: true, Former: true}
+	repaired, missing := LogEnd{End: 1000, Causes: mark.Repaired, FirstHole: 50},
+		LogEnd{End: 1000, Unservable: true, Former: true}
 	for name, c := range map[string]struct {
 		ends   []LogEnd // by broker; the others are silent
 		waited time.Duration
@@ -38,7 +39,8 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 	} {
 		v, alone := threeBrokers(t).view(), []metadata.BrokerID{1}
 		topic := &metadata.Topic{Name: "t", Partitions: []metadata.Partition{{
-			Replicas: []metadata.BrokerID{1, 2, 3}, Leader: metadata.NoBroker, ISR: alone, LastKnown: alone, Unproven: true,
+			Replicas: []metadata.BrokerID{1, 2, 3}, Leader: metadata.NoBroker,
+			ISR: alone, LastKnown: alone, Unproven: true,
 		}}}
 		for i := range c.ends {
 			c.ends[i].Replica = v.member(metadata.BrokerID(i + 1))

@@ -107,7 +107,8 @@ type FetchResponse struct {
 	LeaderEnd     int64 // with OutOfRange only
 	Removals      Removals
 	Break         mark.Break // of the leader's log
-	// Unverified says, with Diverging, that the leader began without comparing its log with another.
+	// Unverified says, with Diverging, that the leader began without comparing its log with
+	// another.
 	Unverified bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64

@@ -39,7 +39,8 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 		"a hole":                   {FetchResponse{Break: holes(22, 24)}, 22, true, true},
 		"a hole beyond its end":    {FetchResponse{Break: holes(60, 70)}, none, false, false},
 	} {
-		log, f := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{Break: known}}, Follower{Epoch: 9}
+		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{Break: known}}
+		f := Follower{Epoch: 9}
 		c.a.To = f.NextFetch(log)
 		got, want := f.HandleResponse(c.a, log, endOf).Keep, mark.Range{From: c.from, To: 50}
 		if c.from == none {

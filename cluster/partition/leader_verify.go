@@ -89,7 +89,8 @@ func (l *Leader) logEndUnverified() bool {
 // followerAhead returns a follower that is ahead of the leader and may lead; nil if there is none.
 func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) {
+		f := &l.followers[i]
+		if f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) {
 			return f
 		}
 	}

@@ -132,7 +132,8 @@ func (s *session) applyAction(d *followedPartition, a partition.Action, records 
 // appendRecords appends the leader's records, and adopts the leader's high watermark and log start.
 func (s *session) appendRecords(d *followedPartition, a partition.Action, records []byte) error {
 	log := d.p.log
-	err := errors.Join(log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version), s.f.all.set.inheritBreak(d.p, a.Break))
+	err := errors.Join(log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version),
+		s.f.all.set.inheritBreak(d.p, a.Break))
 	if err == nil && len(records) > 0 {
 		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
 	}
@@ -149,7 +150,8 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 		return err
 	}
 	s.f.reportStart(d, min(a.LogStart, log.Start()))
-	if log.Mark().Causes != 0 && d.p.isFollowerIn(d.machine.Epoch) && d.machine.CaughtUp(a, len(records), d.p.logState()) {
+	if log.Mark().Causes != 0 && d.p.isFollowerIn(d.machine.Epoch) &&
+		d.machine.CaughtUp(a, len(records), d.p.logState()) {
 		return log.ChangeMark(mark.Mark.CaughtUp)
 	}
 	return nil

@@ -25,7 +25,9 @@ func (s *Set) LogEnd(topic uuid.UUID, index int32) (controller.LogEnd, bool) {
 	}
 	if p.Offline() || p.log.Err() != nil {
 		last, known := s.dirs.FormerEnd(p.openRequest().TopicPartition)
-		return controller.LogEnd{Unservable: true, Former: known, Epoch: metadata.LeaderEpoch(last.Epoch), End: last.End}, true
+		return controller.LogEnd{
+			Unservable: true, Former: known, Epoch: metadata.LeaderEpoch(last.Epoch), End: last.End,
+		}, true
 	}
 	m := p.log.Mark()
 	return controller.LogEnd{
@@ -67,7 +69,7 @@ func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
 	case err != nil:
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.index, "err", err)
 		p.reopenable.Store(true)
-		p.fail(p.offlineError(fmt.Errorf("store a loss of records: %w", err)))
+		p.fail(p.offlineError(fmt.Errorf("write the report of lost records: %w", err)))
 	case before.Causes&mark.Behind == 0 && s.countLoss != nil: // the election has counted those
 		s.countLoss()
 	}

@@ -304,7 +304,8 @@ func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, 
 	}
 	if b := p.log.Mark().Break; b.Epoch > 0 || c.answer.Unverified {
 		res.Lacks = &protocol.LeaderLacks{
-			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To, Unverified: c.answer.Unverified,
+			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
+			Unverified: c.answer.Unverified,
 		}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart

@@ -283,7 +283,9 @@ func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m me
 	t.set(index, nil)
 	why := &RemovedError{Leader: m.Leader, Epoch: m.LeaderEpoch}
 	if p.hasLastCopy.Load() {
-		s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return errors.Join(s.dirs.Stray(tp), s.keepStrays(p)) })
+		s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error {
+			return errors.Join(s.dirs.Stray(tp), s.keepStrays(p))
+		})
 		return
 	}
 	if !s.fencedIn(im) && !s.fencedIn(s.Image()) {

@@ -30,7 +30,8 @@ func ExcerptFrom(l *Log, from int64) (Excerpt, error) {
 	if err != nil && !files.IsCorrupt(err) {
 		return Excerpt{}, err
 	}
-	if x.first = first; err != nil || !found {
+	x.first = first
+	if err != nil || !found {
 		x.first = locatedBatch{base: s.base}
 	}
 	x.Bytes = totalSize(x.segments) - x.first.pos

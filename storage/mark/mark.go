@@ -188,6 +188,7 @@ func ParseFileName(name string) (Mark, bool) {
 		}
 	}
 	b := &m.Break
-	_, err := fmt.Sscanf(numbers, fileNumbers, &m.Holes.From, &m.Holes.To, &b.Epoch, &b.Offset, &b.Holes.From, &b.Holes.To)
+	_, err := fmt.Sscanf(numbers, fileNumbers,
+		&m.Holes.From, &m.Holes.To, &b.Epoch, &b.Offset, &b.Holes.From, &b.Holes.To)
 	return m, err == nil && m.FileName() == name
 }

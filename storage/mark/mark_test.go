@@ -33,17 +33,18 @@ func TestLead(t *testing.T) {
 		next   Break
 		losses []Range
 	}{
-		"whole":              {Mark{}, true, Break{}, nil},
-		"suspect":            {Mark{Causes: Suspect}, true, Break{}, nil},
-		"older":              {Mark{Causes: OlderDisk}, true, Break{5, 100, Range{}}, []Range{end}},
-		"older, but in sync": {Mark{Causes: OlderDisk}, false, Break{}, nil},
-		"repaired":           {Mark{Causes: Repaired, Holes: holes}, true, Break{5, 100, holes}, []Range{holes}},
-		"repaired somewhere": {Mark{Causes: Repaired}, true, Break{5, 100, Range{0, 100}}, []Range{{Unknown, Unknown}}},
-		"both":               {Mark{Causes: Repaired | Salvaged, Holes: holes}, true, Break{5, 100, holes}, []Range{holes, end}},
-		"a second time":      {Mark{Causes: Behind, Break: Break{2, 40, holes}}, true, Break{5, 40, holes}, []Range{end}},
+		"whole":     {Mark{}, true, Break{}, nil},
+		"suspect":   {Mark{Causes: Suspect}, true, Break{}, nil},
+		"older":     {Mark{Causes: OlderDisk}, true, Break{5, 100, Range{}}, []Range{end}},
+		"in sync":   {Mark{Causes: OlderDisk}, false, Break{}, nil},
+		"repaired":  {Mark{Causes: Repaired, Holes: holes}, true, Break{5, 100, holes}, []Range{holes}},
+		"somewhere": {Mark{Causes: Repaired}, true, Break{5, 100, Range{0, 100}}, []Range{{Unknown, Unknown}}},
+		"both":      {Mark{Causes: Repaired | Salvaged, Holes: holes}, true, Break{5, 100, holes}, []Range{holes, end}},
+		"again":     {Mark{Causes: Behind, Break: Break{2, 40, holes}}, true, Break{5, 40, holes}, []Range{end}},
 	} {
 		next, losses := c.mark.Lead(5, 100, c.alone)
-		if next != (Mark{Break: c.next}) || !slices.EqualFunc(losses, c.losses, func(l Loss, r Range) bool { return l.Range == r }) {
+		if next != (Mark{Break: c.next}) ||
+			!slices.EqualFunc(losses, c.losses, func(l Loss, r Range) bool { return l.Range == r }) {
 			t.Errorf("%s: %+v, %+v", name, next, losses)
 		}
 	}

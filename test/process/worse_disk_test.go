@@ -17,7 +17,8 @@ import (
 type worseDisk struct{ mirrorSite }
 
 func newWorseDisk(t *testing.T, replicas string) worseDisk {
-	s := worseDisk{losing(t, 3, "auto.leader.rebalance.enable=false", "replica.high.watermark.checkpoint.interval.ms=100")}
+	s := worseDisk{losing(t, 3, "auto.leader.rebalance.enable=false",
+		"replica.high.watermark.checkpoint.interval.ms=100")}
 	s.place("t", replicas, "min.insync.replicas=1")
 	return s
 }
@@ -26,7 +27,8 @@ func (s worseDisk) logDir() string { return filepath.Join(s.Broker(3).Data, "log
 
 func (s worseDisk) partitionDir() string { return filepath.Join(s.logDir(), "t-0") }
 
-// leaveAlone stops brokers after they have learned of the high watermark, so that they leave the ISR.
+// leaveAlone stops brokers after they have learned of the high watermark, so that they leave the
+// ISR.
 func (s worseDisk) leaveAlone(ids ...int) {
 	s.t.Helper()
 	s.AwaitHealth()
@@ -71,7 +73,8 @@ func (s worseDisk) remove(dir string) {
 func (s worseDisk) damageAndRepair(value string) {
 	path := filepath.Join(s.partitionDir(), "00000000000000000000.log")
 	segment, err := os.ReadFile(path)
-	if err != nil || os.WriteFile(path, bytes.Replace(segment, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644) != nil {
+	if err != nil ||
+		os.WriteFile(path, bytes.Replace(segment, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644) != nil {
 		s.t.Fatal("cannot damage ", path, err)
 	}
 	s.MustKctl("storage", "repair", s.logDir(), "--yes")
@@ -172,7 +175,8 @@ func TestLateReplicaKeepsItsRecordsAsideAlsoUnderTheLastRelease(t *testing.T) {
 	s.demandOnBroker3("x")
 	demandKept := func() {
 		t.Helper()
-		demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)), "precious")
+		demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/log/t-0.*-stray --records", s.Broker(1).Data)),
+			"precious")
 	}
 	demandKept()
 	s.says("cluster decommission 1 --dry-run", 0, "may be the last copy", "this report leaves with broker 1")

@@ -261,7 +261,8 @@ func (b *activeController) decide(id uuid.UUID, index int32, ends []controller.L
 	}
 	// The wait for absent replicas is longer than these worlds, so it is over in half of them.
 	if c, ok := b.n.view().Recover(t, index, ends, time.Duration(b.n.w.o.Seed%2)*controller.AbsentWait); ok {
-		if leader := b.n.w.nodeByID(c.Leader); c.Behind {
+		if c.Behind {
+			leader := b.n.w.nodeByID(c.Leader)
 			if !leader.up {
 				return
 			}
@@ -293,7 +294,8 @@ func (n *node) register(proof metadata.Proof) {
 		Broker: metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.rack},
 		Starts: slices.Clone(n.kept.starts), Proof: proof,
 	}
-	if v := (controller.View{Image: n.w.newest(), Self: n.id}); len(n.replicas) == 0 { // as after a barrier
+	if len(n.replicas) == 0 {
+		v := controller.View{Image: n.w.newest(), Self: n.id} // as after a barrier
 		causes, lacks := n.markLogs(v.Image)
 		c.Starts = v.StartsToRegister(c.Starts, lacks)
 		if causes != 0 {

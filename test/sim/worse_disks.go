@@ -192,7 +192,8 @@ func (n *node) damageAndRepair(p part) error {
 	return errors.Join(err, endErr)
 }
 
-// repairMissing leaves what a repair makes of a missing directory: an empty log at its recorded end.
+// repairMissing leaves what a repair makes of a missing directory: an empty log at its recorded
+// end.
 func (n *node) repairMissing(p part) {
 	at := n.kept.points[p]
 	end := max(at.recovery, at.hw)

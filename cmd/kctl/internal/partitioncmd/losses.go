@@ -28,18 +28,36 @@ func lossColumns() []output.Column[lossRow] {
 	}
 	return []output.Column[lossRow]{
 		{Key: "topic", Doc: "the topic", Value: func(r lossRow) any { return r.Topic }},
-		{Key: "partition", Head: "P", Right: true, Doc: "the partition", Value: func(r lossRow) any { return r.Partition }},
-		{Key: "broker", Right: true, Doc: "the broker that tells of it", Value: func(r lossRow) any { return r.Broker }},
-		{Key: "first", Right: true, Doc: "first offset; null if unknown", Value: func(r lossRow) any { return offset(r.From) }},
-		{Key: "last", Right: true, Doc: "last offset; null if unknown", Value: func(r lossRow) any { return offset(r.To - 1) }},
-		{Key: "certain", Doc: "false if it may be that nothing was lost", Value: func(r lossRow) any { return r.Certain }},
+		{
+			Key: "partition", Head: "P", Right: true, Doc: "the partition",
+			Value: func(r lossRow) any { return r.Partition },
+		},
+		{
+			Key: "broker", Right: true, Doc: "the broker that tells of it",
+			Value: func(r lossRow) any { return r.Broker },
+		},
+		{
+			Key: "first", Right: true, Doc: "first offset; null if unknown",
+			Value: func(r lossRow) any { return offset(r.From) },
+		},
+		{
+			Key: "last", Right: true, Doc: "last offset; null if unknown",
+			Value: func(r lossRow) any { return offset(r.To - 1) },
+		},
+		{
+			Key: "certain", Doc: "false if it may be that nothing was lost",
+			Value: func(r lossRow) any { return r.Certain },
+		},
 		{
 			Key: "noticed", Doc: "when the broker noticed it",
 			Value: func(r lossRow) any { return time.UnixMilli(r.AtMs).UTC().Format(time.RFC3339) },
 		},
 		{Key: "status", Doc: "done; planned with --dry-run; failed", Value: func(r lossRow) any { return r.status }},
 		{Key: "reason", Wide: true, Doc: "how it came about", Value: func(r lossRow) any { return r.Reason }},
-		{Key: "path", Wide: true, Doc: "the stray log with the records, or empty", Value: func(r lossRow) any { return r.Path }},
+		{
+			Key: "path", Wide: true, Doc: "the stray log with the records, or empty",
+			Value: func(r lossRow) any { return r.Path },
+		},
 	}
 }
 

@@ -158,7 +158,7 @@ func partitionElectCommand(s *ui.Session) *cli.Command {
 			"kctl partition elect --unclean orders:1"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "preferred", Usage: "the first replica of each partition, if it is in sync (the default)"},
-			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica for partitions whose leader is gone or cannot serve"},
+			&cli.BoolFlag{Name: "unclean", Usage: "elect any live replica where the leader is gone or cannot serve"},
 			&cli.BoolFlag{Name: "all", Usage: "all partitions of all topics"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, cols, partitionElect),
