@@ -82,7 +82,7 @@ func (n *Node) cannotWrite() bool {
 
 func (n *Node) confirmStart() error {
 	since, _ := n.cluster.IntactSince()
-	if err := n.dirs.SaveIntactSince(since); err != nil {
+	if err := n.dirs.SaveRegistration(since); err != nil {
 		return err
 	}
 	return n.dirs.ConfirmStart()

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -81,7 +82,9 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	log := s.log
 	n := d.table.replaceSlot(s)
 	delay := commitlog.DefaultConfig().FileDeleteDelay
+	s.lastWatermark = s.hint.Offsets[dirstate.HighWatermark]
 	if log != nil {
+		s.lastWatermark = log.HighWatermark()
 		delay = log.Config().FileDeleteDelay
 		if suffix == files.SuffixDelete && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
@@ -129,7 +132,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		if s.replacedAt > 0 {
 			d.recordReplacedLog(s, aside)
 		} else {
-			dir.addStray(aside, true)
+			dir.addStray(aside, s)
 		}
 		return dir.fs.SyncDir(dir.path)
 	}

@@ -32,12 +32,12 @@ type directory struct {
 	device         string      // see vfs.Device
 	offlineHandled atomic.Bool // takeOffline has done its work
 
-	scanned     bool // the directory was readable at start, so its partitions are known
-	clean       bool // the last run ended with a clean shutdown
-	doubts      dirstate.Doubts
-	intactSince uint64               // see Start.IntactSince
-	markOnce    sync.Once            // lets markFailed write its files only once
-	start       dirstate.StartRecord // the content of karst.start for this run of the process
+	scanned    bool // the directory was readable at start, so its partitions are known
+	clean      bool // the last run ended with a clean shutdown
+	doubts     dirstate.Doubts
+	registered registrations        // as of the start
+	markOnce   sync.Once            // lets markFailed write its files only once
+	start      dirstate.StartRecord // the content of karst.start for this run of the process
 
 	count       int                     // number of partitions here; guarded by slotTable.mu
 	slots       atomic.Pointer[[]*slot] // this directory's partitions in order, cached; nil after a change

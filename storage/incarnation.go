@@ -1,11 +1,11 @@
 package storage
 
 import (
+	"encoding/json"
 	"errors"
 	"math"
 	"path/filepath"
 	"slices"
-	"strconv"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -38,7 +38,7 @@ type Start struct {
 	// Doubts lists why the logs may be incomplete in spite of Clean or SameBoot, with one marked log
 	// for each directory. It is complete after OpenAll.
 	Doubts []string
-	// IntactSince is what SaveIntactSince has last stored.
+	// IntactSince is what SaveRegistration has last stored.
 	IntactSince uint64
 }
 
@@ -48,7 +48,7 @@ func (d *Dirs) Start() Start {
 	first := true
 	for _, dir := range d.dirs {
 		s.Doubts = append(s.Doubts, dir.doubts.List()...)
-		s.IntactSince = max(s.IntactSince, dir.intactSince)
+		s.IntactSince = max(s.IntactSince, dir.registered.IntactSince)
 		for _, l := range d.table.logsOf(dir) {
 			if causes := l.Mark().Causes; causes != 0 {
 				s.Doubts = append(s.Doubts, l.Dir()+": "+causes.String())
@@ -93,26 +93,35 @@ func (d *Dirs) ConfirmStart() error {
 	return errors.Join(errs...)
 }
 
-// intactFile holds the number that SaveIntactSince was given.
-const intactFile = "karst.intact-since"
+// registeredFile holds registrations, as JSON.
+const registeredFile = "karst.registered"
 
-// SaveIntactSince stores the index of the metadata log since which the logs have lost no unsynced
-// record. It must come before ConfirmStart, which forgets a power cut.
-func (d *Dirs) SaveIntactSince(index uint64) (err error) {
+// registrations is what a directory remembers of the runs that the cluster has registered.
+type registrations struct {
+	IntactSince uint64 `json:"intact_since"`
+	// Runs are the latest ones. If the metadata names one of them, but not the last, then it is the
+	// metadata that is older, as after the recovery of a quorum.
+	Runs []string `json:"runs"`
+}
+
+// SaveRegistration notes that the cluster has registered this run, and the index of the metadata
+// log since which the logs have lost no unsynced record. It must come before ConfirmStart, which
+// forgets a power cut.
+func (d *Dirs) SaveRegistration(intactSince uint64) (err error) {
 	for _, dir := range d.dirs {
-		if dir.offline() == nil && dir.intactSince != index {
-			err = errors.Join(err, dir.writeRootFile(intactFile, strconv.AppendUint(nil, index, 10)))
+		if dir.offline() == nil {
+			runs := slices.Concat(dir.registered.Runs, []string{d.incarnation.String()})
+			text, bad := json.Marshal(registrations{intactSince, runs[max(0, len(runs)-maxStarts):]})
+			err = errors.Join(err, bad, dir.writeRootFile(registeredFile, text))
 		}
 	}
 	return err
 }
 
-func (dir *directory) loadIntactSince() error {
-	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, intactFile))
-	if index, bad := strconv.ParseUint(string(text), 10, 64); bad == nil {
-		dir.intactSince = index
-	} else if text != nil {
-		dir.intactSince = math.MaxUint64 // no earlier moment is known to be safe
+func (dir *directory) loadRegistrations() error {
+	text, err := files.ReadIfExists(dir.fs, filepath.Join(dir.path, registeredFile))
+	if text != nil && json.Unmarshal(text, &dir.registered) != nil {
+		dir.registered.IntactSince = math.MaxUint64 // no earlier moment is known to be safe
 	}
 	return err
 }

@@ -42,7 +42,7 @@ func (d *Dirs) KeepAside(ctx context.Context, l *commitlog.Log, from int64) (str
 	if err != nil {
 		return "", errors.Join(err, dir.fs.RemoveAll(tmp))
 	}
-	dir.addStray(path, false)
+	dir.addStray(path, nil)
 	return path, dir.fs.SyncDir(dir.path)
 }
 

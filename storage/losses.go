@@ -94,13 +94,26 @@ func (d *Dirs) TellLoss(log *commitlog.Log, lost mark.Loss, aside string) error 
 	if s == nil {
 		return commitlog.ErrReplaced
 	}
-	dir, l := s.dir, Loss{
-		ID: s.nameOf(log, lost.Range).String(), Topic: s.tp.Topic, Partition: s.tp.Partition,
-		From: lost.From, To: lost.To, Certain: lost.Certain, Why: lost.Why, At: d.o.Wall().UTC(),
+	return s.dir.tellLoss(s.nameOf(log, lost.Range).String(), s.tp, lost, aside)
+}
+
+// TellLossIn is TellLoss for records that a stray has, of a replica that is no longer here.
+func (d *Dirs) TellLossIn(s Stray, lost mark.Loss) error {
+	dir, err := d.dirOfStray(s)
+	if err != nil {
+		return err
+	}
+	return dir.tellLoss(filepath.Base(s.Path), s.TopicPartition, lost, s.Path)
+}
+
+func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Loss, aside string) error {
+	l := Loss{
+		ID: id, Topic: tp.Topic, Partition: tp.Partition,
+		From: lost.From, To: lost.To, Certain: lost.Certain, Why: lost.Why, At: dir.o.Wall().UTC(),
 	}
 	_, l.Aside = filepath.Split(aside)
 	add := func(all map[string]Loss) { all[l.ID] = l }
-	if stall := s.stall(); stall != nil {
+	if stall := dir.watch.stalled.Load(); stall != nil {
 		dir.losses.change(add)
 		return stall
 	}

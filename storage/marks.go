@@ -43,7 +43,8 @@ func (dir *directory) markLogs() error {
 // missedRegisteredRun reports whether the broker has written its logs somewhere else since it last
 // used this directory.
 func (dir *directory) missedRegisteredRun() bool {
-	if dir.o.Registered.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.Registered) {
+	if dir.o.Registered.IsZero() || slices.Contains(earlierRuns(dir.start.Previous), dir.o.Registered) ||
+		slices.Contains(dir.registered.Runs, dir.o.Registered.String()) {
 		return false
 	}
 	_, err := dir.o.FS.Stat(dir.absenceNote())

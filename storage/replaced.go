@@ -82,7 +82,7 @@ func (d *Dirs) ReleaseReplaced(tp files.TopicPartition, keep bool) {
 	case l.dir.fs.Remove(filepath.Join(l.path, replacedFile)) == nil:
 		// If the removal fails, the next start finds the replaced log again.
 		d.o.Logger.Warn("replaced log is kept as a stray", "topic", tp.Topic, "partition", tp.Partition, "dir", l.path)
-		l.dir.addStray(l.path, false)
+		l.dir.addStray(l.path, nil)
 	}
 }
 

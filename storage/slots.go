@@ -31,7 +31,8 @@ type slot struct {
 	pendingSuffix string // set while a Delete or Stray waits for a disk stall to end; used only while the slot is acquired
 	// replacedAt is the metadata index that Replace was given, or 0 for any other removal. It is used
 	// only while the slot is acquired.
-	replacedAt uint64
+	replacedAt    uint64
+	lastWatermark int64 // of a log that is being set aside
 
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
 

@@ -82,7 +82,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
 			if dir.isKept(path) || !st.loadReplacedLog(dir, path) {
-				dir.addStray(path, false)
+				dir.addStray(path, nil)
 			}
 		case "":
 			found = append(found, &slot{tp: tp, dir: dir})
@@ -209,7 +209,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := errors.Join(dir.markLogs(), dir.loadLosses(), dir.loadIntactSince()); err != nil {
+	if err := errors.Join(dir.loadRegistrations(), dir.markLogs(), dir.loadLosses()); err != nil {
 		return err
 	}
 	if err := dirstate.RemoveShutdownMarkers(dir.fs, dir.path); err != nil {

@@ -38,6 +38,7 @@ type Stray struct {
 	Since, Expires       time.Time // by the monotonic clock
 	Kept                 bool      // the directory holds dirstate.KeepFile, so the log does not expire
 	Recent               bool      // the log was in service, or had its partition's name, earlier in this run
+	HighWatermark        int64     // of a Recent one
 }
 
 // strayList holds the stray logs of one log directory, except the logs that Replace has set aside.
@@ -88,8 +89,12 @@ func (l *strayList) bytes() int64 {
 }
 
 // addStray adds the stray at path to the directory's list. Fields that cannot be read stay zero.
-func (dir *directory) addStray(path string, recent bool) {
-	s := Stray{Path: path, Recent: recent, TopicPartition: files.PartitionAside(path)}
+// from is the slot that the log has had in this run, or nil.
+func (dir *directory) addStray(path string, from *slot) {
+	s := Stray{Path: path, TopicPartition: files.PartitionAside(path)}
+	if from != nil {
+		s.Recent, s.HighWatermark = true, from.lastWatermark
+	}
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
 		s.TopicID = m.TopicID
 	}
@@ -188,17 +193,41 @@ func (d *Dirs) StrayEnd(s Stray) (commitlog.EpochEnd, error) {
 	return commitlog.EndAtRest(d.o.FS, s.Path)
 }
 
+// CommittedEnd is StrayEnd for the records below a stray's high watermark. last is its StrayEnd.
+// The result is false if there are none, or if their leader epoch is unknown.
+func (d *Dirs) CommittedEnd(s Stray, last commitlog.EpochEnd) (commitlog.EpochEnd, bool) {
+	if s.HighWatermark >= last.End {
+		return last, true
+	}
+	starts, _ := files.ReadEpochFile(d.o.FS, filepath.Join(s.Path, files.EpochFile)) // none after an error
+	i := slices.IndexFunc(starts, func(e files.EpochStart) bool { return e.Start >= s.HighWatermark })
+	if i < 0 && len(starts) > 0 && starts[len(starts)-1].Epoch == last.Epoch { // the file is complete
+		i = len(starts)
+	}
+	if i <= 0 {
+		return commitlog.EpochEnd{}, false
+	}
+	return commitlog.EpochEnd{Epoch: starts[i-1].Epoch, End: s.HighWatermark}, true
+}
+
 // DeleteStray unlinks a stray that Strays has listed, and logs the reason. It refuses if
 // dirstate.KeepFile was added to the stray since it was listed.
 func (d *Dirs) DeleteStray(s Stray, reason string) error {
-	for _, dir := range d.dirs {
-		if filepath.Clean(dir.path) != filepath.Dir(s.Path) {
-			continue
-		}
-		if !s.Kept && dir.isKept(s.Path) {
-			return fmt.Errorf("stray log %s is protected from deletion by its file %s", s.Path, dirstate.KeepFile)
-		}
-		return dir.deleteStray(s, reason)
+	dir, err := d.dirOfStray(s)
+	if err != nil {
+		return err
 	}
-	return fmt.Errorf("stray log %s is in no log directory", s.Path)
+	if !s.Kept && dir.isKept(s.Path) {
+		return fmt.Errorf("stray log %s is protected from deletion by its file %s", s.Path, dirstate.KeepFile)
+	}
+	return dir.deleteStray(s, reason)
+}
+
+func (d *Dirs) dirOfStray(s Stray) (*directory, error) {
+	for _, dir := range d.dirs {
+		if filepath.Clean(dir.path) == filepath.Dir(s.Path) {
+			return dir, nil
+		}
+	}
+	return nil, fmt.Errorf("stray log %s is in no log directory", s.Path)
 }

@@ -289,7 +289,8 @@ func (w *world) recover(n int32, v View) {
 		ends = append(ends, LogEnd{Replica: v.member(id), Epoch: p.LeaderEpoch, End: int64(w.has[replica{n, id}])})
 	}
 	if c, ok := v.Recover(w.topic(), n, ends, 0); ok {
-		if w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c.PartitionChange}}) == nil {
+		changes := []metadata.PartitionChange{c.PartitionChange}
+		if w.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}) == nil {
 			w.seen["recovered"]++
 		}
 	}

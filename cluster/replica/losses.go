@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -48,15 +49,19 @@ func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	return p.log.ChangeMark(mark.Mark{Causes: mark.Behind}.Merge)
 }
 
-// settleMark ends the causes of a log that is about to lead, and tells of what is lost. If that
-// cannot be stored, the partition goes offline, because followers would drop the last copies.
+// settleMark ends the causes of a log that has joined the ISR or is about to lead, and tells of
+// what is lost. If that cannot be stored, the partition goes offline, because followers would drop
+// the last copies.
 func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
-	if r := p.role.Load(); m.Leader != s.self || r.err != nil || p.awaitsArchive.Load() != nil ||
-		m.LeaderEpoch < r.meta.LeaderEpoch || p.log.Mark().Causes == 0 {
+	if r := p.role.Load(); r.err != nil || p.log.Mark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
+		m.Leader == metadata.NoBroker || !slices.Contains(m.ISR, s.self) || p.awaitsArchive.Load() != nil {
 		return
 	}
 	before := p.log.Mark()
-	next, losses := before.Lead(int32(m.LeaderEpoch), p.log.End(), len(m.ISR)+len(m.ELR) == 1)
+	next, losses := before.CaughtUp(), []mark.Loss(nil) // no fetch response may show that on an idle partition
+	if m.Leader == s.self {
+		next, losses = before.Lead(int32(m.LeaderEpoch), p.log.End(), len(m.ISR)+len(m.ELR) == 1)
+	}
 	var err error
 	for _, l := range losses {
 		err = errors.Join(err, s.tellLoss(p, l, ""))
@@ -84,10 +89,14 @@ func (s *Set) tellLoss(p *Partition, l mark.Loss, aside string) error {
 // keepStrays leaves it to a person to free what this broker has set aside of a partition. A topic
 // that allows unclean elections has accepted such losses, so its strays expire.
 func (s *Set) keepStrays(p *Partition) error {
-	if p.Settings().Topic.Replication.UncleanElection {
+	return s.keepStraysOf(p.TopicID(), p.index, p.Settings())
+}
+
+func (s *Set) keepStraysOf(topic uuid.UUID, index int32, settings *Settings) error {
+	if settings.Topic.Replication.UncleanElection {
 		return nil
 	}
-	return s.dirs.KeepStrays(p.TopicID(), p.index)
+	return s.dirs.KeepStrays(topic, index)
 }
 
 // inheritBreak stores the leader's mark.Break in a follower's log.

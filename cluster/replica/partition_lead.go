@@ -164,6 +164,9 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
 	p.mu.lead.Appended(end, p.endForHighWatermark(end))
 	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
+	if !p.log.Mark().Break.Holes.Empty() {
+		c.sentHW = -1 // answer even without news: the follower may have put the last response off to keep records
+	}
 	f := partition.Fetch{Member: m, End: q.From, Counted: q.From, LogStart: q.logStart, HighWatermark: q.highWatermark, Session: c.session}
 	f.LeaderSynced = p.log.SyncedEnd()
 	f.Synced = q.syncedEnd

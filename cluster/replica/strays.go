@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // A stray is a log that is not assigned to this broker any more, which a broker finds after it was
@@ -26,8 +27,9 @@ import (
 //     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
 //     its log is a prefix of the leader's (KIP-101).
 //
-// A stray that is longer than the leader's log is kept. Its extra records may never have been
-// acknowledged, but the image does not record unclean elections, so nothing proves that.
+// A stray with records that the leader lacks is a loss if those were committed, or if the partition
+// has a mark.Break since. It then waits for a person, like the records of a follower. Otherwise it
+// only expires: its extra records were probably never acknowledged, but nothing proves that.
 
 const (
 	minStrayPause = 250 * time.Millisecond
@@ -74,6 +76,7 @@ const (
 	Held       Holding = "held"
 	HeldNotYet Holding = "not yet" // replicas are out of sync
 	NotHeld    Holding = "lacking"
+	Lost       Holding = "lost" // NotHeld, and the partition has lost records since
 )
 
 // Holds tells whether the replicas of a partition that this broker leads have all records of
@@ -85,21 +88,29 @@ func (s *Set) Holds(q HoldRequest) (Holding, error) {
 	}
 	m, epoch := &p.role.Load().meta, metadata.LeaderEpoch(q.Last.Epoch)
 	mine, err := p.EndOf(epoch, m.LeaderEpoch)
-	switch {
-	case err != nil:
+	if err != nil {
 		return "", err
+	}
+	b, lacks := p.log.Mark().Break, mine.Epoch != q.Last.Epoch || mine.End < q.Last.End
+	switch {
+	case b.Epoch > q.Last.Epoch && (lacks && b.Offset < q.Last.End || !b.Holes.Empty() && b.Holes.From < q.Last.End) &&
+		b != mark.Break{}:
+		return Lost, nil
 	case m.UnderReplicated():
 		return HeldNotYet, nil
 	case q.Last.End <= p.log.Start():
 		return Held, nil
-	case epoch < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}: // the epochs may be those of other records
-		return NotHeld, nil
-	case mine.Epoch != q.Last.Epoch || mine.End < q.Last.End:
+	case lacks || predatesRewind(m, q.Last):
 		return NotHeld, nil
 	case p.log.HighWatermark() < q.Last.End:
 		return HeldNotYet, nil
 	}
 	return Held, nil
+}
+
+// predatesRewind reports whether the leader epochs of a log may be those of other records by now.
+func predatesRewind(m *metadata.Partition, last commitlog.EpochEnd) bool {
+	return metadata.LeaderEpoch(last.Epoch) < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}
 }
 
 // Stray is a log that was set aside because it is not assigned to this broker, with the reason why
@@ -217,16 +228,46 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last
 		}
 		last = &end
 	}
-	holding, err := j.askLeader(ctx, t.Partitions[stray.Partition].Leader, HoldRequest{t.ID, stray.Partition, *last})
+	holding, err := j.compare(ctx, &t.Partitions[stray.Partition], stray, *last)
+	if err == nil && holding == Lost {
+		err = j.tellLoss(t, stray, last.End)
+	}
 	switch {
 	case err != nil:
 		return strayVerdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
 	case holding == Held:
 		return j.deleteStray(stray, "the replicas have all its records")
-	case holding == NotHeld:
+	case holding == NotHeld || holding == Lost:
 		return strayVerdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
 	}
 	return strayVerdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
+}
+
+// compare asks the leader about all records of a stray, and if it lacks some, about the committed
+// ones.
+func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray storage.Stray, last commitlog.EpochEnd,
+) (Holding, error) {
+	holding, err := j.askLeader(ctx, m.Leader, HoldRequest{stray.TopicID, stray.Partition, last})
+	committed, known := j.set.dirs.CommittedEnd(stray, last)
+	if err != nil || holding != NotHeld || !known || predatesRewind(m, committed) {
+		return holding, err
+	}
+	switch holding, err = j.askLeader(ctx, m.Leader, HoldRequest{stray.TopicID, stray.Partition, committed}); holding {
+	case Held:
+		return NotHeld, err
+	case NotHeld:
+		return Lost, err
+	}
+	return holding, err
+}
+
+func (j *strayCleaner) tellLoss(t *metadata.Topic, stray storage.Stray, end int64) error {
+	stray.Topic = t.Name
+	loss := mark.Loss{
+		Range: mark.Range{From: mark.Unknown, To: end}, Why: "the leader lacked records of a former replica",
+	}
+	return errors.Join(j.set.keepStraysOf(t.ID, stray.Partition, j.set.settings(j.set.Image(), t.Name)),
+		j.set.dirs.TellLossIn(stray, loss))
 }
 
 func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {

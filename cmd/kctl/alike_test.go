@@ -211,6 +211,7 @@ var brokerUses = []use{
 	{line: "broker list", missing: missing("9")},
 	{line: "broker describe 2", missing: missing("9")},
 	{line: "broker prune 2", missing: missing("9"), idle: "the broker has set no log aside"},
+	{line: "partition dismiss-loss orders", missing: missing("nope"), idle: "no record is lost"},
 	{line: "partition list", missing: missing("nope")},
 	{line: "broker drain 2", missing: missing("9"), sees: "^2,draining"},
 	{line: "broker drain 2 --undo", missing: missing("9 --undo"), sees: "^2,alive"},

@@ -135,6 +135,9 @@ var faults = []example{
 		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
 			private.Directory{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
 	})},
+	{"records-lost", "t-4 has lost records within offsets 5 to 8 (noticed 1970-01-01T", false, logs(private.Logs{
+		Broker: 2, Losses: []private.LostRecords{{Topic: "t", Partition: 4, From: 5, To: 9, Certain: true}},
+	})},
 	{"stray-logs", "info t on broker 2: 9 B in 2 logs set aside (partition 0,4): why; if", false, logs(private.Logs{
 		Broker: 2, Strays: []private.Strays{{Topic: "t", Partitions: []int32{0, 4}, Bytes: 9, Reason: "why"}},
 	})},

@@ -69,10 +69,13 @@ func DescribeLoss(l private.LostRecords) string {
 	if l.Certain {
 		verb = "has lost"
 	}
-	if l.To >= 0 {
+	switch {
+	case l.From >= 0 && l.To >= 0:
 		what = fmt.Sprintf("records within offsets %d to %d", l.From, l.To-1)
-	} else if l.From >= 0 {
+	case l.From >= 0:
 		what = fmt.Sprintf("an unknown number of records from offset %d on", l.From)
+	case l.To >= 0:
+		what = fmt.Sprintf("records up to offset %d", l.To-1)
 	}
 	text := fmt.Sprintf("%s-%d %s %s (noticed %s): %s", l.Topic, l.Partition, verb, what,
 		time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)

@@ -39,6 +39,10 @@ func Losses(ctx context.Context, c ops.Client, cluster health.Cluster, only map[
 			}
 		}
 	}
+	if len(all) == 0 && len(only) > 0 { // a loss can outlive its topic, but this may be a slip
+		_, err := ChosenPartitions(ctx, c, only)
+		return nil, err
+	}
 	return all, nil
 }
 

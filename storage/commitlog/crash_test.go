@@ -62,7 +62,7 @@ func (h *history) append(l *Log, b batch.Batch) error {
 	return nil
 }
 
-func (h *history) appendMarkerOf(l *Log, commit bool) error {
+func (h *history) mark(l *Log, commit bool) error {
 	b := fixture.EndTxn(txnProducer, 0, commit, 1)
 	_, err := l.Append(b, markerIn(h.leader()))
 	if err != nil {

@@ -64,6 +64,7 @@ func TestOnlyCopyIsRepaired(t *testing.T) {
 		s.write(topic, "c")
 		s.awaitRecords(topic, want)
 	}
+	s.FollowAdvice("records-lost")
 	s.awaitSound()
 }
 

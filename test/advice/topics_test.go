@@ -2,7 +2,6 @@ package advice
 
 import (
 	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -120,13 +119,15 @@ func TestEmptyBrokerNamesTheRecordsThatWentWithItsDisk(t *testing.T) {
 	s.awaitRecords("safe", "a")
 
 	var named []string
-	for _, m := range regexp.MustCompile(`no longer has.*"topic":"(\w+)"`).FindAllStringSubmatch(b.Log(), -1) {
-		named = append(named, m[1])
-	}
+	s.FollowAdviceBy("records-lost", func(f proc.Finding) {
+		named = append(named, strings.Fields(f.Subject)[0])
+		s.RunAdvice(f)
+	})
 	slices.Sort(named)
 	const counter = "karst_cluster_unclean_elections_total"
-	if n := b.Metric(counter); n != 2 || !slices.Equal(named, []string{"short", "single"}) {
-		t.Errorf("%v partitions are counted, and the log names %q", n, named)
+	n := s.Broker(1).Metric(counter) + s.Broker(2).Metric(counter) + b.Metric(counter)
+	if n != 2 || !slices.Equal(named, []string{"short", "single"}) {
+		t.Errorf("%v partitions are counted, and doctor names %q", n, named)
 	}
 	s.restart(3)
 	if n := b.Metric(counter); n != 0 {

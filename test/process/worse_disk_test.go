@@ -49,6 +49,15 @@ func (s worseDisk) stopAll() {
 	s.Broker(3).Stop()
 }
 
+// startOlderOneLast keeps broker 3's older metadata from voting for broker 1, which has not seen
+// broker 2 leave the ISR. Broker 2 would then lead as a member, without a word.
+func (s worseDisk) startOlderOneLast() {
+	s.Broker(1).Launch()
+	s.Broker(2).Start()
+	s.Broker(1).Await("serve", s.Broker(1).Served)
+	s.Broker(3).Start()
+}
+
 // snapshot copies broker 3's data directory, and returns what puts the copy in its place.
 func (s worseDisk) snapshot() (restore func()) {
 	data, saved := s.Broker(3).Data, filepath.Join(s.t.TempDir(), "saved")
@@ -71,20 +80,38 @@ func (s worseDisk) remove(dir string) {
 
 // damageAndRepair changes the record with the given value on broker 3, and repairs its logs twice.
 func (s worseDisk) damageAndRepair(value string) {
-	path := filepath.Join(s.partitionDir(), "00000000000000000000.log")
-	segment, err := os.ReadFile(path)
-	if err != nil ||
-		os.WriteFile(path, bytes.Replace(segment, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644) != nil {
-		s.t.Fatal("cannot damage ", path, err)
+	s.rot(filepath.Join(s.partitionDir(), "00000000000000000000.log"), value)
+	s.MustKctl("storage", "repair", s.logDir(), "--yes")
+	s.MustKctl("storage", "repair", s.logDir(), "--yes")
+}
+
+func (s worseDisk) rot(path, value string) {
+	content, err := os.ReadFile(path)
+	if err == nil {
+		err = os.WriteFile(path, bytes.Replace(content, []byte(value), bytes.ToUpper([]byte(value)), 1), 0o644)
 	}
-	s.MustKctl("storage", "repair", s.logDir(), "--yes")
-	s.MustKctl("storage", "repair", s.logDir(), "--yes")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// emptyWithoutATrace restarts broker 3 with a segment that has lost its records, while nothing says
+// that it had any. It then writes x.
+func (s worseDisk) emptyWithoutATrace() {
+	s.Broker(3).Kill()
+	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
+	s.Broker(3).Start()
+	s.write("t", "x")
 }
 
 // demandOnBroker3 lets broker 3 lead, and reads the topic there.
 func (s worseDisk) demandOnBroker3(values string) {
 	s.t.Helper()
 	s.AwaitHealth()
+	testkit.Eventually(s.t, "a replica in sync has no mark, even if its partition is idle", func() bool {
+		marks, _ := filepath.Glob(filepath.Join(s.partitionDir(), "karst.incomplete-[a-z]*"))
+		return len(marks) == 0
+	})
 	s.MustKctl("partition", "elect", "t")
 	s.demandValues("t", values)
 }
@@ -122,7 +149,7 @@ func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
 		s.write("t", "c")
 		s.stopAll()
 		restore()
-		s.Start()
+		s.startOlderOneLast()
 		s.demandOnBroker3("a b c")
 		s.dismiss("t-0 may have lost an unknown number of records from offset 3 on")
 	})
@@ -132,7 +159,7 @@ func TestLastReplicaInSyncComesBackWorse(t *testing.T) {
 		s.write("t", "c")
 		s.stopAll()
 		restore()
-		s.Start()
+		s.startOlderOneLast()
 		s.demandOnBroker3("a b c")
 		s.dismiss("from offset 3 on")
 	})
@@ -164,11 +191,7 @@ func TestLateReplicaKeepsItsRecordsAsideAlsoUnderTheLastRelease(t *testing.T) {
 	s := newWorseDisk(t, "3,1")
 	s.write("t", "precious")
 	s.leaveAlone(1)
-	s.Broker(3).Kill()
-	// The segment loses its records, and nothing says that it had any.
-	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
-	s.Broker(3).Start()
-	s.write("t", "x")
+	s.emptyWithoutATrace()
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
 	s.Broker(1).Start()
@@ -223,4 +246,95 @@ func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
 	s.AwaitNoFinding("records-lost")
+}
+
+func TestBothDisksOfABrokerHaveTakenWrites(t *testing.T) {
+	s := newWorseDisk(t, "3")
+	s.Broker(3).Stop()
+	mountRealDisk := s.snapshot()
+	s.remove(s.Broker(3).Data)
+	s.Broker(3).Start()
+	s.write("t", "x")
+	s.MustKctl("partition", "reassign", "t", "--to", "3,1", "-r", "2", "--yes", "--wait")
+	s.AwaitHealth()
+	s.Broker(3).Stop()
+	mountRealDisk()
+	s.Broker(3).Start()
+	s.AwaitHealth()
+	s.demandValues("t", "x")
+	s.dismiss("t-0 has lost records within offsets 0 to 1", "-stray")
+	kept := s.MustShell(fmt.Sprintf("kctl log dump '%s'.*-stray --committed", s.partitionDir()))
+	demandText(t, kept, `"a"`, `"b"`)
+}
+
+func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
+	s := newWorseDisk(t, "3,1")
+	s.leaveAlone(1)
+	s.emptyWithoutATrace()
+	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
+	s.Broker(1).Start()
+	s.dismiss("t-0 may have lost records up to offset 1", "-stray")
+	s.says("broker prune 1 --yes", 0, "left alone")
+}
+
+func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
+	s := worseDisk{losing(t, 3, "karst.journal.min.partitions=1", "karst.durability=fsync")}
+	s.place("t", "3,1,2", "min.insync.replicas=2")
+	values := "a b"
+	for _, repairs := range []int{0, 2} {
+		rotten := fmt.Sprint("rotten", repairs)
+		s.write("t", rotten, "d")
+		values += " " + rotten + " d"
+		s.Broker(3).Kill()
+		// As after a power cut: the segment lacks what the journal has, and the page cache is gone.
+		s.MustShell(fmt.Sprintf(`cd '%s' && : >t-0/00000000000000000000.log && `+
+			`: >karst.failed-$(sed -n 's/^directory.id=//p' meta.properties)`, s.logDir()))
+		journals, _ := filepath.Glob(filepath.Join(s.logDir(), "karst.journal-????????????????"))
+		if len(journals) == 0 {
+			t.Fatal("the broker has no journal")
+		}
+		s.rot(journals[len(journals)-1], rotten)
+		for range repairs {
+			s.MustKctl("storage", "repair", s.logDir(), "--yes")
+		}
+		s.Broker(3).Start()
+		s.demandOnBroker3(values)
+		s.AwaitNoFinding("records-lost")
+	}
+}
+
+// leadingWithAHole makes broker 3 lead with a repaired log, while the intact broker 1 is down.
+func leadingWithAHole(t *testing.T) worseDisk {
+	s := newWorseDisk(t, "3,1")
+	s.write("t", "rotten", "d")
+	s.leaveAlone(1)
+	s.Broker(3).Stop()
+	s.damageAndRepair("rotten")
+	s.Broker(3).Start()
+	s.MustKctl("partition", "elect", "t", "--unclean", "--yes")
+	return s
+}
+
+func TestLateReplicaTellsOfAHoleOnce(t *testing.T) {
+	s := leadingWithAHole(t)
+	s.Broker(1).Start()
+	testkit.Eventually(t, "the follower has stored that it knows of the hole", func() bool {
+		marks, _ := filepath.Glob(filepath.Join(s.Broker(1).Data, "log", "t-0", "karst.incomplete-*"))
+		return len(marks) == 1
+	})
+	s.dismiss("within offsets 2 to 2", "-stray")
+	s.Broker(1).Stop()
+	s.Broker(1).Start()
+	s.write("t", "e")
+	s.AwaitHealth()
+	s.AwaitNoFinding("records-lost")
+}
+
+func TestFormerReplicaKeepsWhatARepairHasGivenUp(t *testing.T) {
+	s := leadingWithAHole(t)
+	s.MustKctl("partition", "reassign", "t", "--to", "3,2", "--yes", "--wait")
+	s.Broker(1).Start()
+	awaitKctl(t, s.Cluster, "records of a former replica", "doctor", "--only", "records-lost", "-o", "json")
+	s.says("broker prune 1 --yes", 0, "left alone")
+	s.dismiss("t-0 has lost records within offsets 2 to 2")
 }
