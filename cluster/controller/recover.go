@@ -111,6 +111,10 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited 
 	var complete bool
 	if v.membersPresent(p) && len(b.members) == len(p.LastKnown) {
 		best, complete = b.decide(waited)
+		// LastKnown stays while a leader is alone, and it may then have committed more.
+		if last := v.reportedLogEnd(p.ISR[0], ends); complete && last != nil && !last.whole() {
+			complete = best.covers(*last) || v.minISR(t.Name, len(p.Replicas)) > 1
+		}
 	}
 	if best == nil && v.allowsUncleanElection(t.Name) && (!b.silent || waited >= AbsentWait) {
 		best, complete = Longest(b.all()), false

@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"sort"
+
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
@@ -26,6 +28,9 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 				return a
 			}
 			e.End = log.Start
+			if !eligible {
+				e.End = log.firstBatch()
+			}
 		}
 		if e.Epoch < q.LastEpoch || e.End < q.From {
 			a.Diverging = &e
@@ -38,6 +43,16 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 		a.Failure, a.LogStart = MovedToArchive, log.Start
 	}
 	return a
+}
+
+// firstBatch returns the offset below which this log has given up all records. It lies above the
+// log start if compaction has removed whole leader epochs. That is no loss.
+func (log LeaderLog) firstBatch() int64 {
+	if log.EpochAt == nil || log.EpochAt(log.End-1) < 0 {
+		return log.Start
+	}
+	hasEpoch := func(i int) bool { return log.EpochAt(log.Start+int64(i)) >= 0 }
+	return log.Start + int64(sort.Search(int(log.End-log.Start), hasEpoch))
 }
 
 // divergencePoint returns the offset to truncate to: the smaller of the two logs' ends of the epoch

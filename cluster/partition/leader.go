@@ -92,6 +92,8 @@ type LeaderOptions struct {
 	// Leader updates it. Nil counts as verified.
 	Tail      *Tail
 	LastEpoch metadata.LeaderEpoch // the leader epoch of the log's last batch
+	// PowerCut says that this broker has started after a power cut or a failed sync.
+	PowerCut bool
 	// Impaired returns the controller's latest verdict. With nil, all is well.
 	Impaired func() *impair.State
 }
@@ -104,7 +106,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	o.Tail.beginLeadership(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
 		began: o.Now, confirmWindow: confirmWindow(o.FetchWait),
-		verification: logEndVerification{tail: o.Tail, initial: *o.Tail},
+		verification: logEndVerification{tail: o.Tail, initial: *o.Tail, powerCut: o.PowerCut},
 		self:         o.Self, view: o.View, maxLag: o.MaxLag, impaired: o.Impaired,
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}

@@ -24,6 +24,7 @@ type logEndVerification struct {
 	tail      *Tail     // verified by the first matching fetch of an eligible replica
 	initial   Tail      // the value of *tail when the leadership began
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
+	powerCut  bool      // see LeaderOptions.PowerCut
 }
 
 // extraRecordsKind says what kind of records a follower has that the leader lacks.
@@ -74,10 +75,12 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 
 // yieldsTo reports whether a follower that is not eligible should lead: it has all of this log, and
 // committed records beyond it. That reveals a disk which went back in time without a trace. It is
-// too late once this leader has appended or deleted anything.
+// too late once this leader has appended or deleted anything. After a power cut it is too late at
+// once: the coordinator may have settled its transactions by this log, and they keep their outcome.
 func (l *Leader) yieldsTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
 	return f.mayJoin && l.end == l.epochStart && a.Diverging.End == l.end && x.HighWatermark > l.end &&
-		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying
+		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying &&
+		!l.verification.powerCut
 }
 
 // logEndUnverified reports whether the end of the leader's log has yet to be compared with another

@@ -12,6 +12,8 @@ type LeaderLog struct {
 	LocalStart int64 // as in LogState
 	// EndOf gives the largest epoch at or below the one asked for, and its end; -1, -1 when there is none.
 	EndOf func(metadata.LeaderEpoch) EpochEnd
+	// EpochAt gives the epoch of an offset; -1 below the first batch. It may be nil.
+	EpochAt func(offset int64) metadata.LeaderEpoch
 }
 
 // Serve validates a follower's fetch. With neither Failure nor Diverging, the logs match below

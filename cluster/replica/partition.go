@@ -152,6 +152,7 @@ type env struct {
 	began       time.Time     // the origin of confirmationClock
 	maxLag      time.Duration // replica.lag.time.max.ms
 	fetchWait   time.Duration // replica.fetch.wait.max.ms
+	powerCut    bool          // see partition.LeaderOptions
 	confirmer   leadershipConfirmer
 	requestSync func(*commitlog.Log)
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.

@@ -37,7 +37,7 @@ func (p *Partition) updateLeaderLocked(r *role, moved bool) *partition.Proposal 
 		Self: partition.Member{Broker: p.env.self, Incarnation: p.env.incarnation()}, View: p.viewLocked(),
 		End: end, Counted: p.endForHighWatermark(end), HighWatermark: p.log.HighWatermark(), MaxLag: p.env.maxLag, Now: now,
 		FetchWait: p.env.fetchWait, Tail: &p.mu.tail, LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()),
-		Impaired: p.env.impaired,
+		Impaired: p.env.impaired, PowerCut: p.env.powerCut,
 	})
 	p.mu.lead = lead
 	return effects.Propose
@@ -178,7 +178,8 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	if !proven || q.From < localStart || p.mu.lead.DoubtsTail(f, q.FetchRequest) {
 		c.answer, effects = p.mu.lead.Serve(f, q.FetchRequest, partition.LeaderLog{
 			Start: start, LocalStart: localStart, End: end,
-			EndOf: func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
+			EndOf:   func(metadata.LeaderEpoch) partition.EpochEnd { return epochEnd },
+			EpochAt: p.EpochAt, // handleFetch has loaded the log if this is needed
 		}, now)
 		if p.mu.lead.Verifying(now) {
 			p.maybeUnconfirmed.Store(true)

@@ -166,6 +166,8 @@ func (s *Set) initReplication(o Options) {
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, began: o.Mono(), maxLag: o.MaxLag,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
+	start := s.dirs.Start()
+	s.env.powerCut = !start.Clean && !start.SameBoot || len(start.Doubts) > 0
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
 	s.env.copies.image = s.incoming.Load

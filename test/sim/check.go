@@ -27,8 +27,9 @@ type truth struct {
 	losses  int                  // number of unavoidable data losses
 	lostIn  metadata.LeaderEpoch // of the leader that showed the last one
 
-	exposed bool // some loss was excused
-	told    bool // a broker has told of a loss
+	beforeLoss []rec // recs before the last loss
+	exposed    bool  // some loss was excused
+	told       bool  // a broker has told of a loss
 
 	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it
 	recopied recopied
@@ -208,8 +209,26 @@ func (w *World) checkLeader(r *replica) {
 		}
 		w.logf("%s-%d: lost from %d to %d", r.part.name, r.part.index, same, len(t.recs))
 		t.undecided = t.undecided || t.lostSynced && w.store != nil && endsOpen(w, t.recs[:same])
-		t.recs = t.recs[:same]
+		t.beforeLoss, t.recs = t.recs, slices.Clone(t.recs[:same])
 		t.losses, t.lostIn = t.losses+1, r.view.LeaderEpoch
+	}
+	w.checkHolds(r, t, 0)
+	w.takeBack(r, t)
+}
+
+// takeBack counts records as committed again that an earlier leader had lost, and this one has.
+func (w *World) takeBack(r *replica, t *truth) {
+	known, hw := len(t.recs), int(max(r.log.HighWatermark(), r.log.Removals().Compacted()))
+	if hw <= known || hw > len(t.beforeLoss) || !slices.Equal(t.recs, t.beforeLoss[:known]) {
+		return
+	}
+	t.recs = slices.Clone(t.beforeLoss[:hw])
+	for _, n := range w.nodes {
+		if other := n.replicas[r.part]; other != nil {
+			if err := other.readBack(); err != nil { // see fillGap
+				w.fail("%v", err)
+			}
+		}
 	}
 	w.checkHolds(r, t, 0)
 }

@@ -284,6 +284,7 @@ func (n *node) beginMembership() {
 	case k.broken:
 		proof = metadata.ProofSynced
 	}
+	n.lostCache = k.broken || k.doubts
 	k.starts = append(slices.Clip(k.starts), n.incarnation)
 	n.kept.boot, n.kept.clean = n.boot, false
 	n.register(proof)

@@ -104,6 +104,7 @@ func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(
 		return
 	}
 	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
+	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
 	a, effects := r.leader.Serve(x, q, log, r.n.mono())
 	r.act(effects)
 	a.Break, a.LogStart = r.log.Mark().Break, r.log.Start()

@@ -56,6 +56,7 @@ type node struct {
 	proposalSeq uint64
 
 	incarnation uuid.UUID
+	lostCache   bool // before this start
 	confirmed   bool // the image had this incarnation, not fenced
 	cache       *commitlog.FileCache
 	journal     *journal.Journal

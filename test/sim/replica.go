@@ -178,6 +178,7 @@ func (r *replica) lead() {
 		End: r.log.End(), Counted: r.counted(), HighWatermark: r.log.HighWatermark(),
 		MaxLag: r.n.w.o.MaxLag, FetchWait: fetchWait, Now: r.n.mono(),
 		Tail: &r.tail, LastEpoch: metadata.LeaderEpoch(r.log.LastEpoch()), Impaired: r.n.impaired,
+		PowerCut: r.n.lostCache,
 	})
 	r.leader = l
 	r.onTrial = true
