@@ -18,8 +18,8 @@ type Offset struct {
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
 	TopicID     uuid.UUID // zero: not known
-	// UnseenEpoch is set when the client sent no LeaderEpoch. It is a leader epoch from which on
-	// the group has read no record, or 0 if that is unknown. Kafka has no such field.
+	// UnseenEpoch is set when LeaderEpoch is missing or may be too low. It is a leader epoch from
+	// which on the group has read no record, or 0 if that is unknown. Kafka has no such field.
 	UnseenEpoch int32
 	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
 	// TopicID. Kafka has no such field.

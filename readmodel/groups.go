@@ -95,12 +95,13 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	}
 	s.Commits = g.Progress(func(o group.CommittedOffset) {
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
-		if o.UnseenEpoch == 0 {
+		unseen := coordinator.Unseen(&o.Offset)
+		if unseen == 0 {
 			return
 		}
 		t, ok := im.Topic(o.Topic)
 		if ok && uint(o.Partition) < uint(len(t.Partitions)) &&
-			int32(t.Partitions[o.Partition].LeaderEpoch) >= o.UnseenEpoch {
+			int32(t.Partitions[o.Partition].LeaderEpoch) >= unseen {
 			s.earlier = append(s.earlier, o)
 		}
 	})

@@ -101,6 +101,7 @@ type place struct {
 	partition int32
 	epoch     metadata.LeaderEpoch
 	offset    int64
+	unseen    int32 // see coordinator.Unseen; 0 if the log has no such records
 }
 
 // probe is a request to a partition's leader for the next record from a place on, and its answer.
@@ -162,8 +163,7 @@ func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*gr
 		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
 	}
 	for _, g := range groups {
-		m.resumeOffsets(&s, g)
-		s.queueProbes(g)
+		s.queueProbes(g, m.resumeOffsets(&s, g))
 	}
 	m.sendProbes(ctx, im, s.used)
 	for _, g := range groups {
@@ -189,37 +189,45 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 	}
 }
 
-// resumeOffsets moves offsets back to where OffsetFetch would let the group go on. It leaves out
-// those at the end of their log, so that it opens no idle log.
-func (m *Model) resumeOffsets(s *lagMeasurement, g *groupState) {
+// resumeOffsets moves offsets back to where OffsetFetch would let the group go on. It returns the
+// unseen epochs that have records, which may lie below the offset. It opens no idle log.
+func (m *Model) resumeOffsets(s *lagMeasurement, g *groupState) map[group.TopicPartition]int32 {
+	unseen := map[group.TopicPartition]int32{}
 	for _, o := range g.earlier {
-		if t, _ := s.im.Topic(o.Topic); s.leaderLogs(t)[o.Partition].HighWatermark != o.Offset.Offset {
-			g.setCommitted(o.Topic, o.Partition, m.o.Groups.Resume(o.Partition, &o.Offset))
+		t, _ := s.im.Topic(o.Topic)
+		log, epoch := s.leaderLogs(t)[o.Partition], coordinator.Unseen(&o.Offset)
+		if log.LastEpoch >= epoch {
+			unseen[o.TopicPartition] = epoch
+		} else if log.HighWatermark == o.Offset.Offset {
+			continue
 		}
+		g.setCommitted(o.Topic, o.Partition, m.o.Groups.Resume(o.Partition, &o.Offset))
 	}
+	return unseen
 }
 
-func (s *lagMeasurement) queueProbes(g *groupState) {
+func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartition]int32) {
 	g.probes = make([][]*probe, len(g.metadata))
 	for j, t := range g.metadata {
 		g.probes[j] = make([]*probe, len(t.Partitions))
 		for i, log := range s.leaderLogs(t) {
-			g.probes[j][i] = s.probeFor(t, i, log, int64(g.Topics[j].Positions[i].Committed))
+			epoch := unseen[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]
+			g.probes[j][i] = s.probeFor(t, i, log, int64(g.Topics[j].Positions[i].Committed), epoch)
 		}
 	}
 }
 
 // probeFor returns the probe for a group's offset, or nil if the leader need not be asked. A broker
 // of an older release is always asked, because it gives its log end in no other way.
-func (s *lagMeasurement) probeFor(t *metadata.Topic, i int, log *replica.LogStats, offset int64) *probe {
+func (s *lagMeasurement) probeFor(t *metadata.Topic, i int, log *replica.LogStats, offset int64, unseen int32) *probe {
 	if log.Leads {
-		if offset = max(offset, log.Start); offset >= log.HighWatermark {
+		if offset = max(offset, log.Start); offset >= log.HighWatermark && unseen == 0 {
 			return nil
 		}
 	} else if !errors.Is(s.failed[t.Partitions[i].Leader], ErrOldRelease) {
 		return nil
 	}
-	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, offset}
+	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, offset, unseen}
 	p := s.used[at]
 	if p == nil {
 		if p = s.known[at]; p == nil || !p.holds(log) {
@@ -236,11 +244,11 @@ func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position,
 	at := lag.At(int64(committed), log.Start, log.HighWatermark)
 	switch {
 	case p == nil || !p.answered:
-		return at, log.Leads
+		return at, log.Leads && (p == nil || at.Searching())
 	case !log.Leads:
 		return p.found, true
 	}
-	at.Next = p.found.Next
+	at.Committed, at.Next = min(at.Committed, p.found.Committed), p.found.Next
 	return at, true
 }
 
@@ -274,7 +282,7 @@ func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*prob
 	lags := make([]coordinator.Lag, len(batch))
 	for i, p := range batch {
 		t, _ := im.TopicByID(p.topic)
-		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: p.offset}
+		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: p.offset, Unseen: p.unseen}
 	}
 	m.o.Groups.MeasureAll(ctx, lags)
 	for i, p := range batch {

@@ -58,9 +58,7 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 	if err := checkInternalTopicPolicy(t.Name, configs); err != nil {
 		return metadata.CreateTopic{}, err
 	}
-	if v.choosesReplication(t) && len(replicas[0]) >= safeFactor {
-		configs = v.withDefaultMinISR(configs)
-	}
+	configs = v.WithChosenMinISR(t, len(replicas[0]), configs)
 	return metadata.CreateTopic{ID: d.ID, Name: t.Name, Partitions: replicas, Configs: configs}, nil
 }
 
@@ -75,6 +73,14 @@ const (
 // or if none is requested or configured.
 func (v View) choosesReplication(t NewTopic) bool {
 	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
+}
+
+// WithChosenMinISR adds the min.insync.replicas that Karst chooses to the settings of a new topic.
+func (v View) WithChosenMinISR(t NewTopic, replicas int, configs map[string]string) map[string]string {
+	if !v.choosesReplication(t) || replicas < safeFactor {
+		return configs
+	}
+	return v.withDefaultMinISR(configs)
 }
 
 // withDefaultMinISR sets min.insync.replicas unless it is configured explicitly.

@@ -33,3 +33,14 @@ func FirstAfter(p *Partition, epoch metadata.LeaderEpoch) (int64, bool) {
 	first := start + int64(sort.Search(int(end-start), func(i int) bool { return p.EpochAt(start+int64(i)) > epoch }))
 	return first, first < end || r.leads
 }
+
+// FirstUnseen returns where a reader goes on who has reached an offset, and has read no record from
+// the leader epoch unseen on (0: unknown). It opens no log that lacks such records.
+func FirstUnseen(p *Partition, offset int64, unseen int32) int64 {
+	if unseen > 0 && p.log.LastEpoch() >= unseen {
+		if first, ok := FirstAfter(p, metadata.LeaderEpoch(unseen-1)); ok {
+			return min(offset, first)
+		}
+	}
+	return offset
+}

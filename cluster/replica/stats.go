@@ -27,6 +27,7 @@ type LogStats struct {
 	// ThrottledBelow is the offset below which karst.replay.bytes.per.second is slowing consumers
 	// down.
 	ThrottledBelow int64
+	LastEpoch      int32 // the leader epoch of the last record
 }
 
 // Stats reads a topic's counters without touching a disk. It returns false if this broker has no replica of the topic.
@@ -82,7 +83,7 @@ func appendStats(logs []LogStats, p *Partition) []LogStats {
 	}
 	l := LogStats{
 		Index: p.index, Start: p.log.Start(), Stable: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(),
-		End: p.log.End(), Size: p.log.Size(), ThrottledBelow: p.throttledBelow(),
+		End: p.log.End(), Size: p.log.Size(), ThrottledBelow: p.throttledBelow(), LastEpoch: p.log.LastEpoch(),
 	}
 	l.Leads = r.leads && l.HighWatermark >= r.epochStart && p.Confirmed()
 	return append(logs, l)

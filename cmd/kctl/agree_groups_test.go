@@ -190,3 +190,56 @@ func TestRecordThatIsAbortedLaterStopsCountingInTheMetrics(t *testing.T) {
 	l.hours = []int{noRecord, noRecord}
 	testkit.AwaitCostly(t, func() error { return s.showsFigures(l.standingAt(0)) })
 }
+
+func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newScene(t, karsttest.Topic("a", 1))
+	write := func(hours time.Duration) {
+		for range 2 {
+			r := &kgo.Record{Topic: "a", Value: []byte("v"), Timestamp: s.now().Add(-hours * time.Hour)}
+			s.check(s.cl.ProduceSync(t.Context(), r).FirstErr())
+		}
+	}
+	partition := func() kadm.PartitionDetail {
+		m, err := s.adm.Metadata(t.Context(), "a")
+		s.check(err)
+		return m.Topics["a"].Partitions[0]
+	}
+	write(5)
+	first := partition()
+	commit := func(group string, at int64) {
+		offsets := kadm.Offsets{"a": {0: {At: at, LeaderEpoch: first.LeaderEpoch}}}
+		s.until("a commit succeeds", func() bool { return s.adm.CommitAllOffsets(t.Context(), group, offsets) == nil })
+	}
+	for _, at := range []int64{3, 4, 5} { // as if the records from offset 2 on had been lost since
+		commit(fmt.Sprint("read-", at), at)
+	}
+	moved, err := s.adm.AlterPartitionAssignments(t.Context(),
+		kadm.AlterPartitionAssignmentsReq{"a": {0: {first.Leader%3 + 1, (first.Leader+1)%3 + 1}}})
+	s.check(err)
+	s.check(moved.Error())
+	s.until("another broker leads", func() bool { return partition().Leader != first.Leader })
+	write(3)
+	commit("constant-epoch", 4)
+	s.measure()
+
+	all := []standing{{"constant-epoch", "a", 0, 0, 0, "Has no members, and nothing to read"}}
+	for _, group := range []string{"read-3", "read-4", "read-5"} {
+		all = append(all, standing{group, "a", 2, 2, 3, "Has no members, and 2 records"})
+	}
+	for _, want := range all {
+		testkit.AwaitCostly(t, func() error { return s.showsFigures(want) })
+		s.givesVerdicts(want)
+	}
+	s.says("consume a --exit -g read-4", exit.OK, "v\nv\n")
+}
+
+func TestNewTopicIsAnsweredWithTheMinimumThatKarstChose(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newScene(t)
+	created, err := s.adm.CreateTopic(t.Context(), 1, -1, nil, "chosen")
+	s.check(err)
+	if got := created.Configs["min.insync.replicas"]; got.MaybeValue() != "2" {
+		t.Errorf("CreateTopics answers min.insync.replicas=%s, want 2", got.MaybeValue())
+	}
+}

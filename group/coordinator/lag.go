@@ -21,6 +21,7 @@ type Place struct {
 	Topic     string
 	Partition int32
 	Offset    int64 // -1: the log start
+	Unseen    int32 // see Unseen
 }
 
 // Distance is what a partition's leader says about a Place. It travels as private.Distance, which
@@ -33,12 +34,13 @@ type Distance struct {
 	Producer  *int64
 	Marker    bool
 	Next      *int64
+	Back      *int64
 }
 
 // From returns the position of a group at the offset that was measured. d must be Known.
 func (d Distance) From(offset int64) lag.Position {
 	unknown := new(int64(lag.Unknown))
-	p := lag.At(offset, *cmp.Or(d.Start, unknown), d.End)
+	p := lag.At(*cmp.Or(d.Back, &offset), *cmp.Or(d.Start, unknown), d.End)
 	if d.Next != nil {
 		p.Next.Offset = *d.Next
 	} else if d.Marker {
@@ -89,7 +91,7 @@ func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
 		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {
-			at := Place{o.Topic, o.Partition, c.Resume(o.Partition, &o.Offset)}
+			at := Place{o.Topic, o.Partition, c.Resume(o.Partition, &o.Offset), Unseen(&o.Offset)}
 			out = append(out, Lag{Place: at, Committed: time.UnixMilli(o.CommitTime)})
 		}
 	}
@@ -141,12 +143,15 @@ func (c *Coordinator) Measure(p Place) Distance {
 	if err != nil {
 		return Distance{}
 	}
-	at := lag.At(p.Offset, ends.Start, ends.HighWatermark)
+	at := lag.At(replica.FirstUnseen(part, p.Offset, p.Unseen), ends.Start, ends.HighWatermark)
 	from := at.Next.Offset
 	searchLog(part, &at, ends.Stable)
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
 		Marker: at.Next.Offset > from,
+	}
+	if at.Committed < p.Offset {
+		d.Back = &at.Committed
 	}
 	if at.Next.Found {
 		d.Producer = &at.Next.Producer

@@ -12,20 +12,34 @@ import (
 // records the epoch, if this broker has a replica in which to look it up, and later moves the
 // offset back to where the lost records began.
 
-// fillUnseenEpochs fills in UnseenEpoch for the offsets that come without a leader epoch.
+// fillUnseenEpochs fills in UnseenEpoch where the client's leader epoch does not tell it. Some
+// clients send none, and some always send 0.
 func (c *Coordinator) fillUnseenEpochs(offsets []group.CommitOffset) {
+	im := c.set.Image()
 	for i := range offsets {
 		o := &offsets[i]
-		if o.LeaderEpoch >= 0 {
+		t, ok := im.TopicByID(o.TopicID)
+		if !ok || uint(o.Partition) >= uint(len(t.Partitions)) {
 			continue
 		}
+		p, sent := &t.Partitions[o.Partition], metadata.LeaderEpoch(o.LeaderEpoch)
+		if sent >= 0 && (sent >= p.LeaderEpoch || p.Copying != nil) {
+			continue
+		}
+		seen, known := p.LeaderEpoch, sent >= 0 // without a replica, only this bound is known
 		if part, err := c.set.ByID(o.TopicID, o.Partition); err == nil {
-			if epoch, ok := replica.EpochBelow(part, o.Offset); ok {
-				o.UnseenEpoch = int32(epoch) + 1
+			if epoch, ok := replica.EpochBelow(part, o.Offset); ok || p.Leader == c.self {
+				seen, known = epoch, ok
 			}
+		}
+		if known && seen > sent {
+			o.UnseenEpoch = int32(seen) + 1
 		}
 	}
 }
+
+// Unseen returns a leader epoch from which on a group has read no record, or 0 if that is unknown.
+func Unseen(o *group.Offset) int32 { return max(o.UnseenEpoch, o.LeaderEpoch+1) }
 
 // Resume returns the offset at which a group goes on in a partition: the committed one, unless records
 // below it were lost. It may read from the disk, so do not call it from View.

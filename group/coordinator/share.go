@@ -53,8 +53,9 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 		}
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
 			lags = append(lags, Lag{
-				Place: Place{p.Name, p.Partition, s.Start}, Committed: time.UnixMilli(s.Written),
-				Complete: int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch,
+				Place:     Place{Topic: p.Name, Partition: p.Partition, Offset: s.Start},
+				Committed: time.UnixMilli(s.Written),
+				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch,
 			})
 		}
 	}

@@ -50,7 +50,8 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			p.Unread = isShare && l.LeaderEpoch <= 0 // setting a start offset stores no leader epoch
 			if l.Known {
 				at := l.Position()
-				p.End, p.Lag, p.TimeLagMs, p.Next = at.End, at.Offsets(), at.AgeMs(now.UnixMilli()), l.Next
+				p.End, p.Lag, p.TimeLagMs = at.End, at.Offsets(), at.AgeMs(now.UnixMilli())
+				p.Next, p.Back = l.Next, l.Back
 			}
 			g.Partitions = append(g.Partitions, p)
 		}

@@ -111,8 +111,12 @@ func share(n, part, whole int64) int64 {
 func (p *planner) findUnread(ctx context.Context, losses []*loss) (complete bool) {
 	listed, err := groupops.ListGroups(ctx, p.Client)
 	complete = err == nil
+	var topics []string
+	for _, l := range losses {
+		topics = append(topics, l.topic)
+	}
 	for _, group := range listed.Groups() {
-		committed, err := groupops.CommittedOffsets(ctx, p.Client, group)
+		committed, err := groupops.ResumeOffsets(ctx, p.Client, group, topics)
 		complete = complete && err == nil
 		reads := map[string]bool{}
 		for tp := range committed {

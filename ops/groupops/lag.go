@@ -34,6 +34,7 @@ type GroupPartition struct {
 	exists      bool          // false for an offset left over from a deleted topic
 	Rate        *float64      `json:"-"` // records consumed per second between two samples
 	at          *lag.Position // nil if the leader has not answered
+	earlier     bool          // committed under an earlier leader, whose last records may be lost
 }
 
 func (p GroupPartition) topicPartition() ops.TopicPartition {
@@ -76,6 +77,7 @@ func fillPartitions(ctx context.Context, c ops.Client, groups []ConsumerGroup) e
 			p := &groups[i].Partitions[j]
 			if at := searches[p.place()]; at != nil {
 				p.setPosition(*at, c.Now())
+				p.earlier = p.LeaderEpoch >= 0 && p.LeaderEpoch < logs[p.topicPartition()].Epoch
 			}
 		}
 	}
@@ -177,12 +179,12 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 // to read the topic, and uses the clock that the console and the metrics use. A broker up to level 4
 // does not search for the next record, so its report only stands in for a search that has failed.
 func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
-	searched := p.at != nil && !p.at.Searching()
+	searched := p.at != nil && !p.at.Searching() && r.Back == nil
 	if r.End < 0 || searched && (r.Next == nil || r.TimeLagMs < 0) {
 		return
 	}
 	start := p.Start
-	at := lag.At(r.Committed, orUnknown(start), r.End)
+	at := lag.At(*cmp.Or(r.Back, &r.Committed), orUnknown(start), r.End)
 	at.Next.Offset = *cmp.Or(r.Next, &at.Next.Offset)
 	if r.TimeLagMs >= 0 {
 		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -51,6 +52,41 @@ func CommittedOffsets(ctx context.Context, c ops.Client, group string) (map[ops.
 		}
 	})
 	return out, nil
+}
+
+// ResumeOffsets returns where a client that checks leader epochs goes on (KIP-320). That is below
+// the committed offset if the log has lost records which the group had read.
+func ResumeOffsets(ctx context.Context, c ops.Client, group string,
+	topics []string,
+) (map[ops.TopicPartition]int64, error) {
+	fetched, err := FetchOffsets(ctx, c, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return nil, fault.About("group "+group, err)
+	}
+	out := map[ops.TopicPartition]int64{}
+	var epochs kadm.OffsetForLeaderEpochRequest
+	fetched.Each(func(o kadm.OffsetResponse) {
+		if o.Err == nil && o.At >= 0 && slices.Contains(topics, o.Topic) {
+			out[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.At
+			if o.LeaderEpoch >= 0 {
+				epochs.Add(o.Topic, o.Partition, o.LeaderEpoch)
+			}
+		}
+	})
+	if len(epochs) == 0 {
+		return out, nil
+	}
+	ends, err := ops.RetryLostBroker(ctx, c, func() (kadm.OffsetsForLeaderEpochs, error) {
+		return c.Admin.OffsetForLeaderEpoch(ctx, epochs)
+	})
+	for tp, at := range out {
+		if end, asked := ends[tp.Topic][tp.Partition]; asked && end.Err == nil && end.EndOffset >= 0 {
+			out[tp] = min(at, end.EndOffset)
+		} else {
+			err = cmp.Or(err, end.Err)
+		}
+	}
+	return out, err
 }
 
 // retryCoordinator retries while no coordinator is available, for example while the offsets topic is being created.

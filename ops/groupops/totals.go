@@ -41,9 +41,10 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	err := fillPartitions(ctx, c, rest)
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	unfinished := func(p GroupPartition) bool { return p.at != nil && p.at.Searching() }
+	// The user may not read the topic, or only the brokers can tell where the group goes on.
+	unfinished := func(p GroupPartition) bool { return p.at != nil && (p.at.Searching() || p.earlier) }
 	for j, i := range at {
-		if slices.ContainsFunc(rest[j].Partitions, unfinished) { // the user may not read the topic
+		if slices.ContainsFunc(rest[j].Partitions, unfinished) {
 			askCoordinators(ctx, c, rest[j:j+1])
 		}
 		groups[i] = rest[j]

@@ -43,8 +43,9 @@ type GroupLag struct {
 	Copied *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
-	// Next is as in Distance.
+	// Next and Back are as in Distance.
 	Next *int64 `json:"next,omitempty"`
+	Back *int64 `json:"back,omitempty"`
 }
 
 // Rebalance is a finished rebalance.
@@ -71,6 +72,8 @@ type Place struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
 	Offset    int64  `json:"offset"`
+	// Unseen is a leader epoch from which on the group has read no record, or 0.
+	Unseen int32 `json:"unseen_epoch,omitempty"`
 }
 
 // Measured holds the results in request order.
@@ -92,4 +95,7 @@ type Distance struct {
 	// Next is the offset below which the group gets nothing. Brokers up to level 4 leave it out, and
 	// describe the batch at the Place, even if that is a marker.
 	Next *int64 `json:"next,omitempty"`
+	// Back is where the group goes on, if records of an unseen epoch lie below the Place. They have
+	// taken the offsets of lost ones.
+	Back *int64 `json:"back,omitempty"`
 }

@@ -134,7 +134,7 @@ func (r *groupReading) findEnds(c *cli.Context, l *admin.Client) error {
 	if err != nil {
 		return err
 	}
-	have, err := groupops.CommittedOffsets(ctx, l.Ops(), r.q.group)
+	have, err := groupops.ResumeOffsets(ctx, l.Ops(), r.q.group, r.q.topics)
 	if err != nil {
 		return err
 	}
