@@ -3,12 +3,12 @@
 # at hand. Installs what it needs with the ordinary package clients: Debian's packages, PyPI, npm, Maven, Go modules,
 # conda-forge.
 #   scripts/interop.sh [regexp of test names]
-#   SUITES=dir     the suites (default ../shared/suites beside this tree; absent: said in one line)
+#   SUITES=dir     the suites; without it they are left out
 #   BUILD=dir      where the clients are kept (default test/interop/build)
 set -eu
 cd "$(dirname "$0")/.."
 BUILD=$(mkdir -p "${BUILD:-test/interop/build}" && cd "${BUILD:-test/interop/build}" && pwd)
-SUITES=${SUITES:-../shared/suites}
+[ -z "${SUITES:-}" ] || SUITES=$(cd "$SUITES" && pwd) # fails if there is no such directory
 export KCTL=${KCTL:-$PWD/bin/kctl}
 
 . scripts/tools.sh
@@ -83,8 +83,8 @@ CGO_ENABLED=1 go vet -C test/interop .
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
 go test -count=1 -run TestLifecycleRuleIsNoticedAndMended ./test/archive
 
-if [ ! -d "$SUITES" ]; then
-  echo "no test suites at $SUITES: skipped"
+if [ -z "${SUITES:-}" ]; then
+  echo "SUITES is not set, so no outside test suite has run"
   exit 0
 fi
 scripts/suites.sh "$SUITES"

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Tests the images, the chart, the packages and the README's commands. Needs root on Debian, and installs what is missing.
 #   scripts/packaging.sh [regexp of test names]
-#   INPUTS=dir            other people's files, named as in packaging/testdata (default ../shared/inputs, if it exists)
+#   INPUTS=dir            other people's files, named as in packaging/testdata
 #   TEST_PLATFORMS=list   what `make dist` builds in the test (default: each operating system once, and 32-bit Linux)
 set -eu
 cd "$(dirname "$0")/.."
@@ -14,12 +14,10 @@ export CROSS_GCFLAGS='all=-N -l -dwarf=false'
 need_packages buildah iproute2 kcat nftables rpm systemd zip busybox-static ca-certificates curl netcat-openbsd procps
 need_release_tools
 
-INPUTS=${INPUTS:-../shared/inputs}
-if [ -d "$INPUTS" ]; then
+if [ -n "${INPUTS:-}" ]; then
   INPUTS=$(cd "$INPUTS" && pwd)
 else
-  echo "no files at $INPUTS: only the project's own are run"
-  INPUTS=
+  echo "INPUTS is not set, so only the project's own files are run"
 fi
 export INPUTS
 # The tests mostly wait, so more of them run at once than there may be cores.

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -79,16 +78,9 @@ func readRecorded(t *testing.T, path string) (rows []recorded) {
 	return rows
 }
 
-// The suites are no part of the project. A relative SUITES counts from the root of the tree.
+// The files have the verdicts that Confluent's Schema Registry 8.3.1 gave. A "?" is left open,
+// because that registry does not compare a field that moves into or out of a oneof.
 func TestRecordedVerdicts(t *testing.T) {
-	dir := os.Getenv("SUITES")
-	if !filepath.IsAbs(dir) {
-		dir = filepath.Join("..", "..", dir)
-	}
-	dir = filepath.Join(dir, "scenarios")
-	if _, err := os.Stat(filepath.Join(dir, "schema_grid.jsonl")); err != nil {
-		t.Skip("SUITES names no directory with recorded verdicts")
-	}
 	verdicts := 0
 	check := func(reader, writer schema.Schema, want bool) {
 		t.Helper()
@@ -98,12 +90,12 @@ func TestRecordedVerdicts(t *testing.T) {
 				reader.Text(schema.Stored), writer.Text(schema.Stored), want, refusals, err)
 		}
 	}
-	for _, pair := range readRecorded(t, filepath.Join(dir, "schema_pairs.jsonl")) {
+	for _, pair := range readRecorded(t, "testdata/schema_pairs.jsonl") {
 		older, newer := parse(t, pair.Type, pair.Old), parse(t, pair.Type, pair.New)
 		check(newer, older, pair.Backward)
 		check(older, newer, pair.Forward)
 	}
-	rows, grids := readRecorded(t, filepath.Join(dir, "schema_grid.jsonl")), map[schema.Type][]schema.Schema{}
+	rows, grids := readRecorded(t, "testdata/schema_grid.jsonl"), map[schema.Type][]schema.Schema{}
 	for _, row := range rows {
 		grids[row.Type] = append(grids[row.Type], parse(t, row.Type, row.Schema))
 	}

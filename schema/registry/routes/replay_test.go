@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"reflect"
 	"strings"
 	"testing"
@@ -222,15 +221,11 @@ func FuzzReplay(f *testing.F) {
 	})
 }
 
-// The suites have a topic that Confluent's registry wrote, with the answers that it then gave.
+// The file has a topic that Confluent's registry wrote, with the answers that it then gave.
 func TestAnswersOfConfluentsTopic(t *testing.T) {
-	suites := os.Getenv("SUITES")
-	if !filepath.IsAbs(suites) {
-		suites = filepath.Join("..", "..", "..", suites)
-	}
-	text, err := os.ReadFile(filepath.Join(suites, "scenarios", "schema_topic.jsonl"))
+	text, err := os.ReadFile("testdata/schema_topic.jsonl")
 	if err != nil {
-		t.Skipf("SUITES names no test suites: %v", err)
+		t.Fatal(err)
 	}
 	r, calls := newRegistry(t), 0
 	for line := range strings.Lines(string(text)) {
