@@ -37,7 +37,8 @@ func docs() string {
 	var b strings.Builder
 	b.WriteString(docsIntro + "\n")
 	section(&b, "Topic options", "Set these with `kctl topic create --config` or `kctl topic alter`."+
-		" If a row ends with a broker option in parentheses, that option sets the default.", Options(ScopeTopic))
+		" If a row ends with a broker option in parentheses, that option sets the default."+
+		" The notes in italics are about [copies of a topic](mirror.md).", Options(ScopeTopic))
 	var own, kafka, later, none []Option
 	for _, o := range Options(ScopeBroker) {
 		switch {
@@ -104,6 +105,11 @@ func section(b *strings.Builder, title, text string, list []Option) {
 			doc += " *With " + o.Reason + ".*"
 		case o.Sensitive:
 			doc += " Secret."
+		}
+		if o.Scope == ScopeTopic && o.carry.WithDefault() {
+			doc += " *Default is copied.*"
+		} else if o.Scope == ScopeTopic && !o.carry.Mirrored() {
+			doc += " *Not mirrored.*"
 		}
 		if o.Scope != ScopeBroker && len(o.Synonyms) > 0 {
 			doc += " (`" + strings.Join(o.Synonyms, "`, `") + "`)"

@@ -89,6 +89,9 @@ func (l *Layers) resourceValue(s Scope, name string) (Value, bool) {
 		behind = nil
 	}
 	v.Synonyms = append(v.Synonyms, behind...)
+	if as := ParseStored(l.resourceLayer(s)[name]).As; !as.Chosen() {
+		v.Synonyms = append(v.Synonyms, Synonym{Name: SetterSynonym, Value: string(as), Source: ownSource(s)})
+	}
 	if s != ScopeTopic && len(o.Synonyms) == 0 {
 		v.Synonyms = append(v.Synonyms, Synonym{Name: name, Value: o.Default, Source: SourceDefault})
 	}

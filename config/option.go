@@ -118,5 +118,7 @@ type Option struct {
 	Reason    string // with Later: what it waits for; with Ignore and Hidden: why it has no effect
 	Doc       string // one sentence
 
-	check checker
+	check  checker
+	carry  Carry  // see CarryOf
+	weaker string // see Option.Weaker
 }

@@ -42,7 +42,7 @@ func (p *parser) storedSetting(name string) Synonym {
 	names := []string{name}
 	if p.scope != ScopeBroker {
 		if raw, set := p.layers.resourceLayer(p.scope)[name]; set {
-			return Synonym{Name: name, Value: raw, Source: ownSource(p.scope)}
+			return Synonym{Name: name, Value: ParseStored(raw).Value, Source: ownSource(p.scope)}
 		}
 		names = p.option(name).Synonyms
 	}

@@ -124,6 +124,8 @@ const (
 	colTreatment
 	colReason
 	colDoc
+	colCarry
+	colWeaker
 	columns
 )
 
@@ -187,7 +189,10 @@ func parseOption(f []string) (Option, error) {
 	}
 	o.Unit = unitOf(o.Name, o.Type)
 	var err error
-	o.check, err = parseValidValues(o.Type, o.Valid)
+	if o.check, err = parseValidValues(o.Type, o.Valid); err != nil {
+		return o, err
+	}
+	err = o.parseCarry(f[colCarry], f[colWeaker])
 	return o, err
 }
 

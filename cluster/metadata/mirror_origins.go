@@ -21,8 +21,8 @@ type Adoption struct {
 	// Starts are the source's log starts at that time, by partition. Only this cluster has the
 	// records below them.
 	Starts []int64
-	// Declined are the source's settings at that time that would have deleted records here, sorted
-	// by name. Each is ignored for as long as the source keeps that value.
+	// Declined are the source's settings at that time that the topic has not taken, sorted by
+	// name. Each is ignored for as long as the source keeps that value.
 	Declined []PendingSetting
 	// Checked is set once every partition has been compared with the source, and those that lacked
 	// older records have been rewound.
@@ -55,8 +55,11 @@ const (
 // MirrorPast is what the deleted mirrors of one source had copied. It never changes.
 type MirrorPast struct {
 	SourceID string
-	Made     []Record      // as in MirrorHead
-	Topics   []MirrorTopic // sorted by name, with only Name, ID, SourceID, State, Groups, Ends and Partitions
+	Made     []Record // as in MirrorHead
+	// Topics is sorted by name, with only Name, ID, SourceID, State, Groups, Ends and Partitions. If
+	// EndedMillis is set too, Pending has the settings that the copy had at that time. Such an entry
+	// is there from the end of the copy on.
+	Topics []MirrorTopic
 }
 
 // Past returns what the deleted mirrors of a source had copied, which may be nothing.

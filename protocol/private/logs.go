@@ -27,6 +27,8 @@ type Logs struct {
 	Settings []Setting `json:"settings,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
+	// Raised lists the first of the limits of retention that a restore has raised.
+	Raised []RaisedLimit `json:"raised_limits,omitempty"`
 	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched is
 	// false if it has not looked: it lacks current metadata, or runs a release up to level 2.
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
@@ -53,6 +55,14 @@ type Setting struct {
 	// Set has the NAME=VALUE arguments that would store the same meaning in today's form. It is
 	// only set for a value that is stored in the cluster.
 	Set string `json:"set,omitempty"`
+}
+
+// RaisedLimit is a topic's setting that a restore has raised, and that nobody has set since.
+type RaisedLimit struct {
+	Topic  string `json:"topic"`
+	Name   string `json:"name"`
+	Value  string `json:"value"`
+	Before string `json:"before,omitempty"` // "": the brokers' default
 }
 
 // UnknownPolicy is an imported topic whose cleanup policy nobody has set since the import.

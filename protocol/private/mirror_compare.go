@@ -37,6 +37,7 @@ type SourceSettings struct {
 type SourceSetting struct {
 	Value string `json:"value"`
 	Own   bool   `json:"own,omitempty"` // it is no default of the brokers
+	As    string `json:"as,omitempty"`  // the value of its config.SetterSynonym
 }
 
 // SourceGroupSettings are the settings that a group itself sets at the source.

@@ -31,6 +31,16 @@ type OriginTopic struct {
 	Groups   []string `json:"groups"`    // the groups whose offsets are known to have been copied, sorted
 	// Ends has, by partition, the offset up to which an ended copy was equal to its source, or -1.
 	Ends []int64 `json:"ends,omitempty"`
+	// Settings is nil unless the copy has ended, and its settings were noted then.
+	Settings *EndedSettings `json:"settings,omitempty"`
+}
+
+// EndedSettings are the settings that a topic had when its copy ended.
+type EndedSettings struct {
+	// Stored has the texts of config.Stored, without the inherited values.
+	Stored map[string]string `json:"stored"`
+	// FailedOver says that the copy may have lacked the newest settings of its source.
+	FailedOver bool `json:"failed_over"`
 }
 
 // OriginRule is an ACL or a quota that was copied. It may have been removed since.

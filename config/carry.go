@@ -1,0 +1,86 @@
+package config
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// A mirror, a restore and an import take settings to another cluster, whose defaults may differ.
+// The columns "carry" and "weaker" of options.tsv decide for all of them, so that nobody can add a
+// setting without saying how it travels.
+
+// Carry says how a setting travels to another cluster. Each kind goes at least as far as the one
+// before it.
+type Carry int8
+
+// The ways in which a setting travels.
+const (
+	// CarryNever: the setting belongs to work of the old cluster, such as a reassignment.
+	CarryNever Carry = iota + 1
+	// CarryStore is CarrySite for a setting that a cluster without an object store refuses.
+	CarryStore
+	// CarrySite: each site's operator chooses. A restore and an import replace a site, and take the
+	// setting along. A mirror does not.
+	CarrySite
+	// CarryChoice is CarryOwn, but a copy may have its own value while its source has none.
+	CarryChoice
+	// CarryOwn: the setting travels if it is set on the topic or group itself.
+	CarryOwn
+	// CarryKeep: the value travels even if it is only a default of the brokers.
+	CarryKeep
+	// CarryRecords is CarryKeep for a setting with which another value can remove more records.
+	CarryRecords
+)
+
+var carryWords = [...]string{"", "never", "store", "site", "choice", "own", "keep", "records"}
+
+// CarryOf returns how a setting travels. An unknown one counts as CarryOwn, so that the cluster
+// which gets it either takes it or says why not.
+func CarryOf(s Scope, name string) Carry {
+	if o, ok := find(s, name); ok {
+		return o.carry
+	}
+	return CarryOwn
+}
+
+// Mirrored reports whether a mirror copies the setting.
+func (c Carry) Mirrored() bool { return c >= CarryChoice }
+
+// Restored reports whether the setting goes to a cluster that replaces the old one.
+func (c Carry) Restored(hasStore bool) bool { return c > CarryStore || c == CarryStore && hasStore }
+
+// WithDefault reports whether a default of the old brokers travels too.
+func (c Carry) WithDefault() bool { return c >= CarryKeep }
+
+// Weaker returns, as a clause, what clients lose if a setting has the value here and no longer the
+// value there. It returns "" if they lose nothing, or if a value is invalid.
+func (o Option) Weaker(here, there string) (harm string) {
+	when, harm, _ := strings.Cut(o.weaker, ": ")
+	here, hereErr := o.Canonical(here)
+	there, thereErr := o.Canonical(there)
+	if hereErr != nil || thereErr != nil || here == there {
+		return ""
+	}
+	h, _ := strconv.ParseInt(here, 10, 64) // both are 0 unless the option is a number
+	t, _ := strconv.ParseInt(there, 10, 64)
+	if when == here || when == "lower" && h < t || when == "higher" && h > t {
+		return harm
+	}
+	return ""
+}
+
+// parseCarry reads the two columns. weaker is empty, or "WHEN: HARM", where WHEN is "lower",
+// "higher" or a value.
+func (o *Option) parseCarry(carry, weaker string) error {
+	o.carry, o.weaker = Carry(slices.Index(carryWords[:], carry)), weaker
+	if o.carry < CarryNever || o.carry.WithDefault() && o.Scope != ScopeTopic {
+		return fmt.Errorf("carry is %q; write one of %v, and the last two only for topics", carry, carryWords[1:])
+	}
+	when, harm, _ := strings.Cut(weaker, ": ")
+	if weaker != "" && (harm == "" || when != "lower" && when != "higher" && o.Check(when) != nil) {
+		return fmt.Errorf("weaker is %q; write lower, higher or a value, a colon, and the harm", weaker)
+	}
+	return nil
+}

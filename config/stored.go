@@ -1,0 +1,90 @@
+package config
+
+import (
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Mirrors and restores store values among a topic's settings, and must later tell them from those
+// of users. So a stored value says who has set it, in white space at its end. A separate record
+// would end the way back to cluster level 4, and could come apart from the value. But every release
+// trims a value when it reads it, and so obeys this one. Every release also trims what a user sets,
+// so no user can write a mark, and setting a value makes it the user's. Backups keep the marks.
+
+// Setter says how a value has come into a topic's settings.
+type Setter string
+
+// The setters.
+const (
+	ByUser    Setter = ""          // also all that a release up to cluster level 4 has stored
+	Copied    Setter = "copied"    // a user has set it at a mirror's source
+	Inherited Setter = "inherited" // it was a default of the brokers that the topic has come from
+	Guard     Setter = "guard"     // a mirror keeps records with it that the source's value may delete
+	Raised    Setter = "raised"    // a restore has raised a retention, so that nothing expires on arrival
+)
+
+// setters is indexed by the number of tabs that end a stored value.
+var setters = []Setter{ByUser, Copied, Inherited, Guard, Raised}
+
+// SetterSynonym is the name of a last synonym in DescribeConfigs. Its value is the Setter of a
+// topic's setting that no user has chosen.
+const SetterSynonym = "karst.set.as"
+
+// Chosen reports whether a user has chosen the value, in this cluster or at a mirror's source.
+func (s Setter) Chosen() bool { return s == ByUser || s == Copied }
+
+// Stored is a value among a topic's settings.
+type Stored struct {
+	Value string
+	As    Setter
+	// Before is the number that a Raised value has replaced, or "" if the topic had none stored. It
+	// stands before the tabs, in binary, with a space for 0 and a line feed for 1.
+	Before string
+}
+
+// ParseStored is the reverse of Stored.Text.
+func ParseStored(text string) Stored {
+	s, rest := Stored{Value: strings.TrimSpace(text)}, strings.TrimRight(text, "\t")
+	if tabs := len(text) - len(rest); tabs < len(setters) {
+		s.As = setters[tabs]
+	}
+	if s.As == Raised {
+		bits := strings.NewReplacer(" ", "0", "\n", "1").Replace(strings.TrimPrefix(rest, s.Value))
+		if n, err := strconv.ParseUint(bits, 2, 64); err == nil {
+			s.Before = strconv.FormatUint(n, 10)
+		}
+	}
+	return s
+}
+
+// Text returns the text to store.
+func (s Stored) Text() string {
+	text := s.Value
+	if n, err := strconv.ParseUint(s.Before, 10, 64); err == nil {
+		text += strings.NewReplacer("0", " ", "1", "\n").Replace(strconv.FormatUint(n, 2))
+	}
+	return text + strings.Repeat("\t", slices.Index(setters, s.As))
+}
+
+// WithoutIdleDefaults returns a topic's settings without the Inherited values that equal this
+// cluster's defaults, so that the topic follows those from now on.
+func (l *Layers) WithoutIdleDefaults(topic map[string]string) map[string]string {
+	defaults := *l
+	defaults.Topic, topic = nil, maps.Clone(topic)
+	maps.DeleteFunc(topic, func(name, text string) bool {
+		return ParseStored(text).As == Inherited && defaults.TopicHas(name, text)
+	})
+	return topic
+}
+
+// TopicHas reports whether a value, in any spelling, is the one in force for a topic's setting.
+func (l *Layers) TopicHas(name, value string) bool {
+	o, ok := find(ScopeTopic, name)
+	if !ok {
+		return false
+	}
+	have, _, _ := l.effectiveValue(o)
+	return have == o.canonicalOrRaw(value)
+}

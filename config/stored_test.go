@@ -1,0 +1,34 @@
+package config
+
+import (
+	"reflect"
+	"testing"
+)
+
+func TestMarkOfAStoredValueChangesNothingElse(t *testing.T) {
+	check := func(o Option, s Stored) {
+		plain := Layers{Topic: map[string]string{o.Name: s.Value}}
+		marked := Layers{Topic: map[string]string{o.Name: s.Text()}}
+		want, _ := ParseTopic(plain)
+		got, err := ParseTopic(marked)
+		if err != nil || !reflect.DeepEqual(got, want) || ParseStored(s.Text()) != s {
+			t.Errorf("%s: %+v is read as %+v, and gives %+v: %v", o.Name, s, ParseStored(s.Text()), got, err)
+		}
+		if typed, _ := o.Spelling(s.Text()); ParseStored(typed).As != ByUser {
+			t.Errorf("%s: a user can store %q", o.Name, typed)
+		}
+		v, _ := marked.TopicValue(o.Name)
+		if last := v.Synonyms[len(v.Synonyms)-1]; (last.Name == SetterSynonym) == s.As.Chosen() {
+			t.Errorf("%s: %+v has the synonyms %+v", o.Name, s, v.Synonyms)
+		}
+	}
+	for _, o := range Options(ScopeTopic) {
+		for _, as := range setters {
+			check(o, Stored{Value: o.Default, As: as})
+		}
+	}
+	retention, _ := Lookup(ScopeTopic, "retention.ms")
+	for _, before := range []string{"0", "6", "9223372036854775807"} {
+		check(retention, Stored{Value: exactZero, As: Raised, Before: before})
+	}
+}
