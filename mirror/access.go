@@ -19,11 +19,8 @@ import (
 
 // SourceAccess is what the source says about its ACLs and quotas.
 type SourceAccess struct {
-	ACLs        []acl.Binding
-	ACLsKnown   bool // false if the source did not list its ACLs
-	Quotas      []quota.Rule
-	QuotasKnown bool
-	Origins     Origins // what the source has copied from this cluster
+	ACLs, Quotas Fact[[]metadata.Record]
+	Origins      Origins // what the source has copied from this cluster
 }
 
 // AccessPlan is the change that brings this cluster's ACLs and quotas up to date with the source.
@@ -47,13 +44,13 @@ type AccessPlan struct {
 func PlanAccess(source SourceAccess, scope AccessScope, m *metadata.Mirror, here *metadata.Security) AccessPlan {
 	p := newAccessPlanner(source, scope, m, here)
 	p.planOrigins(ruleKind{
-		is: isACL, known: source.ACLsKnown, adopting: scope.AdoptACLs,
+		is: isACL, known: source.ACLs.IsPresent(), adopting: scope.AdoptACLs,
 		holds: func(r metadata.Record) bool { return p.reach.holds(acl.Binding(r.(metadata.ACL))) },
 	})
 	p.planACLs()
 	p.findQuotaUsers()
 	p.planOrigins(ruleKind{
-		is: isQuota, known: source.QuotasKnown, adopting: scope.AdoptQuotas,
+		is: isQuota, known: source.Quotas.IsPresent(), adopting: scope.AdoptQuotas,
 		holds: func(r metadata.Record) bool { return p.holdsQuota(r.(metadata.Quota)) },
 	})
 	p.planQuotas()
@@ -101,17 +98,24 @@ func newAccessPlanner(source SourceAccess, scope AccessScope, m *metadata.Mirror
 		quotaKeys: map[metadata.Quota]bool{}, echoes: echoesOf(source.Origins), past: slices.Clone(scope.Past.Made),
 		users: map[string]bool{}, usersHere: SCRAMUsers(here), allowed: map[string]bool{},
 	}
-	for _, b := range source.ACLs {
-		p.atSource.add(metadata.ACL(b))
-	}
-	for _, q := range source.Quotas {
-		p.atSource.add(metadata.Quota(q))
-		p.quotaKeys[keyOf(metadata.Quota(q))] = quota.Check(q) == nil
+	for _, r := range slices.Concat(source.ACLs.Value(), source.Quotas.Value()) {
+		p.atSource.add(r)
+		if q, ok := r.(metadata.Quota); ok {
+			p.quotaKeys[keyOf(q)] = quota.Check(quota.Rule(q)) == nil
+		}
 	}
 	for _, r := range m.Made {
 		p.made.add(r)
 	}
 	return p
+}
+
+// sourceRule returns whether the source has an ACL, or a quota with any valid value.
+func (p *accessPlanner) sourceRule(r metadata.Record) Fact[metadata.Record] {
+	if q, ok := r.(metadata.Quota); ok {
+		return entryOf(p.source.Quotas, r, p.quotaKeys[keyOf(q)])
+	}
+	return entryOf(p.source.ACLs, r, p.atSource.has[r])
 }
 
 // SCRAMUsers returns the set of the users that have a SCRAM credential.
@@ -138,7 +142,8 @@ func (p *accessPlanner) command() metadata.AlterMirror {
 		past.Made, c.Past = p.past, &past
 	}
 	for mt := range p.mirror.Topics() {
-		acls, quotas := p.source.ACLsKnown && !mt.Adopted.ACLsCompared, p.source.QuotasKnown && !mt.Adopted.QuotasCompared
+		acls := p.source.ACLs.IsPresent() && !mt.Adopted.ACLsCompared
+		quotas := p.source.Quotas.IsPresent() && !mt.Adopted.QuotasCompared
 		if followsAdopted(mt) && (acls || quotas) {
 			next := *mt
 			next.Adopted.ACLsCompared = acls || mt.Adopted.ACLsCompared
@@ -206,7 +211,8 @@ func isDeny(r metadata.Record) bool {
 
 func isQuota(r metadata.Record) bool { return !isACL(r) }
 
-func aclsAmong(rules []metadata.Record) (acls []acl.Binding) {
+// ACLsAmong returns those of the rules that are ACLs.
+func ACLsAmong(rules []metadata.Record) (acls []acl.Binding) {
 	for _, r := range rules {
 		if a, ok := r.(metadata.ACL); ok {
 			acls = append(acls, acl.Binding(a))

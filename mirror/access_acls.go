@@ -38,9 +38,9 @@ func (p *accessPlanner) planACLs() {
 			p.skip(metadata.ACL(l.Binding), l.why)
 		}
 	}
-	for _, b := range aclsAmong(p.made.list) {
+	for _, b := range ACLsAmong(p.made.list) {
 		switch a := metadata.ACL(b); {
-		case wanted.has[a] || !p.source.ACLsKnown || isCutOver(p.mirror, b):
+		case wanted.has[a] || p.sourceRule(a).Err() != nil || isCutOver(p.mirror, b):
 			p.kept.add(a)
 		case !p.here.ACLs.Has(b):
 		case p.atSource.has[a] && p.reach.settings.ACLs.Match(b.Name): // clients may depend on it
@@ -50,7 +50,7 @@ func (p *accessPlanner) planACLs() {
 			p.Change.Delete = append(p.Change.Delete, a)
 		}
 	}
-	for _, b := range aclsAmong(wanted.list) {
+	for _, b := range ACLsAmong(wanted.list) {
 		if !wanted.has[metadata.ACL(b)] {
 			continue
 		}
@@ -69,7 +69,7 @@ func (p *accessPlanner) planACLs() {
 // chooseACLs returns the ACLs that this cluster should have for the source's.
 func (p *accessPlanner) chooseACLs() (wanted ruleSet, left []leftOut) {
 	unrelated := 0
-	for _, b := range aclsAmong(p.atSource.list) {
+	for _, b := range ACLsAmong(p.atSource.list) {
 		a, why := metadata.ACL(b), ""
 		switch err := b.Check(); {
 		case p.echoes[a] || isCutOver(p.mirror, b) || p.withheld.has[a] && p.hasWider(b):

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -93,7 +92,7 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 		}
 		return inherits
 	})
-	recordIsCurrent := slices.ContainsFunc(p.source.Origins.Topics, func(t private.OriginTopic) bool { return t.Running })
+	recordIsCurrent := len(p.source.Origins.RunningTopics()) > 0
 	var cameFromHere, recorded ruleSet
 	for _, r := range p.mirror.Withheld {
 		cameFromHere.add(r)
@@ -135,7 +134,7 @@ func (p *accessPlanner) namesLocalTopic(r metadata.Record) bool {
 func (p *accessPlanner) noteOnlyHere() {
 	const onlyHere = "exists only here, and stays"
 	note := func(r metadata.Record, text string) {
-		if !p.atSource.has[r] && !p.made.has[r] {
+		if p.sourceRule(r).IsAbsent() && !p.made.has[r] {
 			p.skip(r, text)
 		}
 	}
@@ -146,7 +145,6 @@ func (p *accessPlanner) noteOnlyHere() {
 	for b := range p.here.ACLs.All() {
 		literal := p.reach.narrowed(b)
 		switch i := slices.IndexFunc(literal, func(n acl.Binding) bool { return revoked[metadata.ACL(n)] }); {
-		case !p.source.ACLsKnown:
 		case i >= 0 && isWide(b):
 			note(metadata.ACL(b), fmt.Sprintf("stays and still applies to %q, although its copy for that name was "+
 				"revoked at the source; delete it or replace it with narrower ACLs here", literal[i].Name))
@@ -155,7 +153,7 @@ func (p *accessPlanner) noteOnlyHere() {
 		}
 	}
 	for q := range p.here.Quotas.All() {
-		if p.source.QuotasKnown && p.holdsQuota(q) && !p.quotaKeys[keyOf(q)] {
+		if p.holdsQuota(q) {
 			note(q, onlyHere)
 		}
 	}

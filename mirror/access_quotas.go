@@ -19,7 +19,7 @@ func keyOf(q metadata.Quota) metadata.Quota { return metadata.Quota{Entity: q.En
 // findQuotaUsers leaves in p.allowed the principals whose quotas are within the mirror's reach. The
 // ACLs must have been planned.
 func (p *accessPlanner) findQuotaUsers() {
-	for _, b := range aclsAmong(p.made.list) {
+	for _, b := range ACLsAmong(p.made.list) {
 		if b.Permission == acl.Allow {
 			p.allowed[b.Principal] = true
 		}
@@ -44,16 +44,18 @@ func (p *accessPlanner) planQuotas() {
 	for _, r := range p.made.list {
 		switch q, ok := r.(metadata.Quota); {
 		case !ok || !hasRule(p.here, q): // not a quota, or somebody has changed or removed it here
-		case !p.source.QuotasKnown:
-			p.kept.add(q)
-		case p.quotaKeys[keyOf(q)]:
+		case p.sourceRule(q).IsAbsent():
+			p.Change.Delete = append(p.Change.Delete, q)
+		case p.sourceRule(q).IsPresent():
 			made[keyOf(q)] = true
 		default:
-			p.Change.Delete = append(p.Change.Delete, q)
+			p.kept.add(q)
 		}
 	}
-	for _, q := range p.source.Quotas {
-		p.planQuota(metadata.Quota(q), made[keyOf(metadata.Quota(q))])
+	for _, r := range p.atSource.list {
+		if q, ok := r.(metadata.Quota); ok {
+			p.planQuota(q, made[keyOf(q)])
+		}
 	}
 }
 

@@ -128,7 +128,7 @@ func newReach(m *metadata.Mirror, scope AccessScope) reach {
 	r.allQuotas = !hasFilter(values) || !r.narrows && settings.ACLs.Match(acl.ClusterName)
 	// A group keeps its copied ACLs while the source does not list it, or its offsets have expired.
 	groups := slices.Clone(scope.Groups)
-	for _, b := range aclsAmong(m.Made) {
+	for _, b := range ACLsAmong(m.Made) {
 		if b.Type == acl.Group && !isWide(b) {
 			groups = append(groups, b.Name)
 		}
@@ -240,7 +240,7 @@ func WideACLs(im *metadata.Image, m *metadata.Mirror) (acls []private.MirrorACL)
 		return nil
 	}
 	r := newReach(m, ScopeOf(im, m))
-	wide := slices.DeleteFunc(aclsAmong(m.Made), func(b acl.Binding) bool {
+	wide := slices.DeleteFunc(ACLsAmong(m.Made), func(b acl.Binding) bool {
 		// After the copy has ended, the applications create their new topics here.
 		movedHere := m.State.Ended() && b.Pattern == acl.Prefixed
 		return !im.Security().ACLs.Has(b) || r.selects(b) && (movedHere || !r.coversLocalTopic(b))

@@ -98,17 +98,18 @@ func TestCopiedACLsNeverAllowMoreThanTheSource(t *testing.T) {
 		for range 5 {
 			permission := acl.Deny + acl.Permission(random.IntN(2))
 			a := readRule(permission, users[random.IntN(3)], acl.Topic, patterns[random.IntN(len(patterns))])
-			source.ACLs = append(source.ACLs, acl.Binding(a))
+			source.ACLs = Present(append(source.ACLs.Value(), a))
 		}
 		r.apply(r.plan(source).Command)
 		for _, topic := range []string{"prices", "prices.eu", "payroll", "x"} {
 			q, policy := acl.Request{Principal: "User:a", Operation: acl.Read, Type: acl.Topic, Name: topic}, acl.Policy{}
-			there, here := policy.Decide(new(acl.Set).With(source.ACLs...), q), policy.Decide(r.im.Security().ACLs, q)
+			there := policy.Decide(new(acl.Set).With(ACLsAmong(source.ACLs.Value())...), q)
+			here := policy.Decide(r.im.Security().ACLs, q)
 			if here.Allowed && !there.Allowed ||
 				filter[0] == TopicsInclude && topic == "payroll" && here.Reason == acl.MatchingACL ||
 				seed%5 < 2 && topic == "prices" && here.Allowed != there.Allowed {
 				t.Fatalf("seed %d, %q, topic %s: %s here, and %s of %v", seed, filter, topic, here.Rule(), there.Rule(),
-					source.ACLs)
+					source.ACLs.Value())
 			}
 		}
 	}

@@ -89,16 +89,10 @@ func rateOf(user string, bytes float64) metadata.Quota {
 }
 
 func sourceWith(records ...metadata.Record) SourceAccess {
-	s := SourceAccess{ACLsKnown: true, QuotasKnown: true}
-	for _, r := range records {
-		switch r := r.(type) {
-		case metadata.ACL:
-			s.ACLs = append(s.ACLs, acl.Binding(r))
-		case metadata.Quota:
-			s.Quotas = append(s.Quotas, quota.Rule(r))
-		}
+	return SourceAccess{
+		ACLs:   Present(slices.DeleteFunc(slices.Clone(records), isQuota)),
+		Quotas: Present(slices.DeleteFunc(slices.Clone(records), isACL)),
 	}
-	return s
 }
 
 func TestAMirrorRevokesOnlyWhatItMade(t *testing.T) {

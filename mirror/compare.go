@@ -10,8 +10,6 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/quota"
 )
 
 // `kctl mirror verify` reads the source's settings, ACLs and quotas, and a broker compares them
@@ -109,7 +107,7 @@ func (p Poll) plannedSettings(source *SourceTopic, mt metadata.MirrorTopic, topi
 }
 
 func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []private.MirrorFinding) {
-	change, skipped := GroupSettings{Group: g.Name, Values: g.Values, UsedHere: g.UsedHere}.Change(p.View)
+	change, skipped := GroupSettings{Group: g.Name, Values: Present(g.Values), UsedHere: g.UsedHere}.Change(p.View)
 	kind := p.unfollowed()
 	if !g.Follows {
 		kind = private.FindingIntended
@@ -136,16 +134,16 @@ func (p Poll) unfollowed() private.FindingKind {
 }
 
 func (p Poll) compareAccess(q private.CompareRequest, superUsers []string) (found []private.MirrorFinding) {
-	source := SourceAccess{ACLsKnown: q.ACLsKnown, QuotasKnown: q.QuotasKnown}
+	var source SourceAccess
 	var atSource, managed ruleSet
 	for _, r := range OriginsFrom(private.Origins{Rules: q.Rules}).Rules {
-		if a, ok := r.Record.(metadata.ACL); ok && q.ACLsKnown {
-			source.ACLs = append(source.ACLs, acl.Binding(a))
-			atSource.add(a)
-		} else if limit, ok := r.Record.(metadata.Quota); ok && q.QuotasKnown {
-			source.Quotas = append(source.Quotas, quota.Rule(limit))
-			atSource.add(limit)
-		}
+		atSource.add(r.Record)
+	}
+	if q.ACLsKnown {
+		source.ACLs = Present(slices.DeleteFunc(slices.Clone(atSource.list), isQuota))
+	}
+	if q.QuotasKnown {
+		source.Quotas = Present(slices.DeleteFunc(slices.Clone(atSource.list), isACL))
 	}
 	if q.Origins != nil {
 		source.Origins = OriginsFrom(*q.Origins)

@@ -18,7 +18,7 @@ import (
 // GroupSettings are the settings that a group itself sets at the source.
 type GroupSettings struct {
 	Group    string
-	Values   map[string]string
+	Values   Fact[map[string]string]
 	UsedHere bool // the group has members here, or offsets that this mirror does not manage
 }
 
@@ -26,17 +26,18 @@ type GroupSettings struct {
 // up to date. Each reason in skipped is about a value that is not copied.
 func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, skipped []string) {
 	resource := metadata.Resource{Type: metadata.ResourceGroup, Name: s.Group}
-	local := v.Image.Configs(resource)
+	local, values := v.Image.Configs(resource), s.Values.Value()
 	var removals, sets []controller.ConfigOp
 	for _, name := range slices.Sorted(maps.Keys(local)) {
-		if _, kept := s.Values[name]; !kept && !s.UsedHere {
+		_, listed := values[name]
+		if gone := entryOf(s.Values, name, listed).IsAbsent(); gone && !s.UsedHere {
 			removals = append(removals, controller.ConfigOp{Name: name, Op: controller.OpDelete})
-		} else if !kept {
+		} else if gone {
 			skipped = append(skipped, fmt.Sprintf("is in use here and keeps %s, which the source does not set", name))
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Values)) {
-		value := s.Values[name]
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		value := values[name]
 		if have, set := local[name]; !set || have != value && !s.UsedHere {
 			sets = append(sets, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: &value})
 		} else if have != value {

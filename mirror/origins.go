@@ -87,6 +87,17 @@ func (o Origins) Topic(name string) (private.OriginTopic, bool) {
 	return o.Topics[i], true
 }
 
+// RunningTopics returns the names of the topics that are still being copied.
+func (o Origins) RunningTopics() map[string]bool {
+	names := map[string]bool{}
+	for _, t := range o.Topics {
+		if t.Running {
+			names[t.Name] = true
+		}
+	}
+	return names
+}
+
 // Answer returns the origins as private.MirrorOrigins reports them.
 func (o Origins) Answer() private.Origins {
 	answer := private.Origins{Topics: o.Topics, Version: o.Version}

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/dial"
 )
@@ -187,7 +188,7 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
 	var sizes map[mirror.PartitionName]int64
-	if offered, _ := source.offers(ctx, kmsg.DescribeLogDirs); offered { // after an error the sizes are unknown
+	if offered, _ := remote.Offers(ctx, source.client); offered.Has(kmsg.DescribeLogDirs) { // else they are unknown
 		sizes = source.partitionSizes(ctx)
 	}
 	var names []string

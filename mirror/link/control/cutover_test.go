@@ -1,6 +1,7 @@
 package control_test
 
 import (
+	"errors"
 	"maps"
 	"testing"
 
@@ -8,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
@@ -90,7 +92,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 				st.AddTopic(metadata.OffsetsTopic, 1).Partitions[0].Leader = -1
 			})
 			r.mirror().change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
-			r.awaitWaiting("has no leader at the source")
+			r.awaitWaiting("has no leader, so its groups are unknown")
 			frozen := maps.Clone(c.settings)
 			frozen[mirror.MaxMessageBytes] = mirror.FrozenBytes
 			r.awaitSourceSettings(frozen)
@@ -113,5 +115,17 @@ func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
 	q := private.ChangeMirrorRequest{Name: linktest.Mirror, Action: private.MirrorCutover}
 	if answer, err := control.Cutover(r.service, t.Context(), q, before); err != nil || len(answer.Topics) != 2 {
 		t.Errorf("the cut-over covers %v: %v", answer.Topics, err)
+	}
+}
+
+func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
+	r := newRig(t).mirror()
+	r.deny(kmsg.ACLOperationDescribe)
+	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.Target().Topics[0].ID})...); err != nil {
+		t.Fatal(err)
+	}
+	notes := r.change(private.ChangeMirrorRequest{Action: private.MirrorResume}).Notes
+	if !mentions(notes, "needs Describe") || len(r.Target().Topics) != 1 {
+		t.Errorf("the mirror has %d topics, and says %+v", len(r.Target().Topics), notes)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // copyGroupsAndAccess copies group offsets twice in each refresh interval, and ACLs and quotas
@@ -25,7 +26,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 			continue
 		}
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
-		err := p.source.checkClusterID(bounded)
+		err := p.source.checkAnswer(remote.ClusterID(bounded, p.source.client))
 		failures++
 		if err == nil {
 			if round%2 == 0 {

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // sizeLimit is the max.message.bytes to set on a topic of the source. The value "" removes the
@@ -35,17 +37,22 @@ func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 // does so for topics that do not look frozen, because the freeze may not yet have reached the
 // broker that answered.
 func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
-	l, err := s.listTopics(ctx, m, false)
+	if err := s.checkAnswer(remote.ClusterID(ctx, s.client)); err != nil {
+		return err
+	}
+	read, err := remote.Topics(ctx, s.client, mirror.Names(topics))
 	if err != nil {
 		return err
 	}
 	var limits []sizeLimit
 	for _, mt := range topics {
-		if t, ok := l.topic(mt.Name); ok && !t.Replaces(mt) {
-			limits = append(limits, sizeLimit{*t, mt.ThawTo})
+		if t := read[mt.Name].Value(); read[mt.Name].IsPresent() && !t.Replaces(mt) {
+			limits = append(limits, sizeLimit{t, mt.ThawTo})
+		} else if unknown := read[mt.Name].Err(); unknown != nil {
+			err = fmt.Errorf("topic %s may still be frozen at the source: %w", mt.Name, unknown)
 		}
 	}
-	return s.setMaxMessageBytes(ctx, limits, false)
+	return cmp.Or(s.setMaxMessageBytes(ctx, limits, false), err)
 }
 
 // setMaxMessageBytes changes max.message.bytes at the source. With validateOnly it changes nothing,
@@ -54,15 +61,15 @@ func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, val
 	if len(limits) == 0 {
 		return nil
 	}
-	incremental, err := s.offers(ctx, kmsg.IncrementalAlterConfigs)
+	offered, err := remote.Offers(ctx, s.client)
 	if err != nil {
 		return err
 	}
 	set := s.replaceSettings
-	if incremental {
+	if offered.Has(kmsg.IncrementalAlterConfigs) {
 		set = s.alterSettings
 	}
-	for part := range slices.Chunk(limits, topicsPerRequest) {
+	for part := range slices.Chunk(limits, remote.TopicsPerRequest) {
 		if err := set(ctx, part, validateOnly); err != nil {
 			return fmt.Errorf("cannot change %s at the source: %w", mirror.MaxMessageBytes, err)
 		}

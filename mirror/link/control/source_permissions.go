@@ -10,75 +10,63 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/mirror/link/extras"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
-// A permission that is missing at the source must show before the clients are stopped. The source
-// reports the permissions on the topics that it lists, but silently leaves out the topics that the
-// mirror's user may not describe. It refuses a request for such a topic by name, whether or not the
-// topic exists. So a topic that the filter names is asked for, and a pattern is tried with a name
-// that it would match. That misses an ACL which hides only some of those names, so the names in the
-// source's ACLs are asked for too.
+// A permission that is missing at the source must show before the clients are stopped, but the
+// source refuses only a topic that is asked for by name. So a topic that the filter names is asked
+// for, and a pattern is tried with a name that it would match. That misses an ACL which hides only
+// some of those names, so the names in the source's ACLs are asked for too.
 
 const probeSuffix = "karst-mirror-probe"
 
-// lacksPermission reports whether the source says that the mirror's user may not do something with
-// a topic. A source that reports permissions at all reports Describe on each topic that it lists.
-func lacksPermission(t *kmsg.MetadataResponseTopic, op kmsg.ACLOperation) bool {
-	const describe = 1 << kmsg.ACLOperationDescribe
-	return t.AuthorizedOperations&(describe|1<<op) == describe
-}
-
 // deniedTopics returns those of the names that the mirror's user may not describe.
-func (s *source) deniedTopics(ctx context.Context, names []string) (denied []string, _ error) {
-	if len(names) == 0 {
-		return nil, nil
-	}
-	req := kmsg.NewPtrMetadataRequest() // it creates no topic
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(names))) {
-		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
-	}
-	resp, err := s.metadata(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	for _, t := range resp.Topics {
-		if t.Topic != nil && t.ErrorCode == kerr.TopicAuthorizationFailed.Code {
-			denied = append(denied, *t.Topic)
-		}
-	}
-	return denied, nil
+func (s *source) deniedTopics(ctx context.Context, names []string) ([]string, error) {
+	topics, err := remote.Topics(ctx, s.client, names)
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(topics)), func(name string) bool {
+		return !errors.Is(topics[name].Err(), kerr.TopicAuthorizationFailed)
+	}), err
 }
 
 // unescaped returns a pattern without the backslashes that a topic's name needs in it.
 var unescaped = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
 
-// hiddenTopics returns the topics that topics.include names one by one and that the source hides.
-func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceListing,
-) (hidden []mirror.SourceTopic, _ error) {
-	listed := topicNames(l.topics)
-	slices.Sort(listed)
-	var absent, asked []string
+// unlistedTopics asks for the topics that the listing lacks, although the mirror copies them or
+// topics.include names them one by one. It leaves out only those that are confirmed absent. An
+// unknown one has a Problem, so that nothing takes it for deleted.
+func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourceListing,
+) (topics []mirror.SourceTopic, _ error) {
+	var asked []string
 	for _, p := range mirror.SplitPatterns(m.Settings[mirror.TopicsInclude]) {
-		_, found := slices.BinarySearch(listed, unescaped(p))
-		if !found && metadata.CheckTopicName(unescaped(p)) == nil && s.settings.Selects(unescaped(p)) {
-			absent = append(absent, p)
+		if _, listed := l.topic(unescaped(p)); !listed && metadata.CheckTopicName(unescaped(p)) == nil &&
+			len(mirror.Unmatched([]string{p}, topicNames(l.topics))) > 0 { // a dot may mean any character
+			asked = append(asked, unescaped(p))
 		}
 	}
-	for _, p := range mirror.Unmatched(absent, listed) { // a dot may be meant to match any character
-		asked = append(asked, unescaped(p))
+	for mt := range m.Topics() {
+		if _, listed := l.topic(mt.Name); !listed && !mt.State.Ended() {
+			asked = append(asked, mt.Name)
+		}
 	}
-	denied, err := s.deniedTopics(ctx, asked)
-	for _, name := range denied {
-		hidden = append(hidden, mirror.SourceTopic{Name: name, Problem: lacksDescribe})
+	slices.Sort(asked)
+	asked = slices.DeleteFunc(slices.Compact(asked), func(name string) bool { return !s.settings.Selects(name) })
+	read, err := remote.Topics(ctx, s.client, asked)
+	for _, name := range asked {
+		switch t := read[name]; {
+		case t.IsPresent():
+			topics = append(topics, t.Value())
+		case errors.Is(t.Err(), kerr.TopicAuthorizationFailed):
+			topics = append(topics, mirror.SourceTopic{Name: name, Problem: lacksDescribe})
+		case !t.IsAbsent():
+			topics = append(topics, mirror.SourceTopic{Name: name, Problem: t.Err().Error()})
+		}
 	}
-	return hidden, err
+	return topics, err
 }
 
 // hiddenTopicWarnings warns of each pattern in topics.include that may match topics which the
@@ -114,23 +102,17 @@ func fixedPrefix(p string) (prefix string, isPattern bool) {
 	return prefix, true
 }
 
-func (s *source) acls(ctx context.Context) ([]acl.Binding, error) {
-	if offered, err := s.offers(ctx, kmsg.DescribeACLs); !offered {
-		return nil, err
-	}
-	return extras.ReadACLs(ctx, s.client, nil)
-}
-
 // aclWarnings warns of the selected names and prefixes in the source's ACLs that the mirror's user
 // may not describe. The source logs each refusal, so it is asked again only when its ACLs have
 // changed. With an error, the warnings are those of the last call.
 func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceListing) ([]private.MirrorNote, error) {
 	patterns := slices.DeleteFunc(mirror.SplitPatterns(cmp.Or(m.Settings[mirror.TopicsInclude], ".*")),
 		func(p string) bool { _, isPattern := fixedPrefix(p); return !isPattern })
-	if len(patterns) == 0 { // hiddenTopics finds them all
+	if len(patterns) == 0 { // unlistedTopics finds them all
 		return nil, nil
 	}
-	acls, err := s.acls(ctx)
+	read := remote.ACLs(ctx, s.client)
+	acls, err := mirror.ACLsAmong(read.Value()), read.Err()
 	switch {
 	case errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 		return nil, nil

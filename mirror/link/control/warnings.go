@@ -9,13 +9,13 @@ import (
 	"slices"
 	"strconv"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -86,22 +86,22 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 }
 
 func (s *source) groupNames(ctx context.Context) ([]string, error) {
-	groups, err := kadm.NewClient(s.client).ListGroups(ctx)
-	return groups.Groups(), err
+	groups, err := remote.ListGroups(ctx, s.client)
+	return slices.Collect(maps.Keys(groups)), err
 }
 
 func (s *source) aclResourceNames(ctx context.Context) (names []string, _ error) {
-	acls, err := s.acls(ctx)
-	for _, b := range acls {
+	acls := remote.ACLs(ctx, s.client)
+	for _, b := range mirror.ACLsAmong(acls.Value()) {
 		names = append(names, b.Name)
 	}
-	return names, err
+	return names, acls.Err()
 }
 
 // topicSettingNames returns the names of the settings that the first few of the topics have. The
 // source shows its defaults too, so those are the names that any topic has.
 func (s *source) topicSettingNames(ctx context.Context, topics []mirror.SourceTopic) (names []string, _ error) {
-	some := slices.Clone(topics[:min(len(topics), topicsPerRequest)])
+	some := slices.Clone(topics[:min(len(topics), remote.TopicsPerRequest)])
 	err := s.loadTopicSettings(ctx, some)
 	for _, t := range some {
 		names = slices.AppendSeq(names, maps.Keys(t.Settings))
@@ -111,20 +111,12 @@ func (s *source) topicSettingNames(ctx context.Context, topics []mirror.SourceTo
 
 // brokerSettings returns the settings of one of the source's brokers.
 func (s *source) brokerSettings(ctx context.Context, broker int32) (map[string]mirror.SourceSetting, error) {
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Resources = []kmsg.DescribeConfigsRequestResource{
-		{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker))},
-	}
-	resp, err := req.RequestWith(ctx, s.client)
-	switch {
-	case err != nil:
-		return nil, err
-	case len(resp.Resources) == 0:
-		return nil, errors.New("the source does not report them")
-	case resp.Resources[0].ErrorCode == kerr.ClusterAuthorizationFailed.Code:
+	name := strconv.Itoa(int(broker))
+	read, err := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeBroker, []string{name})
+	if err = cmp.Or(err, read[name].Err()); errors.Is(err, kerr.ClusterAuthorizationFailed) {
 		return nil, errors.New("the mirror's user needs DescribeConfigs on the cluster at the source")
 	}
-	return settingsOf(resp.Resources[0].Configs), kerr.ErrorForCode(resp.Resources[0].ErrorCode)
+	return read[name].Value(), err
 }
 
 // isTiered reports whether the source may keep records of a topic outside its brokers' disks, where

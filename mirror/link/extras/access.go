@@ -9,11 +9,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -41,11 +41,11 @@ func (c *Copier) CopyAccess(ctx context.Context, source *kgo.Client) error {
 		return err
 	}
 	r := c.readSourceSecurity(ctx, source, m.Settings)
-	hasGroupACLs := slices.ContainsFunc(r.ACLs, func(b acl.Binding) bool { return b.Type == acl.Group })
-	if hasGroupACLs && mirror.NarrowsAccess(m.Settings) {
+	isForGroups := func(b acl.Binding) bool { return b.Type == acl.Group }
+	if mirror.NarrowsAccess(m.Settings) && slices.ContainsFunc(mirror.ACLsAmong(r.ACLs.Value()), isForGroups) {
 		topics := setOf(mirror.Names(slices.Collect(m.Topics())))
-		groups := readGroups(ctx, source, groupQuery{filter: settings.Groups, topics: topics})
-		r.groups, r.err = groupsWithOffsets(groups), cmp.Or(r.err, groups.err)
+		groups := remote.NewGroupQuery(m.Settings, settings, topics).Read(ctx, source)
+		r.groups, r.err = groups.Readers(), cmp.Or(r.err, groups.Err)
 	}
 	for range maxConflictTries {
 		if err = c.applyACLsAndQuotas(ctx, r); !controller.IsConflict(err) {
@@ -91,26 +91,15 @@ func (s *Service) planAccess(r sourceSecurity, scope mirror.AccessScope, m *meta
 	return mirror.PlanAccess(r.SourceAccess, scope, m, im.Security())
 }
 
-func groupsWithOffsets(r groupsRead) (ids []string) {
-	for _, g := range r.groups {
-		if len(g.offsets) > 0 {
-			ids = append(ids, g.id)
-		}
-	}
-	return ids
-}
-
 // surveyAccess reports what a new mirror would do with ACLs, quotas and users.
 func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values map[string]string, topics []string,
-	groups groupsRead,
+	groups []string,
 ) (private.MirrorExtras, error) {
 	r := s.readSourceSecurity(ctx, source, values)
-	r.groups = groupsWithOffsets(groups)
-	m := &metadata.Mirror{MirrorHead: metadata.MirrorHead{Settings: values}}
-	cluster, err := (&kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).RequestWith(ctx, source)
-	if r.noteError("cluster id", "", err) && cluster.ClusterID != nil {
-		m.SourceID = *cluster.ClusterID
-	}
+	r.groups = groups
+	id, err := remote.ClusterID(ctx, source)
+	r.noteError("cluster id", "", err)
+	m := &metadata.Mirror{MirrorHead: metadata.MirrorHead{SourceID: id, Settings: values}}
 	im := s.o.Image()
 	scope := mirror.PlannedScope(im, m.SourceID, topics)
 	plan := s.planAccess(r, scope, m, im)
@@ -190,39 +179,22 @@ func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, se
 }
 
 func readRules(ctx context.Context, source *kgo.Client, settings map[string]string) (r sourceSecurity) {
-	has, err := supportedRequests(ctx, source)
-	if !r.noteError("versions", "", err) {
-		return r
+	r.ACLs = mirror.Present[[]metadata.Record](nil) // if all are excluded, the source has none that count
+	if settings[mirror.ACLsExclude] != ".*" {
+		r.ACLs = remote.ACLs(ctx, source)
 	}
-	// If all ACLs are excluded, they are not requested.
-	if r.ACLsKnown = settings[mirror.ACLsExclude] == ".*"; !r.ACLsKnown && has[kmsg.DescribeACLs] {
-		r.ACLs, err = ReadACLs(ctx, source, nil)
-		r.ACLsKnown = r.noteError("ACLs", "Describe", err)
-	}
-	if has[kmsg.DescribeClientQuotas] {
-		r.QuotasKnown = r.noteError("quotas", "DescribeConfigs", r.readQuotas(ctx, source))
-	} else {
+	r.Quotas, r.skipped = remote.Quotas(ctx, source)
+	if errors.Is(r.Quotas.Err(), kerr.UnsupportedVersion) {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
 	}
+	r.noteError("ACLs", "Describe", r.ACLs.Err())
+	r.noteError("quotas", "DescribeConfigs", r.Quotas.Err())
 	return r
 }
 
-func supportedRequests(ctx context.Context, source *kgo.Client) (map[kmsg.Key]bool, error) {
-	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	has := map[kmsg.Key]bool{}
-	for _, k := range versions.ApiKeys {
-		has[kmsg.Key(k.ApiKey)] = true
-	}
-	return has, kerr.ErrorForCode(versions.ErrorCode)
-}
-
-// noteError stores the error of one request to the source, and reports whether the request
-// succeeded. The argument what names the data that was requested, and operation the cluster
-// permission that it needs. A feature that the source lacks or has disabled is no error.
-func (r *sourceSecurity) noteError(what, operation string, err error) bool {
+// noteError stores why something is unknown, if it is. operation is the permission on the cluster
+// that it needs. A feature that the source lacks or has disabled is no error.
+func (r *sourceSecurity) noteError(what, operation string, err error) {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
@@ -231,54 +203,4 @@ func (r *sourceSecurity) noteError(what, operation string, err error) bool {
 	case r.err == nil:
 		r.err = fmt.Errorf("read the source's %s: %w", what, err)
 	}
-	return err == nil
-}
-
-// ReadACLs returns the source's ACLs with one resource name, or all if name is nil.
-func ReadACLs(ctx context.Context, source *kgo.Client, name *string) (acls []acl.Binding, _ error) {
-	resp, err := (&kmsg.DescribeACLsRequest{
-		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny, ResourceName: name,
-	}).RequestWith(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	if resp.ErrorCode != 0 {
-		return nil, kerr.ErrorForCode(resp.ErrorCode)
-	}
-	for _, res := range resp.Resources {
-		for _, a := range res.ACLs {
-			acls = append(acls, acl.Binding{
-				Type: acl.ResourceType(res.ResourceType), Name: res.ResourceName,
-				Pattern: acl.PatternType(res.ResourcePatternType), Principal: a.Principal, Host: a.Host,
-				Operation: acl.Operation(a.Operation), Permission: acl.Permission(a.PermissionType),
-			})
-		}
-	}
-	return acls, nil
-}
-
-func (r *sourceSecurity) readQuotas(ctx context.Context, source *kgo.Client) error {
-	resp, err := kmsg.NewPtrDescribeClientQuotasRequest().RequestWith(ctx, source)
-	if err != nil {
-		return err
-	}
-	if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
-	}
-	for _, e := range resp.Entries {
-		var parts []quota.Part
-		for _, p := range e.Entity {
-			parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
-		}
-		entity, err := quota.NewEntity(parts)
-		if err != nil {
-			r.skipped = append(r.skipped, fmt.Sprintf("The quotas of %.200s are not copied: %s.", quota.Describe(parts), err))
-			continue
-		}
-		for _, v := range e.Values {
-			r.Quotas = append(r.Quotas, quota.Rule{Entity: entity, Key: v.Key, Value: v.Value})
-		}
-	}
-	return nil
 }

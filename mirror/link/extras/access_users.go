@@ -9,19 +9,15 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/security/acl"
 )
 
 // The list of the source's SCRAM users only tells the operator whom to create here. So it is read
-// apart from the ACLs and offsets, nothing waits for it, and a failure is only a note. Kafka never
-// answers a request with a null list of users if it refuses that request, and the connection hangs.
-// So the list is empty instead, which also means all users, and the request is sent only after
-// another one has shown that the mirror's user has Describe on the cluster.
+// apart from the ACLs and offsets, nothing waits for it, and a failure is only a note.
 
 // usersTimeout bounds one attempt to list the source's users.
 const usersTimeout = 2 * time.Second
@@ -44,7 +40,8 @@ func (c *Copier) ListUsers(ctx context.Context, source *kgo.Client) {
 func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted bool) (e private.MirrorExtras) {
 	ctx, cancel := context.WithTimeout(ctx, usersTimeout)
 	defer cancel()
-	users, err := readUsers(ctx, source)
+	read := remote.Users(ctx, source)
+	users, err := read.Value(), read.Err()
 	switch {
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
 		e.MissingRights = append(e.MissingRights,
@@ -63,29 +60,6 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 	}
 	e.UsersToCreate = slices.DeleteFunc(users, func(name string) bool { return here[name] || s.o.HasUser(name) })
 	return e
-}
-
-// readUsers returns kerr.UnsupportedVersion if the source cannot list its users.
-func readUsers(ctx context.Context, source *kgo.Client) (users []string, _ error) {
-	has, err := supportedRequests(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	if !has[kmsg.DescribeUserSCRAMCredentials] || !has[kmsg.DescribeACLs] {
-		return nil, kerr.UnsupportedVersion
-	}
-	if _, err := ReadACLs(ctx, source, new(acl.ClusterName)); err != nil && !errors.Is(err, kerr.SecurityDisabled) {
-		return nil, err
-	}
-	req := kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}}
-	resp, err := req.RequestWith(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	for _, u := range resp.Results {
-		users = append(users, u.User)
-	}
-	return users, kerr.ErrorForCode(resp.ErrorCode)
 }
 
 // withUsers adds the report on the source's SCRAM users to the report on its ACLs and quotas.

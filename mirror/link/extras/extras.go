@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/audit"
 )
@@ -76,10 +77,10 @@ type Copier struct {
 	// Each copy of offsets or ACLs holds its lock from reading the source until it has written to
 	// this cluster, so that older values never overwrite newer ones.
 	groupsLock, accessLock tasks.Semaphore
-	seen                   map[string]*sourceGroup // the last read of each group, by id; guarded by groupsLock
-	finished               bool                    // groups is from a cut-over's last round; guarded by groupsLock
-	usersLock              sync.Mutex              // held while ListUsers runs
-	retries                atomic.Bool             // see Retries
+	seen                   map[string]*remote.Group // the last read of each group, by id; guarded by groupsLock
+	finished               bool                     // groups is from a cut-over's last round; guarded by groupsLock
+	usersLock              sync.Mutex               // held while ListUsers runs
+	retries                atomic.Bool              // see Retries
 
 	// These are the latest results for groups, for ACLs and quotas, and for SCRAM users.
 	groups, access, users atomic.Pointer[private.MirrorExtras]
@@ -89,7 +90,7 @@ type Copier struct {
 func (s *Service) Copier(name string) *Copier {
 	c := &Copier{Service: s, name: name, groupsLock: make(tasks.Semaphore, 1), accessLock: make(tasks.Semaphore, 1)}
 	c.memory = groupMemory{copied: map[uuid.UUID][]string{}}
-	c.seen = map[string]*sourceGroup{}
+	c.seen = map[string]*remote.Group{}
 	c.groups.Store(&private.MirrorExtras{})
 	c.access.Store(&private.MirrorExtras{})
 	c.users.Store(&private.MirrorExtras{})
@@ -110,9 +111,9 @@ func (s *Service) Survey(ctx context.Context, source *kgo.Client, values map[str
 	if err != nil {
 		return private.MirrorExtras{}, err
 	}
-	groups := s.surveyGroups(ctx, source, newGroupQuery(values, settings, setOf(topics)))
-	access, err := s.surveyAccess(ctx, source, values, topics, groups)
-	return mergeReports(groups.report(), access), errors.Join(groups.err, err)
+	groups, report := s.surveyGroups(ctx, source, remote.NewGroupQuery(values, settings, setOf(topics)))
+	access, err := s.surveyAccess(ctx, source, values, topics, groups.Readers())
+	return mergeReports(report, access), errors.Join(groups.Err, err)
 }
 
 // mirror returns the mirror as it is now, or nil if it is gone.
@@ -160,4 +161,9 @@ func setOf(names []string) map[string]bool {
 		set[name] = true
 	}
 	return set
+}
+
+// ReadOrigins is remote.Origins about this cluster.
+func (s *Service) ReadOrigins(ctx context.Context, source *kgo.Client) (_ mirror.Origins, isKarst bool, _ error) {
+	return remote.Origins(ctx, source, private.OriginsRequest{ClusterID: s.o.Image().ClusterID().String()})
 }

@@ -11,12 +11,14 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -46,15 +48,19 @@ func (c *Copier) Finish(ctx context.Context, source *kgo.Client, topics []string
 	if len(topics) == 0 {
 		return nil, c.CopyAccess(ctx, source)
 	}
-	if err := checkCoordinators(ctx, source); err != nil {
-		return nil, err
-	}
-	// The offsets are read after the members have gone, so that they include the last commits.
-	if waiting, err := c.Active(ctx, source, topics); len(waiting) > 0 || err != nil {
-		return waiting, err
-	}
-	if waiting, err := c.copyGroups(ctx, source, topics); len(waiting) > 0 || err != nil {
-		return capNotes(waiting), err
+	var waiting []private.MirrorNote
+	err := remote.WithAllCoordinators(ctx, source, func() (err error) {
+		// The offsets are read after the members have gone, so that they include the last commits.
+		if waiting, err = c.Active(ctx, source, topics); len(waiting) == 0 && err == nil {
+			waiting, err = c.copyGroups(ctx, source, topics)
+			waiting = capNotes(waiting)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, fmt.Errorf("copy the source's groups: %w", err)
+	} else if len(waiting) > 0 {
+		return waiting, nil
 	}
 	return nil, c.CopyAccess(ctx, source)
 }
@@ -83,15 +89,16 @@ func (c *Copier) copyGroups(ctx context.Context, source *kgo.Client, cutoverTopi
 	if len(topics) == 0 {
 		return nil, nil
 	}
-	r := &groupsRound{Copier: c, source: source, mirror: m, query: newGroupQuery(m.Settings, settings, topics)}
-	r.query.stable = cutoverTopics != nil
+	r := &groupsRound{Copier: c, source: source, mirror: m}
+	r.query = remote.NewGroupQuery(m.Settings, settings, topics)
+	r.query.Stable = cutoverTopics != nil
 	if err := r.skipTopicsCopiedFromHere(ctx); err != nil {
 		return nil, err
 	}
 	err = r.run(ctx)
 	if cutoverTopics == nil {
 		c.retries.Store(r.unwritten)
-		maps.DeleteFunc(c.seen, func(id string, _ *sourceGroup) bool { return !settings.Groups.Match(id) })
+		maps.DeleteFunc(c.seen, func(id string, _ *remote.Group) bool { return !settings.Groups.Match(id) })
 	}
 	switch {
 	case cutoverTopics != nil:
@@ -123,10 +130,10 @@ type groupsRound struct {
 	*Copier
 	source *kgo.Client
 	mirror *metadata.Mirror
-	query  groupQuery
+	query  remote.GroupQuery
 
 	local        localGroups
-	read         groupsRead
+	read         remote.Groups
 	origins      mirror.Origins // the source's, once loadOrigins has been called
 	askedOrigins bool
 
@@ -152,14 +159,14 @@ func (r *groupsRound) loadOrigins(ctx context.Context) (err error) {
 // copying from this cluster, because the source's offsets in it came from here.
 func (r *groupsRound) skipTopicsCopiedFromHere(ctx context.Context) error {
 	for mt := range r.mirror.Topics() {
-		if mt.Adopted.Millis == 0 || !r.query.topics[mt.Name] {
+		if mt.Adopted.Millis == 0 || !r.query.Topics[mt.Name] {
 			continue
 		}
 		if err := r.loadOrigins(ctx); err != nil {
 			return err
 		}
 		if origin, _ := r.origins.Topic(mt.Name); origin.Running && origin.SourceID == mt.ID.String() {
-			delete(r.query.topics, mt.Name)
+			delete(r.query.Topics, mt.Name)
 			r.wait(notef("The offsets in topic %s are not copied, because the source is copying that topic from "+
 				"this cluster; end one of the two copies with `kctl mirror failover`.", mt.Name))
 		}
@@ -171,15 +178,15 @@ func (r *groupsRound) skipTopicsCopiedFromHere(ctx context.Context) error {
 func (r *groupsRound) run(ctx context.Context) error {
 	var listErr, settingsErr error
 	r.local, listErr = r.listLocal(ctx, r.mirror.Version)
-	r.query.known = maps.Clone(r.seen)
+	r.query.Known = maps.Clone(r.seen)
 	for _, g := range r.findLacking() { // nothing has been read yet, so these are all that the mirror manages
-		r.query.known[g.id] = cmp.Or(r.seen[g.id], g)
+		r.query.Known[g.ID] = cmp.Or(r.seen[g.ID], g.Group)
 	}
-	r.read = readGroups(ctx, r.source, r.query)
+	r.read = r.query.Read(ctx, r.source)
 	earlier := r.report.Skipped
-	r.report = r.read.report()
+	r.report = groupsReport(r.read)
 	r.report.Skipped = append(earlier, r.report.Skipped...)
-	if listErr == nil && r.read.err == nil {
+	if listErr == nil && r.read.Err == nil {
 		settingsErr = r.copySettings(ctx)
 	}
 	removed := r.followRemovals(ctx)
@@ -194,41 +201,41 @@ func (r *groupsRound) run(ctx context.Context) error {
 	if listErr != nil {
 		r.wait(notef("The groups of this cluster could not be compared with the source's: %s.", listErr))
 	}
-	return cmp.Or(r.read.err, settingsErr)
+	return cmp.Or(r.read.Err, settingsErr)
 }
 
 // offsetsToSend returns the groups that have offsets at the source.
-func (r *groupsRound) offsetsToSend() (due []*sourceGroup) {
-	for _, g := range r.read.groups {
-		if g.err != nil {
-			r.waiting = append(r.waiting, g.failure())
+func (r *groupsRound) offsetsToSend() (due []*wire.PbSourceGroup) {
+	for _, g := range r.read.All {
+		if g.Err != nil {
+			r.waiting = append(r.waiting, unreadNote(g))
 			continue
 		}
 		// A consumer that assigns partitions to itself is not a member of its group. Only a change of its
 		// offsets shows that it is still running.
-		if r.rememberOffsets(g, r.query.topics) {
-			r.waiting = append(r.waiting, groupNotef(g.id, "has just committed offsets at the source"))
+		if r.rememberOffsets(g, r.query.Topics) {
+			r.waiting = append(r.waiting, groupNotef(g.ID, "has just committed offsets at the source"))
 		}
-		if len(g.offsets) > 0 {
-			due = append(due, g)
+		if len(g.Offsets) > 0 {
+			due = append(due, toProto(g))
 		}
 	}
 	return due
 }
 
 // send gives groups to their coordinators, notes the results, and returns the groups that are done.
-func (r *groupsRound) send(ctx context.Context, groups []*sourceGroup) (done []*sourceGroup) {
+func (r *groupsRound) send(ctx context.Context, groups []*wire.PbSourceGroup) (done []*remote.Group) {
 	for _, g := range groups {
-		g.copiedTopics = r.copiedTopics(g.id)
+		g.CopiedTopics = r.copiedTopics(string(g.Id))
 	}
 	for i, result := range r.sendOffsets(ctx, r.mirror.Version, groups) {
-		note := groupNotef(groups[i].id, "%s", result.Reason)
+		note := groupNotef(string(groups[i].Id), "%s", result.Reason)
 		if result.Outcome != wire.PbGroupCopied_DONE {
 			r.wait(note)
 			r.unwritten = r.unwritten || result.Outcome == wire.PbGroupCopied_RETRY
 			continue
 		}
-		done = append(done, groups[i])
+		done = append(done, r.read.Group(string(groups[i].Id)))
 		if result.Reason != "" {
 			r.report.Skipped = append(r.report.Skipped, note)
 		}
@@ -239,57 +246,57 @@ func (r *groupsRound) send(ctx context.Context, groups []*sourceGroup) (done []*
 // rememberOffsets stores a group's offsets in c.seen, and sets Changed on those that have changed
 // since the coordinator last decided on them. It reports whether any offset is new or differs from
 // the last read. The remembered offsets of topics that this round does not cover are kept.
-func (c *Copier) rememberOffsets(g *sourceGroup, topics map[string]bool) (moved bool) {
+func (c *Copier) rememberOffsets(g *remote.Group, topics map[string]bool) (moved bool) {
 	kept := *g
-	kept.offsets = nil
-	if old := c.seen[g.id]; old != nil {
-		kept.offsets = old.offsets
+	kept.Offsets = nil
+	if old := c.seen[g.ID]; old != nil {
+		kept.Offsets = old.Offsets
 	}
-	for tp, o := range g.offsets {
-		old, ok := kept.offsets[tp]
+	for tp, o := range g.Offsets {
+		old, ok := kept.Offsets[tp]
 		moved = moved || !ok || old.Position != o.Position
 		if ok {
-			g.offsets[tp] = old.Next(o.Position)
+			g.Offsets[tp] = old.Next(o.Position)
 		}
 	}
-	all := maps.Clone(g.offsets)
-	for tp, o := range kept.offsets {
+	all := maps.Clone(g.Offsets)
+	for tp, o := range kept.Offsets {
 		if !topics[tp.Topic] {
 			all[tp] = o
 		}
 	}
-	kept.offsets, c.seen[g.id] = all, &kept
+	kept.Offsets, c.seen[g.ID] = all, &kept
 	if len(all) == 0 {
-		delete(c.seen, g.id)
+		delete(c.seen, g.ID)
 	}
 	return moved
 }
 
 // clearChangedFlags clears Changed on a group's offsets, once its coordinator has written or
 // skipped them.
-func (c *Copier) clearChangedFlags(g *sourceGroup) {
-	for tp, o := range g.offsets {
+func (c *Copier) clearChangedFlags(g *remote.Group) {
+	for tp, o := range g.Offsets {
 		o.Changed = false
-		c.seen[g.id].offsets[tp] = o
+		c.seen[g.ID].Offsets[tp] = o
 	}
 }
 
 // sendOffsets sends each group's offsets to the group's local coordinator, and retries for a short
 // time. It returns one result for each group, in the order of groups.
-func (c *Copier) sendOffsets(ctx context.Context, version uint64, groups []*sourceGroup) []*wire.PbGroupCopied {
+func (c *Copier) sendOffsets(ctx context.Context, version uint64, groups []*wire.PbSourceGroup) []*wire.PbGroupCopied {
 	results := make([]*wire.PbGroupCopied, len(groups))
 	for try := 1; ; try++ {
 		open := map[metadata.BrokerID][]int{}
 		for i, g := range groups {
 			if results[i].GetOutcome() == wire.PbGroupCopied_RETRY {
-				to := c.coordinatorOf(g.id)
+				to := c.coordinatorOf(string(g.Id))
 				open[to] = append(open[to], i)
 			}
 		}
 		var calls sync.WaitGroup
 		for to, at := range open {
 			calls.Go(func() {
-				asked := make([]*sourceGroup, len(at))
+				asked := make([]*wire.PbSourceGroup, len(at))
 				for j, i := range at {
 					asked[j] = groups[i]
 				}
@@ -321,13 +328,12 @@ func (c *Copier) coordinatorOf(id string) metadata.BrokerID {
 
 // sendOffsetsTo sends the offsets of groups to one coordinator, in as many calls as their size
 // requires. It returns one result for each group.
-func (c *Copier) sendOffsetsTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*sourceGroup,
+func (c *Copier) sendOffsetsTo(ctx context.Context, to metadata.BrokerID, version uint64, groups []*wire.PbSourceGroup,
 ) (results []*wire.PbGroupCopied) {
 	for len(results) < len(groups) {
 		q, size := &wire.PbCopyOffsets{Mirror: c.name, Version: version}, 0
 		for next := len(results); next < len(groups) && size < maxCallBytes; next++ {
-			g, bytes := groups[next].toProto()
-			q.Groups, size = append(q.Groups, g), size+bytes
+			q.Groups, size = append(q.Groups, groups[next]), size+proto.Size(groups[next])
 		}
 		a, err := c.callCoordinator(ctx, to, q)
 		if err != nil || len(a.Groups) != len(q.Groups) {
@@ -359,21 +365,17 @@ func (c *Copier) callCoordinator(ctx context.Context, to metadata.BrokerID, q *w
 	return a, nil
 }
 
-// toProto returns the group as a message for its coordinator, and the message's approximate size.
-func (g *sourceGroup) toProto() (_ *wire.PbSourceGroup, bytes int) {
-	out := &wire.PbSourceGroup{Id: []byte(g.id), Share: g.isShare(), Lacking: g.lacking, CopiedTopics: g.copiedTopics}
-	for _, l := range g.lacking {
-		bytes += len(l.Topic) + 16
-	}
-	for _, tp := range slices.SortedFunc(maps.Keys(g.offsets), func(a, b group.TopicPartition) int {
+// toProto returns a group's offsets as a message for its coordinator.
+func toProto(g *remote.Group) *wire.PbSourceGroup {
+	out := &wire.PbSourceGroup{Id: []byte(g.ID), Share: g.IsShare()}
+	for _, tp := range slices.SortedFunc(maps.Keys(g.Offsets), func(a, b group.TopicPartition) int {
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	}) {
-		o := g.offsets[tp]
+		o := g.Offsets[tp]
 		out.Offsets = append(out.Offsets, &wire.PbSourceOffset{
 			Topic: tp.Topic, Partition: tp.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
 			Metadata: []byte(o.Metadata), Changed: o.Changed,
 		})
-		bytes += len(tp.Topic) + len(o.Metadata) + 32
 	}
-	return out, bytes + len(g.id)
+	return out
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // This file keeps, for each topic, the groups that the mirror has copied. After a return, the other
@@ -59,12 +60,12 @@ func sortedUnion(a, b []string) []string {
 
 // rememberCopiedGroups notes in memory the groups that their coordinators have taken. It reports
 // whether one of them had no offsets here when the round began.
-func (r *groupsRound) rememberCopiedGroups(done []*sourceGroup) (isNew bool) {
+func (r *groupsRound) rememberCopiedGroups(done []*remote.Group) (isNew bool) {
 	added := map[uuid.UUID][]string{}
 	for _, g := range done {
-		for topic := range g.topics {
-			if mt, ok := r.mirror.Topic(topic); ok && r.query.topics[topic] {
-				added[mt.ID], isNew = append(added[mt.ID], g.id), isNew || !r.local.hasOffsets(g.id, topic)
+		for topic := range g.Topics {
+			if mt, ok := r.mirror.Topic(topic); ok && r.query.Topics[topic] {
+				added[mt.ID], isNew = append(added[mt.ID], g.ID), isNew || !r.local.hasOffsets(g.ID, topic)
 			}
 		}
 	}
@@ -86,7 +87,7 @@ func (r *groupsRound) recordCopiedGroups(ctx context.Context, outdated bool) err
 	}
 	record := map[uuid.UUID][]string{}
 	for mt := range r.mirror.Topics() {
-		if r.query.topics[mt.Name] {
+		if r.query.Topics[mt.Name] {
 			ids := sortedUnion(mt.Groups, r.memory.copied[mt.ID])
 			record[mt.ID] = slices.DeleteFunc(ids, func(id string) bool { return !local.hasOffsets(id, mt.Name) })
 		}

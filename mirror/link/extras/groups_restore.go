@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // A restore from a backup commits the backup's group offsets with the same code with which a mirror
@@ -27,15 +28,13 @@ type RestoredGroup struct {
 // that have members, and returns one result for each group. version is the restore's version in the
 // metadata, which each coordinator must have seen.
 func (s *Service) CommitRestored(ctx context.Context, version uint64, groups []RestoredGroup) []*wire.PbGroupCopied {
-	all := make([]*sourceGroup, len(groups))
-	for i, g := range groups {
-		all[i] = &sourceGroup{id: g.ID, offsets: map[group.TopicPartition]mirror.SourceOffset{}}
-		if g.Share {
-			all[i].kind = "share"
+	all := make([]*wire.PbSourceGroup, len(groups))
+	for i, restored := range groups {
+		g := remote.NewGroup(restored.ID, restored.Share)
+		for at, p := range restored.Offsets {
+			g.Offsets[at] = mirror.SourceOffset{Position: p}
 		}
-		for at, p := range g.Offsets {
-			all[i].offsets[at] = mirror.SourceOffset{Position: p}
-		}
+		all[i] = toProto(g)
 	}
 	return s.Copier(noMirror).sendOffsets(ctx, version, all)
 }

@@ -1,132 +1,56 @@
 package extras
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// This file copies the settings of groups. It covers the selected groups that have offsets in the
-// mirror's topics at the source, and those without any offsets, because a group is configured
-// before it first reads. Each group is asked for by name, so a setting goes here only after the
-// source has answered without it. A missing permission is named and holds up nothing.
+// This file copies the settings of groups. A missing permission is named and holds up nothing.
 //
 // Two sites that copy from each other would send an old value back and forth. There a group belongs
 // to the site whose topics it reads, and its settings are not copied if it reads those of both
 // sites or of neither.
 
-// maxDescribedGroups is the most groups in one DescribeConfigs request. The answer has all
-// defaults.
-const maxDescribedGroups = 500
-
-// settingsRead is the result of reading the settings of the source's groups.
-type settingsRead struct {
-	values  map[string]map[string]string // by group, for each group that the source has answered for
-	missing []private.MirrorNote         // the permissions that the mirror's user lacks
-}
-
-// readGroupSettings reads the settings of the groups that belong to the given topics. local are the
-// groups that have settings in this cluster.
-func readGroupSettings(ctx context.Context, source *kgo.Client, q groupQuery, groups groupsRead, local []string,
-) (r settingsRead, _ error) {
-	if !groups.offers.groupSettings || q.exclude == ".*" {
-		return r, nil
-	}
-	ids, err := idsOf(groups.groups), error(kerr.UnsupportedVersion)
-	if groups.offers.listSettings && !q.namesAllGroups() {
-		var listed []string
-		if listed, err = listConfiguredGroups(ctx, source); err == nil {
-			ids = listed
-		}
-	}
-	switch {
-	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		r.missing = append(r.missing, notef("The settings of groups that have not been used yet cannot be found: "+
+// readGroupSettings returns the settings that the source shows, by group, and notes on the
+// permissions that keep it from showing others.
+func readGroupSettings(ctx context.Context, source *kgo.Client, q remote.GroupQuery, groups remote.Groups,
+	local []string,
+) (shown []mirror.GroupSettings, missing []private.MirrorNote, _ error) {
+	read, err := q.ReadSettings(ctx, source, groups, local)
+	if read.UnusedHidden {
+		missing = append(missing, notef("The settings of groups that have not been used yet cannot be found: "+
 			"grant DescribeConfigs on the cluster at the source, or name all groups in groups.include."))
-	case err != nil && !errors.Is(err, kerr.UnsupportedVersion):
-		return r, fmt.Errorf("list the groups with settings at the source: %w", err)
 	}
-	ids = slices.Compact(slices.Sorted(slices.Values(slices.Concat(ids, local))))
-	ids = slices.DeleteFunc(ids, func(id string) bool {
-		g := groups.group(id)
-		return id == "" || !q.filter.Match(id) || g != nil && (g.err != nil || len(g.topics) > 0 && !g.reads(q.topics))
-	})
-	r.values = map[string]map[string]string{}
 	var denied []string
-	for some := range slices.Chunk(ids, maxDescribedGroups) {
-		refused, err := r.describe(ctx, source, some)
-		if err != nil {
-			return r, fmt.Errorf("read the settings of groups at the source: %w", err)
+	for _, id := range slices.Sorted(maps.Keys(read.Of)) {
+		switch values := read.Of[id]; {
+		case values.IsPresent():
+			shown = append(shown, mirror.GroupSettings{Group: id, Values: values})
+		case groups.Group(id).Err != nil: // the group has a note of its own
+		case errors.Is(values.Err(), kerr.GroupAuthorizationFailed):
+			denied = append(denied, id)
+		default:
+			err = fmt.Errorf("read the settings of group %.200q at the source: %w", id, values.Err())
 		}
-		denied = append(denied, refused...)
 	}
 	if len(denied) > 0 {
-		r.missing = append(r.missing, notef("The settings of groups are not copied where they cannot be read (%d, "+
-			"such as %.200q): grant DescribeConfigs on those groups at the source.", len(denied), slices.Min(denied)))
+		missing = append(missing, notef("The settings of groups are not copied where they cannot be read (%d, "+
+			"such as %.200q): grant DescribeConfigs on those groups at the source.", len(denied), denied[0]))
 	}
-	return r, nil
-}
-
-// namesAllGroups reports whether groups.include spells out the names of the groups that it selects.
-func (q groupQuery) namesAllGroups() bool {
-	return q.include != "" && !strings.ContainsAny(q.include, "*+{")
-}
-
-func listConfiguredGroups(ctx context.Context, source *kgo.Client) (ids []string, _ error) {
-	req := &kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{int8(metadata.ResourceGroup)}}
-	resp, err := req.RequestWith(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	for _, r := range resp.ConfigResources {
-		ids = append(ids, r.Name)
-	}
-	return ids, kerr.ErrorForCode(resp.ErrorCode)
-}
-
-// describe adds the settings of groups, and returns the groups for which the source refuses that.
-func (r *settingsRead) describe(ctx context.Context, source *kgo.Client, ids []string) (denied []string, _ error) {
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	for _, id := range ids {
-		req.Resources = append(req.Resources,
-			kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: id})
-	}
-	resp, err := req.RequestWith(ctx, source)
-	if err != nil {
-		return nil, err
-	}
-	for _, res := range resp.Resources {
-		switch err := kerr.ErrorForCode(res.ErrorCode); {
-		case errors.Is(err, kerr.GroupAuthorizationFailed):
-			denied = append(denied, res.ResourceName)
-		case errors.Is(err, kerr.InvalidRequest): // the source does not know this type of resource
-		case err != nil:
-			return nil, err
-		default:
-			own := map[string]string{}
-			for _, c := range res.Configs {
-				if c.Source == kmsg.ConfigSourceGroupConfig && c.Value != nil {
-					own[c.Name] = *c.Value
-				}
-			}
-			r.values[res.ResourceName] = own
-		}
-	}
-	return denied, nil
+	return shown, missing, err
 }
 
 func groupsWithSettings(im *metadata.Image) (ids []string) {
@@ -140,18 +64,20 @@ func groupsWithSettings(im *metadata.Image) (ids []string) {
 
 // surveyGroups reads the groups that a new mirror of the given topics would copy, with a note for
 // each setting of theirs that it could not.
-func (s *Service) surveyGroups(ctx context.Context, source *kgo.Client, q groupQuery) groupsRead {
-	r := readGroups(ctx, source, q)
-	if r.err != nil {
-		return r
+func (s *Service) surveyGroups(ctx context.Context, source *kgo.Client, q remote.GroupQuery,
+) (groups remote.Groups, report private.MirrorExtras) {
+	var shown []mirror.GroupSettings
+	var missing []private.MirrorNote
+	if groups = q.Read(ctx, source); groups.Err == nil {
+		shown, missing, groups.Err = readGroupSettings(ctx, source, q, groups, nil)
 	}
-	settings, err := readGroupSettings(ctx, source, q, r, nil)
-	r.err, r.missing = err, settings.missing
-	for _, id := range slices.Sorted(maps.Keys(settings.values)) {
-		_, skipped := mirror.GroupSettings{Group: id, Values: settings.values[id]}.Change(s.o.View())
-		r.skipped = append(r.skipped, groupNotes(id, skipped)...)
+	report = groupsReport(groups)
+	report.MissingRights = append(missing, report.MissingRights...)
+	for _, settings := range shown {
+		_, skipped := settings.Change(s.o.View())
+		report.Skipped = append(report.Skipped, groupNotes(settings.Group, skipped)...)
 	}
-	return r
+	return groups, report
 }
 
 func groupNotes(id string, texts []string) (notes []private.MirrorNote) {
@@ -164,16 +90,16 @@ func groupNotes(id string, texts []string) (notes []private.MirrorNote) {
 // copySettings brings the settings of the groups up to date with the source.
 func (r *groupsRound) copySettings(ctx context.Context) error {
 	q := r.query
-	q.topics = fetchedTopics(r.mirror) // a cut-over of some topics leaves the groups of the others in scope
-	read, err := readGroupSettings(ctx, r.source, q, r.read, groupsWithSettings(r.o.Image()))
-	r.report.MissingRights = append(r.report.MissingRights, read.missing...)
-	if err != nil || len(read.values) == 0 {
+	q.Topics = fetchedTopics(r.mirror) // a cut-over of some topics leaves the groups of the others in scope
+	read, missing, err := readGroupSettings(ctx, r.source, q, r.read, groupsWithSettings(r.o.Image()))
+	r.report.MissingRights = append(r.report.MissingRights, missing...)
+	if err != nil || len(read) == 0 {
 		return err
 	}
 	if err := r.loadOrigins(ctx); err != nil {
 		return err
 	}
-	due := r.settingsToCopy(read, q.topics)
+	due := r.settingsToCopy(read, q.Topics)
 	var skipped []private.MirrorNote
 	var configured []string
 	err = r.alterMirror(ctx, func(v controller.View, m *metadata.Mirror) metadata.AlterMirror {
@@ -204,7 +130,7 @@ func (r *groupsRound) copySettings(ctx context.Context) error {
 func withConfigured(before []string, due []mirror.GroupSettings) []string {
 	configured := setOf(before)
 	for _, s := range due {
-		if len(s.Values) > 0 {
+		if len(s.Values.Value()) > 0 {
 			configured[s.Group] = true
 		} else {
 			delete(configured, s.Group)
@@ -215,15 +141,10 @@ func withConfigured(before []string, due []mirror.GroupSettings) []string {
 
 // settingsToCopy returns the settings of the groups that belong to the source, and adds a note for
 // each of the others whose settings differ here.
-func (r *groupsRound) settingsToCopy(read settingsRead, topics map[string]bool) (due []mirror.GroupSettings) {
-	fromHere, adopted := map[string]bool{}, lastAdoptionMillis(r.mirror) != 0
-	for _, t := range r.origins.Topics {
-		if t.Running {
-			fromHere[t.Name] = true
-		}
-	}
-	for _, id := range slices.Sorted(maps.Keys(read.values)) {
-		g, values := cmp.Or(r.read.group(id), &sourceGroup{}), read.values[id]
+func (r *groupsRound) settingsToCopy(read []mirror.GroupSettings, topics map[string]bool) (due []mirror.GroupSettings) {
+	fromHere, adopted := r.origins.RunningTopics(), lastAdoptionMillis(r.mirror) != 0
+	for _, s := range read {
+		id, g, values := s.Group, r.read.Group(s.Group), s.Values.Value()
 		wasCopied := containsSorted(r.mirror.ConfiguredGroups, id) || containsSorted(r.memory.configured, id) ||
 			len(r.copiedTopics(id)) > 0 ||
 			slices.ContainsFunc(r.local[id].GetTopics(), func(t *wire.PbLocalTopic) bool {
@@ -231,10 +152,11 @@ func (r *groupsRound) settingsToCopy(read settingsRead, topics map[string]bool) 
 			})
 		var why string
 		switch {
-		case len(fromHere) > 0 && (!g.reads(topics) || g.reads(fromHere)):
+		case len(fromHere) > 0 && (!g.Reads(topics) || g.Reads(fromHere)):
 			why = "the sites copy from each other, and it does not read only the source's topics"
-		case len(values) > 0 || g.reads(topics) || wasCopied:
-			due = append(due, mirror.GroupSettings{Group: id, Values: values, UsedHere: r.local[id].GetUsedHere()})
+		case len(values) > 0 || g.Reads(topics) || wasCopied:
+			s.UsedHere = r.local[id].GetUsedHere()
+			due = append(due, s)
 		case adopted:
 			why = "it is unknown whether the source has removed them"
 		}

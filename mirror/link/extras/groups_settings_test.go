@@ -8,9 +8,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/mirror"
-	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // offer makes the source offer one more request, and connects anew so that the client sees that.
@@ -104,7 +105,10 @@ func TestShareGroupWithoutLagGoesOnAtTheEnd(t *testing.T) {
 				}},
 			}}
 		})
-		if got, err := extras.ReadShareStart(t.Context(), r.client, "queue", "t"); err != nil || got != want {
+		q := remote.NewGroupQuery(nil, mirror.Settings{}, map[string]bool{"t": true})
+		q.Known["queue"] = remote.NewGroup("queue", true)
+		start := q.Read(t.Context(), r.client).Group("queue").Offset(group.TopicPartition{Topic: "t"})
+		if got, err := start.Value().Offset, start.Err(); err != nil || got != want {
 			t.Errorf("with the lag %d, the group goes on at %d, want %d; %v", lag, got, want, err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // sourceLog implements mirror.SourceLog for one partition, with requests outside the fetch session.
@@ -79,26 +80,18 @@ func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
 // askCleanup reads the settings of the due partitions' topics that decide what the source's cleaner
 // removes. A topic for which the source refuses them keeps the zero value.
 func (s *session) askCleanup(ctx context.Context, due []*entry) (map[string]mirror.SourceCleanup, error) {
-	req := kmsg.NewPtrDescribeConfigsRequest()
+	var topics []string
 	for same := range byTopic(due) {
-		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: same[0].key.topic,
-			ConfigNames: mirror.CleanupSettings(),
-		})
+		topics = append(topics, same[0].key.topic)
 	}
-	resp, err := req.RequestWith(ctx, s.broker())
-	if err != nil {
-		return nil, err
-	}
-	cleanup := make(map[string]mirror.SourceCleanup, len(resp.Resources))
-	for _, r := range resp.Resources {
-		settings := map[string]string{}
-		for _, c := range r.Configs {
-			if c.Value != nil {
-				settings[c.Name] = *c.Value
-			}
+	read, err := remote.Settings(ctx, s.broker(), kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
+	cleanup := make(map[string]mirror.SourceCleanup, len(read))
+	for topic, settings := range read {
+		values := map[string]string{}
+		for name, setting := range settings.Value() {
+			values[name] = setting.Value
 		}
-		cleanup[r.ResourceName] = mirror.CleanupOf(settings)
+		cleanup[topic] = mirror.CleanupOf(values)
 	}
-	return cleanup, nil
+	return cleanup, err
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/groupops"
@@ -33,7 +34,7 @@ func (j Job) awaitGroups(ctx context.Context) (groups []group, err error) {
 	err = ops.Retry{Retriable: isActive, Pause: 200 * time.Millisecond, Timeout: j.Local.Timeout}.Do(ctx, func() error {
 		var described []groupops.ConsumerGroup
 		if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-			return rawlog.WithAllCoordinators(ctx, j.Local, func() (err error) {
+			return remote.WithAllCoordinators(ctx, j.Local.Kafka, func() (err error) {
 				described, err = groupops.DescribeGroups(ctx, j.Local, nil)
 				return err
 			})

@@ -42,8 +42,14 @@ func open(ctx context.Context, c ops.Client, topic string) (out []*Partition, _ 
 	for _, log := range logs {
 		out = append(out, &Partition{PartitionLog: log, client: c, minEpoch: -1})
 	}
-	settings, err := Settings(ctx, c, ops.TopicResource(topic))
-	return out, settings, err
+	settings := map[string]ops.ConfigRow{}
+	return out, settings, Retry(ctx, c, func(ctx context.Context) error {
+		rows, err := c.ConfigRows(ctx, ops.TopicResource(topic), nil)
+		for _, r := range rows {
+			settings[r.Key] = r
+		}
+		return err
+	})
 }
 
 // leaders is logread.Leaders, with an error for a missing topic that Retry does not repeat.

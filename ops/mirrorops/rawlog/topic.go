@@ -83,18 +83,6 @@ func (s Sides) Open(ctx context.Context, status private.MirrorTopic) (t Topic, e
 	return t, fault.About("the source", err)
 }
 
-// Settings returns the settings in force of a topic or a group.
-func Settings(ctx context.Context, c ops.Client, of ops.Resource) (map[string]ops.ConfigRow, error) {
-	settings := map[string]ops.ConfigRow{}
-	return settings, Retry(ctx, c, func(ctx context.Context) error {
-		rows, err := c.ConfigRows(ctx, of, nil)
-		for _, r := range rows {
-			settings[r.Key] = r
-		}
-		return err
-	})
-}
-
 // Value is the value of a setting, or "" if there is none.
 func Value(settings map[string]ops.ConfigRow, name string) string {
 	if v := settings[name].Value; v != nil {

@@ -143,12 +143,17 @@ func settle(ctx context.Context, deadline <-chan struct{}, s Subject, look look)
 	waits := func(f finding) bool { return f.Kind == private.FindingDiffers || f.Kind == private.FindingIncomplete }
 	backoff := tick.Backoff{First: 100 * time.Millisecond, Max: time.Second}
 	var open map[string]bool
-	for n, last := 0, false; ; n++ {
+	for n, last, complete := 0, false, false; ; n++ {
 		found, err := look(ctx)
 		if err != nil {
 			return []finding{failure("the "+s.Text(), err)}, !errors.Is(err, errNothingToCompare)
 		}
-		found = slices.DeleteFunc(found, func(f finding) bool { return n > 0 && waits(f) && !open[f.key] })
+		// Only two complete looks in a row can show that a difference is new, or is gone.
+		wasComplete := complete
+		complete = !slices.ContainsFunc(found, func(f finding) bool { return waits(f) && f.key == unreadKey })
+		if wasComplete && complete {
+			found = slices.DeleteFunc(found, func(f finding) bool { return waits(f) && !open[f.key] })
+		}
 		open = map[string]bool{}
 		for _, f := range found {
 			if waits(f) {
@@ -162,13 +167,15 @@ func settle(ctx context.Context, deadline <-chan struct{}, s Subject, look look)
 	}
 }
 
+const unreadKey = "unread"
+
 // failure is the finding about something that an error has kept from being compared.
 func failure(what string, err error) finding {
 	kind := private.FindingIncomplete
 	if fault.IsDenied(err) || fault.IsUnsupported(err) || errors.Is(err, errOldBrokers) {
 		kind = private.FindingUnknown
 	}
-	return finding{kind.Finding("not compared: %s: %s", what, fault.Text(err)), what}
+	return finding{kind.Finding("not compared: %s: %s", what, fault.Text(err)), unreadKey}
 }
 
 // rowsOf returns one row for each topic that has findings, and one for the findings about no topic.

@@ -1,12 +1,16 @@
 package verify
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"slices"
 
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
@@ -49,33 +53,35 @@ func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	named, selectsMore := c.namedGroups()
-	expected := slices.AppendSeq(slices.Clone(named), maps.Keys(here))
-	if selectsMore {
-		expected = append(expected, probeGroup)
-	}
-	source, err := c.sourceGroups(ctx, expected)
+	source, err := c.readSource(ctx, here)
 	if err != nil {
 		return nil, err
 	}
-	origins, err := c.originsOfAdopted(ctx)
-	if err != nil {
-		return nil, err
+	var origins mirror.Origins
+	if slices.ContainsFunc(c.Mirror.Topics, func(t private.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
+		if origins, err = c.sourceOrigins(ctx); err != nil {
+			return nil, err
+		}
 	}
-	names := slices.Sorted(slices.Values(slices.AppendSeq(slices.Collect(maps.Keys(here)), maps.Keys(source))))
+	if source.Hidden {
+		found = append(found, lacksPermission("the groups that the source may hide", "Describe on all groups"))
+	}
+	names, named := slices.Collect(maps.Keys(here)), mirror.SpelledNames(c.Mirror.Settings[mirror.GroupsInclude])
+	for _, g := range source.All {
+		names = append(names, g.ID)
+	}
+	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
 		what := fmt.Sprintf("the offsets of group %.200q", name)
-		switch ours, theirs := here[name], source[name]; {
-		case name == probeGroup:
-			found = append(found, lacksPermission("the groups that the source may hide", "Describe on all groups"))
-		case fault.IsDenied(theirs.err):
+		switch ours, theirs := here[name], source.Group(name); {
+		case theirs.Denied():
 			f := lacksPermission(what, "Describe on it")
 			if slices.Contains(named, name) { // the mirror was told to copy this very group
 				f.Kind = private.FindingIncomplete
 			}
 			found = append(found, f)
-		case theirs.err != nil:
-			found = append(found, failure(what, theirs.err))
+		case theirs.Err != nil:
+			found = append(found, failure(what, fault.About("the source", theirs.Err)))
 		case ours.err != nil:
 			found = append(found, failure(what, ours.err))
 		default:
@@ -85,22 +91,42 @@ func (c *offsetCheck) look(ctx context.Context) (found []finding, _ error) {
 	return found, nil
 }
 
-// originsOfAdopted returns what the source has copied from this cluster, if a topic was adopted.
-func (c *offsetCheck) originsOfAdopted(ctx context.Context) (mirror.Origins, error) {
-	if !slices.ContainsFunc(c.Mirror.Topics, func(t private.MirrorTopic) bool { return t.AdoptedAtMs != 0 }) {
-		return mirror.Origins{}, nil
+// readSource reads the source's groups, and has the source confirm it if it lacks an offset that
+// the mirror manages here.
+func (c *offsetCheck) readSource(ctx context.Context, here map[string]localGroup) (remote.Groups, error) {
+	q, managed, topics := c.groupQuery(), map[string][]group.TopicPartition{}, map[string]uuid.UUID{}
+	for name, g := range here {
+		for tp, lag := range g.offsets {
+			if t, mirrored := c.topics[tp.Topic]; mirrored && !t.Ended() && !localOffset(lag, t).Own() {
+				q.Known[name] = remote.NewGroup(name, g.share)
+				managed[name] = append(managed[name], group.TopicPartition(tp))
+				topics[t.Name], _ = uuid.Parse(t.SourceID) // it is empty if the source has no ids
+			}
+		}
 	}
-	answer, err := c.sourceOrigins(ctx)
-	if answer == nil || err != nil {
-		return mirror.Origins{}, err
+	source, err := c.sourceGroups(ctx, q)
+	if err != nil {
+		return source, err
 	}
-	return mirror.OriginsFrom(*answer), nil
+	lacking := slices.DeleteFunc(slices.Clone(source.All), func(g *remote.Group) bool {
+		lacks := func(tp group.TopicPartition) bool { return !g.Offset(tp).IsPresent() }
+		return !q.CanConfirm(source, g) || !slices.ContainsFunc(managed[g.ID], lacks)
+	})
+	err = c.askSource(ctx, func(ctx context.Context) (err error) {
+		if !q.NamesAll() { // a verdict, unlike a copy, must also doubt the permission on a prefix
+			source.Hidden, err = remote.HidesGroups(ctx, c.Source.Kafka)
+		}
+		return cmp.Or(err, q.Confirm(ctx, c.Source.Kafka, lacking, topics))
+	})
+	return source, err
 }
 
-func (c *offsetCheck) compareGroup(name string, source sourceGroup, here localGroup, origins mirror.Origins,
+func (c *offsetCheck) compareGroup(name string, source *remote.Group, here localGroup, origins mirror.Origins,
 ) (found []finding) {
 	partitions := map[ops.TopicPartition]int64{}
-	maps.Copy(partitions, source.offsets)
+	for tp := range source.Offsets {
+		partitions[ops.TopicPartition(tp)] = 0
+	}
 	movedIn := map[string]bool{} // the topics in which a client has committed here
 	for tp, lag := range here.offsets {
 		partitions[tp] = 0
@@ -111,8 +137,9 @@ func (c *offsetCheck) compareGroup(name string, source sourceGroup, here localGr
 		if !mirrored {
 			continue
 		}
-		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.hasMembers, inUse: here.hasMembers}
-		o.source, o.atSource = source.offsets[tp]
+		o := offsetPair{at: groupPartition{name, tp}, topic: topic, sourceBusy: source.IsBusy(), inUse: here.hasMembers}
+		o.atSource = source.Offset(group.TopicPartition(tp))
+		o.source = o.atSource.Value().Offset
 		if lag, isHere := here.offsets[tp]; isHere {
 			o.local, o.end, o.writerKnown = localOffset(lag, topic), lag.End, lag.Copied != nil
 		}
@@ -120,7 +147,7 @@ func (c *offsetCheck) compareGroup(name string, source sourceGroup, here localGr
 			o.end = topic.Ends[tp.Partition]
 		}
 		o.movedHere = here.hasMembers || movedIn[tp.Topic]
-		if _, seen := c.first[o.at]; o.atSource && !seen {
+		if _, seen := c.first[o.at]; o.atSource.IsPresent() && !seen {
 			c.first[o.at] = o.source
 		}
 		o.first = c.first[o.at]
@@ -139,7 +166,7 @@ type offsetPair struct {
 	at    groupPartition
 	topic private.MirrorTopic
 
-	atSource      bool
+	atSource      mirror.Fact[mirror.Position]
 	source, first int64 // the source's offset now, and in the first look
 	sourceBusy    bool  // the group has members at the source
 	wasAtSource   bool  // the source has once copied the group's offsets from here
@@ -166,7 +193,7 @@ func (o offsetPair) judge() private.MirrorFinding {
 		return o.finding(private.FindingChanged, "")
 	case !o.local.Exists:
 		return o.finding(private.FindingDiffers, "")
-	case !o.atSource:
+	case !o.atSource.IsPresent():
 		return o.judgeLeftOver()
 	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
 		return private.MirrorFinding{}
@@ -199,10 +226,12 @@ func (o offsetPair) judgeLeftOver() private.MirrorFinding {
 		return private.MirrorFinding{}
 	case !o.writerKnown:
 		return o.finding(private.FindingUnknown, unknownWriter)
-	case lacking.Removes(o.local, o.movedHere):
+	case !lacking.Removes(o.local, o.movedHere):
+		return o.finding(private.FindingIntended, ", where it stays")
+	case o.atSource.IsAbsent():
 		return o.finding(private.FindingDiffers, ", although the source has removed it")
 	}
-	return o.finding(private.FindingIntended, ", where it stays")
+	return o.finding(private.FindingIncomplete, "; the source does not confirm that: "+o.atSource.Err().Error())
 }
 
 // judgeEnded judges unequal offsets in a topic whose copy has ended. They are a difference only if
@@ -226,5 +255,5 @@ func (o offsetPair) finding(kind private.FindingKind, why string) private.Mirror
 		return "no offset"
 	}
 	return kind.Finding("%s has %s at the source and %s here%s",
-		o.at, offset(o.atSource, o.source), offset(o.local.Exists, o.local.Offset), why)
+		o.at, offset(o.atSource.IsPresent(), o.source), offset(o.local.Exists, o.local.Offset), why)
 }

@@ -7,7 +7,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -35,7 +39,7 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 		{"missing", running, []int64{5}, missing, private.FindingDiffers},
 		{"behind", running, []int64{7, 7}, byMirror(5), private.FindingDiffers},
 		{"rewound at the source", running, []int64{3}, byMirror(5), private.FindingDiffers},
-		{"removed at the source", running, []int64{none}, byMirror(5), private.FindingDiffers},
+		{"left out by the source", running, []int64{none}, byMirror(5), private.FindingIncomplete},
 		{"trailing a consumer", running, []int64{4, 9}, byMirror(5), ""},
 		{"far behind a consumer", running, []int64{7, 9}, byMirror(5), private.FindingIncomplete},
 		{"at the end of the copy", running, []int64{120}, byMirror(100), private.FindingIntended},
@@ -59,9 +63,10 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 		}
 		var found []finding
 		for _, offset := range c.source {
-			var source sourceGroup
+			source := remote.NewGroup("g", false)
 			if offset != none {
-				source.offsets = map[ops.TopicPartition]int64{tp: offset}
+				at := mirror.Position{Offset: offset}
+				source.Offsets[group.TopicPartition(tp)] = mirror.SourceOffset{Position: at}
 			}
 			found = check.compareGroup("g", source, here, mirror.Origins{})
 		}
@@ -91,4 +96,20 @@ func TestOnlyWhatDiffersInEveryLookIsReported(t *testing.T) {
 			t.Errorf("%+v", r)
 		}
 	})
+}
+
+func TestLookThatFailsInPartHidesNoDifference(t *testing.T) {
+	over := make(chan struct{})
+	close(over)
+	differs, unread := finding{private.FindingDiffers.Finding("offset"), "offset"}, failure("g", kerr.NotCoordinator)
+	for _, looks := range [][]finding{{differs, unread}, {unread, differs}} {
+		n := -1
+		found, _ := settle(t.Context(), over, GroupOffsets, func(context.Context) ([]finding, error) {
+			n++
+			return []finding{looks[min(n, 1)]}, nil
+		})
+		if resultOf(found).Verdict == Equal {
+			t.Errorf("the looks %+v end as equal", looks)
+		}
+	}
 }

@@ -1,0 +1,196 @@
+package remote
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
+)
+
+// That the source's answer has no offset proves nothing. It also leaves out, without an error, the
+// offsets in a topic that the user may not describe, and those in a topic that was deleted by
+// mistake, for which this cluster's copy is the rescue. So Confirm reads the group once more,
+// between two answers of its coordinator that show the topic with its known id.
+
+// Offset returns the group's position in a partition. It can be absent only after Confirm.
+func (g *Group) Offset(tp group.TopicPartition) mirror.Fact[mirror.Position] {
+	switch o, ok := g.Offsets[tp]; {
+	case g.Err != nil:
+		return mirror.Unknown[mirror.Position](fmt.Errorf("read group %.200q: %w", g.ID, g.Err))
+	case ok:
+		return mirror.Present(o.Position)
+	}
+	return g.lacking[tp.Topic]
+}
+
+// CanConfirm reports whether an earlier read has gone well enough to call Confirm for a group.
+func (q GroupQuery) CanConfirm(read Groups, g *Group) bool {
+	return read.Err == nil && q.filter.Match(g.ID) && read.Group(g.ID).Err == nil && read.canHave(g)
+}
+
+// Confirm reads groups again, to find out which offsets they provably lack in some topics. topics
+// has the id that each had when it was copied, which is zero if the source has no ids.
+func (q GroupQuery) Confirm(ctx context.Context, source *kgo.Client, groups []*Group, topics map[string]uuid.UUID,
+) error {
+	if len(groups) == 0 {
+		return nil
+	}
+	brokers, coordinators := map[int32]bool{}, kadm.NewClient(source).FindGroupCoordinators(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		found, ok := coordinators[g.ID]
+		if !ok || found.Err != nil {
+			return fmt.Errorf("find the coordinator of group %.200q: %w", g.ID, cmp.Or(found.Err, mirror.ErrLeftOut))
+		}
+		brokers[found.NodeID] = true
+	}
+	before, err := unshownTopics(ctx, source, brokers, topics)
+	if err != nil {
+		return err
+	}
+	q.fetch(ctx, source, groups)
+	after, err := unshownTopics(ctx, source, brokers, topics)
+	if err != nil {
+		return err
+	}
+	lacking := map[string]mirror.Fact[mirror.Position]{}
+	for name := range topics {
+		if before[name] || after[name] {
+			lacking[name] = mirror.Unknown[mirror.Position](
+				fmt.Errorf("topic %s was deleted there, or the mirror's user lacks Describe on it", name))
+		} else if q.Topics[name] {
+			lacking[name] = mirror.Absent[mirror.Position]()
+		}
+	}
+	for _, g := range groups {
+		g.lacking = lacking
+	}
+	return nil
+}
+
+// unshownTopics returns those of the topics that one of the brokers does not show with their ids.
+func unshownTopics(ctx context.Context, source *kgo.Client, brokers map[int32]bool, topics map[string]uuid.UUID,
+) (map[string]bool, error) {
+	unshown := map[string]bool{}
+	for broker := range brokers {
+		shown, err := Topics(ctx, source.Broker(int(broker)), slices.Collect(maps.Keys(topics)))
+		if err != nil {
+			return nil, err
+		}
+		for name, id := range topics {
+			if t := shown[name].Value(); !shown[name].IsPresent() || t.Replaces(&metadata.MirrorTopic{SourceID: id}) {
+				unshown[name] = true
+			}
+		}
+	}
+	return unshown, nil
+}
+
+// fetch reads the offsets of groups.
+func (q GroupQuery) fetch(ctx context.Context, source *kgo.Client, groups []*Group) {
+	var shared, others []*Group
+	for _, g := range groups {
+		g.Offsets, g.Topics = map[group.TopicPartition]mirror.SourceOffset{}, map[string]bool{}
+		if g.IsShare() {
+			shared = append(shared, g)
+		} else {
+			others = append(others, g)
+		}
+	}
+	q.fetchOffsets(ctx, source, others)
+	q.fetchShareStarts(ctx, source, shared)
+}
+
+func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups []*Group) {
+	if q.Stable {
+		ctx = kadm.RequireStable(ctx)
+	}
+	fetched := kadm.NewClient(source).FetchManyOffsets(ctx, idsOf(groups)...)
+	for _, g := range groups {
+		f, ok := fetched[g.ID]
+		if !ok {
+			f.Err = mirror.ErrLeftOut
+		}
+		g.fail(f.Err)
+		f.Fetched.Each(func(o kadm.OffsetResponse) {
+			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
+				o.Err)
+		})
+	}
+}
+
+// fetchShareStarts reads the start offsets of share groups. It asks for one group at a time,
+// because kadm discards a whole response if one group in it is refused.
+//
+// A stored start offset trails what the group has acknowledged, also after a clean stop. The lag is
+// exact, so with a lag of 0 the group goes on at the end of the log. That end must be read before
+// the lag, or it could include records that were written in between.
+func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, groups []*Group) {
+	admin := kadm.NewClient(source)
+	for _, g := range groups {
+		offsets, finished := g.describeShareOffsets(ctx, admin), map[string]bool{}
+		for _, o := range offsets {
+			if q.Topics[o.Topic] && o.Lag == 0 {
+				finished[o.Topic] = true
+			}
+		}
+		var ends kadm.ListedOffsets
+		if len(finished) > 0 && g.Err == nil {
+			var err error
+			ends, err = admin.ListCommittedOffsets(ctx, slices.Collect(maps.Keys(finished))...)
+			g.fail(cmp.Or(firstShardError(err), ends.Error()))
+			offsets = g.describeShareOffsets(ctx, admin)
+		}
+		for _, o := range offsets {
+			start := o.StartOffset
+			if end, ok := ends.Lookup(o.Topic, o.Partition); ok && o.Lag == 0 && start >= 0 {
+				start = max(start, end.Offset)
+			}
+			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: start, LeaderEpoch: -1}, o.Err)
+		}
+	}
+}
+
+func (g *Group) describeShareOffsets(ctx context.Context, admin *kadm.Client) (offsets []kadm.ShareOffset) {
+	described, err := admin.DescribeShareGroupOffsets(ctx, g.ID)
+	d, answered := described[g.ID]
+	if err == nil && !answered {
+		err = mirror.ErrLeftOut
+	}
+	g.fail(cmp.Or(firstShardError(err), d.Err))
+	for _, partitions := range d.Offsets {
+		offsets = slices.AppendSeq(offsets, maps.Values(partitions))
+	}
+	return offsets
+}
+
+func (q GroupQuery) addOffset(g *Group, topic string, partition int32, p mirror.Position, err error) {
+	if p.Offset >= 0 {
+		g.Topics[topic] = true
+	}
+	switch {
+	case !q.Topics[topic]:
+	case err != nil:
+		g.fail(err)
+	case p.Offset >= 0:
+		g.Offsets[group.TopicPartition{Topic: topic, Partition: partition}] = mirror.SourceOffset{Position: p}
+	}
+}
+
+// fail keeps the first error in reading the group. It is no error if the group was deleted since it
+// was listed: the group then has no offsets.
+func (g *Group) fail(err error) {
+	if g.Err == nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		g.Err = err
+	}
+}

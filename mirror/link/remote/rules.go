@@ -1,0 +1,109 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/quota"
+)
+
+// Rules are all ACLs or all quotas of the source. A source that cannot list them, or that has no
+// authorizer, gives the reason kerr.UnsupportedVersion or kerr.SecurityDisabled.
+type Rules = mirror.Fact[[]metadata.Record]
+
+// ACLs reads the source's ACLs.
+func ACLs(ctx context.Context, source *kgo.Client) Rules { return aclsNamed(ctx, source, nil) }
+
+func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
+	resp, err := askIfOffered[*kmsg.DescribeACLsResponse](ctx, source, &kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny, ResourceName: name,
+	})
+	if err != nil {
+		return mirror.Unknown[[]metadata.Record](err)
+	}
+	var acls []metadata.Record
+	for _, res := range resp.Resources {
+		for _, a := range res.ACLs {
+			acls = append(acls, metadata.ACL{
+				Type: acl.ResourceType(res.ResourceType), Name: res.ResourceName,
+				Pattern: acl.PatternType(res.ResourcePatternType), Principal: a.Principal, Host: a.Host,
+				Operation: acl.Operation(a.Operation), Permission: acl.Permission(a.PermissionType),
+			})
+		}
+	}
+	return factOf(acls, resp.ErrorCode)
+}
+
+// Quotas reads the source's quotas. skipped has a sentence for each entity that Karst cannot have.
+func Quotas(ctx context.Context, source *kgo.Client) (_ Rules, skipped []string) {
+	resp, err := askIfOffered[*kmsg.DescribeClientQuotasResponse](ctx, source, &kmsg.DescribeClientQuotasRequest{})
+	if err != nil {
+		return mirror.Unknown[[]metadata.Record](err), nil
+	}
+	var quotas []metadata.Record
+	for _, e := range resp.Entries {
+		var parts []quota.Part
+		for _, p := range e.Entity {
+			parts = append(parts, quota.Part{Type: p.Type, Name: p.Name})
+		}
+		entity, err := quota.NewEntity(parts)
+		if err != nil {
+			skipped = append(skipped,
+				fmt.Sprintf("The quotas of %.200s are not copied: %s.", quota.Describe(parts), err))
+			continue
+		}
+		for _, v := range e.Values {
+			quotas = append(quotas, metadata.Quota{Entity: entity, Key: v.Key, Value: v.Value})
+		}
+	}
+	return factOf(quotas, resp.ErrorCode), skipped
+}
+
+// Users lists the source's SCRAM users. Kafka never answers a request with a null list of users if
+// it refuses that request, and the connection hangs. So the list is empty instead, which also means
+// all users, and is sent only after another request has shown Describe on the cluster.
+func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
+	err := aclsNamed(ctx, source, new(acl.ClusterName)).Err()
+	if err != nil && !errors.Is(err, kerr.SecurityDisabled) {
+		return mirror.Unknown[[]string](err)
+	}
+	resp, err := askIfOffered[*kmsg.DescribeUserSCRAMCredentialsResponse](ctx, source,
+		&kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
+	if err != nil {
+		return mirror.Unknown[[]string](err)
+	}
+	var users []string
+	for _, u := range resp.Results {
+		users = append(users, u.User)
+	}
+	return factOf(users, resp.ErrorCode)
+}
+
+// Origins asks the source what it has copied from this cluster. A source that cannot or may not
+// tell gives origins that are not Known, and no error. An error means that another attempt may give
+// an answer. isKarst reports whether the source is a Karst cluster, of any release that has
+// mirrors. Karst offers the request only to a client whose software name is kctl.
+func Origins(ctx context.Context, source *kgo.Client, q private.OriginsRequest,
+) (_ mirror.Origins, isKarst bool, _ error) {
+	if offered, err := Offers(ctx, source); !offered.Has(private.MirrorOriginsKey) {
+		return mirror.Origins{}, offered.Has(private.DescribeMirrorsKey), err
+	}
+	answer, err := private.MirrorOrigins.Call(ctx, source, q)
+	if errors.As(err, new(*private.DeniedError)) {
+		return mirror.Origins{}, true, nil
+	}
+	if err = errors.Join(err, answer.Err()); err != nil {
+		return mirror.Origins{}, true, fmt.Errorf("ask the source what it has copied from this cluster: %w", err)
+	}
+	return mirror.OriginsFrom(answer), true, nil
+}
