@@ -3,7 +3,6 @@ package back
 import (
 	"context"
 	"fmt"
-	"hash/maphash"
 	"maps"
 	"slices"
 
@@ -17,7 +16,8 @@ import (
 // settings change. So the keys of both logs are compared, and the missing tombstones are made
 // again. Each takes a local offset at which there is no record to send; its original has left one.
 // They are thus sent like any other record, and the progress marks and the translation of offsets
-// hold.
+// hold. mirror.KeyComparison cannot find these keys: it pairs records by their offsets, which
+// differ between the two logs once a record has been sent back.
 
 // maxKeyBytes limits the memory for the keys of one partition. More keys take more passes.
 const maxKeyBytes = 32 << 20
@@ -34,13 +34,21 @@ func (p *Partition) RemovedTombstones(ctx context.Context, end int64) (keys []st
 	if whole, err := p.isUncompacted(ctx, end); whole || err != nil {
 		return nil, fault.About("read the local records", err)
 	}
-	search := keySearch{Partition: p, seed: maphash.MakeSeed(), shards: []rawlog.Shard{{}}}
-	for len(search.shards) > 0 {
-		values, err := search.sourceValues(ctx)
+	values := rawlog.NewKeyTable[string, int64](p.keyBytes, func(key string) int { return len(key) + keyOverhead })
+	for more := true; more; more = values.NextPass() {
+		err := rawlog.NewCursor(p.Source, 0, p.at.source).Each(ctx, func(r *rawlog.Record) {
+			switch {
+			case !r.Committed() || r.Key == nil:
+			case r.Value == nil:
+				values.Delete(string(r.Key))
+			default:
+				values.Put(string(r.Key), r.Offset)
+			}
+		})
 		if err != nil {
 			return nil, fault.About("read the source's keys", err)
 		}
-		deleted, err := search.deletedHere(ctx, values, end)
+		deleted, err := p.deletedHere(ctx, values.Entries, end)
 		if err != nil {
 			return nil, fault.About("read the local keys", err)
 		}
@@ -64,54 +72,15 @@ func (p *Partition) isUncompacted(ctx context.Context, end int64) (bool, error) 
 	return present >= end-p.Cut && passed == p.Sent(), err
 }
 
-// keySearch compares the keys of a partition, one shard at a time.
-type keySearch struct {
-	*Partition
-	seed   maphash.Seed
-	shards []rawlog.Shard // those that are left
-}
-
-// sourceValues returns the offset of the last value of each key at the source, for the next shard.
-func (s *keySearch) sourceValues(ctx context.Context) (map[string]int64, error) {
-	shard, values, size := s.shards[0], map[string]int64{}, 0
-	s.shards = s.shards[1:]
-	remove := func(key string) {
-		if _, has := values[key]; has {
-			size -= len(key) + keyOverhead
-			delete(values, key)
-		}
-	}
-	err := rawlog.NewCursor(s.Source, 0, s.at.source).Each(ctx, func(r *rawlog.Record) {
-		if !r.Committed() || r.Key == nil || !shard.Has(maphash.Bytes(s.seed, r.Key)) {
-			return
-		}
-		remove(string(r.Key))
-		if r.Value != nil {
-			values[string(r.Key)], size = r.Offset, size+len(r.Key)+keyOverhead
-		}
-		for size > s.keyBytes && len(values) > 1 {
-			var later rawlog.Shard
-			shard, later = shard.Halves()
-			s.shards = append(s.shards, later)
-			for key := range values {
-				if !shard.Has(maphash.String(s.seed, key)) {
-					remove(key)
-				}
-			}
-		}
-	})
-	return values, err
-}
-
 // deletedHere returns those keys of values that have no value here, and no record left to send. A
 // key whose value lies below the local start was removed by retention or a trim, and not deleted.
-func (s *keySearch) deletedHere(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
+func (p *Partition) deletedHere(ctx context.Context, values map[string]int64, end int64) ([]string, error) {
 	deleted := maps.Clone(values)
-	in := rawlog.NewCursor(s.Local, 0, end)
+	in := rawlog.NewCursor(p.Local, 0, end)
 	err := in.Each(ctx, func(r *rawlog.Record) {
 		switch offset, atSource := values[string(r.Key)]; {
 		case !atSource || !r.Committed() || r.Key == nil:
-		case r.Value != nil || r.Offset >= s.at.local:
+		case r.Value != nil || r.Offset >= p.at.local:
 			delete(deleted, string(r.Key))
 		default:
 			deleted[string(r.Key)] = offset

@@ -13,8 +13,7 @@ import (
 
 // Two compacted logs hold different records, and must still give each key the same last value. A
 // key whose last record is on both sides has the same value, so only the other keys are remembered;
-// they are called suspects. When there are too many suspects, half of the key hashes are left to a
-// later pass over the logs. Memory thus stays bounded, and time grows instead.
+// they are called suspects.
 
 // maxKeys limits how many keys that may differ are remembered for one partition at once. They take
 // up to about 64 MiB.
@@ -37,15 +36,12 @@ const none = -1
 
 type keys struct {
 	seeds    [2]maphash.Seed
-	limit    int
-	current  rawlog.Shard
-	later    []rawlog.Shard
-	suspects map[digest]lastOffsets
+	suspects *rawlog.KeyTable[digest, lastOffsets]
 }
 
 func newKeys(limit int) *keys {
 	seeds := [2]maphash.Seed{maphash.MakeSeed(), maphash.MakeSeed()}
-	return &keys{seeds: seeds, limit: limit, suspects: map[digest]lastOffsets{}}
+	return &keys{seeds, rawlog.NewKeyTable[digest, lastOffsets](limit, func(digest) int { return 1 })}
 }
 
 // digestOf returns the digest of a record's key. It returns false if there is no record, or if the
@@ -58,21 +54,16 @@ func (k *keys) digestOf(r *rawlog.Record) (digest, bool) {
 }
 
 func (k *keys) trackKey(s step) {
-	if s.source != nil && s.copy != nil && len(k.suspects) == 0 {
+	if s.source != nil && s.copy != nil && len(k.suspects.Entries) == 0 {
 		return
 	}
 	d, counts := k.digestOf(s.anyRecord())
 	switch {
-	case !counts || s.trimmed || !k.current.Has(d[0]):
+	case !counts || s.trimmed:
 	case s.source != nil && s.copy != nil:
-		delete(k.suspects, d)
+		k.suspects.Delete(d)
 	default:
-		k.suspects[d] = lastOffsets{}
-	}
-	for len(k.suspects) > k.limit {
-		kept, later := k.current.Halves()
-		k.current, k.later = kept, append(k.later, later)
-		maps.DeleteFunc(k.suspects, func(d digest, _ lastOffsets) bool { return !k.current.Has(d[0]) })
+		k.suspects.Put(d, lastOffsets{})
 	}
 }
 
@@ -80,24 +71,22 @@ func (k *keys) trackKey(s step) {
 // runs the passes that were postponed to save memory.
 func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 	for {
-		for i := 0; i < confirmations && len(k.suspects) > 0; i++ {
+		for i := 0; i < confirmations && len(k.suspects.Entries) > 0; i++ {
 			if err := c.dropMatchingKeys(ctx, k); err != nil {
 				return err
 			}
 		}
 		byOffset := func(a, b lastOffsets) int { return cmp.Compare(max(a.source, a.copy), max(b.source, b.copy)) }
-		for _, l := range slices.SortedFunc(maps.Values(k.suspects), byOffset) {
+		for _, l := range slices.SortedFunc(maps.Values(k.suspects.Entries), byOffset) {
 			if l.source > l.copy {
 				c.addDifference("the source's last value of a key, at offset %d, is missing in the copy", l.source)
 			} else {
 				c.addDifference("the copy's last value of a key, at offset %d, is not in the source", l.copy)
 			}
 		}
-		if len(k.later) == 0 {
+		if !k.suspects.NextPass() {
 			return nil
 		}
-		clear(k.suspects)
-		k.current, k.later = k.later[0], k.later[1:]
 		if _, err := c.walkBothLogs(ctx, k.trackKey); err != nil {
 			return err
 		}
@@ -107,26 +96,26 @@ func (c *Check) compareKeys(ctx context.Context, k *keys) error {
 // dropMatchingKeys forgets the remembered keys whose last values are equal in the source and the
 // copy, or differ for a legitimate reason.
 func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
-	for d := range k.suspects {
-		k.suspects[d] = lastOffsets{none, none}
+	for d := range k.suspects.Entries {
+		k.suspects.Entries[d] = lastOffsets{none, none}
 	}
 	start, err := c.walkBothLogs(ctx, func(s step) {
 		d, counts := k.digestOf(s.anyRecord())
-		if l, suspect := k.suspects[d]; counts && suspect {
-			k.suspects[d] = lastOffsets{valueOffsetAfter(l.source, s.source), valueOffsetAfter(l.copy, s.copy)}
+		if l, suspect := k.suspects.Entries[d]; counts && suspect {
+			k.suspects.Entries[d] = lastOffsets{valueOffsetAfter(l.source, s.source), valueOffsetAfter(l.copy, s.copy)}
 		}
 	})
 	if err != nil {
 		return err
 	}
-	maps.DeleteFunc(k.suspects, func(_ digest, l lastOffsets) bool {
+	maps.DeleteFunc(k.suspects.Entries, func(_ digest, l lastOffsets) bool {
 		return l.source == l.copy || max(l.source, l.copy) < start
 	})
 	// A record after the compared range lets compaction remove its key's last value within the
 	// range.
 	var removedSince int64 // offsets that clients have written to the copy, and that have no record now
 	for _, log := range []rawlog.Log{c.pair.Source, c.pair.Copy} {
-		if len(k.suspects) == 0 {
+		if len(k.suspects.Entries) == 0 {
 			break
 		}
 		b, err := log.Bounds(ctx)
@@ -139,7 +128,7 @@ func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 				removedSince--
 			}
 			if d, counts := k.digestOf(r); counts {
-				delete(k.suspects, d)
+				k.suspects.Delete(d)
 			}
 		})
 		if err != nil {
@@ -155,9 +144,9 @@ func (c *Check) dropMatchingKeys(ctx context.Context, k *keys) error {
 // dropKeysDeletedSince forgets the keys that have no value in the copy, because a client may have
 // deleted them after the copying ended, with a tombstone that compaction has removed.
 func (c *Check) dropKeysDeletedSince(k *keys) {
-	before := len(k.suspects)
-	maps.DeleteFunc(k.suspects, func(_ digest, l lastOffsets) bool { return l.copy == none })
-	if n := before - len(k.suspects); n > 0 {
+	before := len(k.suspects.Entries)
+	maps.DeleteFunc(k.suspects.Entries, func(_ digest, l lastOffsets) bool { return l.copy == none })
+	if n := before - len(k.suspects.Entries); n > 0 {
 		c.note("not compared: %s that may have been deleted here after the copying ended", humanize.Count(n, "key"))
 	}
 }

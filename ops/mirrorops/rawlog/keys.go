@@ -1,0 +1,59 @@
+package rawlog
+
+import "hash/maphash"
+
+// KeyTable remembers something for each key of a log, in bounded memory. When it is full, it leaves
+// half of the keys to a later pass over the log, so that time grows instead.
+type KeyTable[K comparable, V any] struct {
+	Entries map[K]V // of this pass; change it directly only after the last Put
+
+	cost        func(K) int
+	size, limit int
+	seed        maphash.Seed
+	shards      []shard // that of this pass, and those that are left
+}
+
+// shard is the keys whose hashes have a value in the bits of a mask.
+type shard struct{ mask, value uint64 }
+
+// NewKeyTable returns a table whose keys together cost at most limit.
+func NewKeyTable[K comparable, V any](limit int, cost func(K) int) *KeyTable[K, V] {
+	return &KeyTable[K, V]{Entries: map[K]V{}, cost: cost, limit: limit, seed: maphash.MakeSeed(), shards: []shard{{}}}
+}
+
+func (t *KeyTable[K, V]) inPass(key K) bool {
+	return maphash.Comparable(t.seed, key)&t.shards[0].mask == t.shards[0].value
+}
+
+// Put stores a value, if its key belongs to this pass.
+func (t *KeyTable[K, V]) Put(key K, value V) {
+	if t.inPass(key) {
+		t.Delete(key)
+		t.Entries[key], t.size = value, t.size+t.cost(key)
+	}
+	for t.size > t.limit && len(t.Entries) > 1 {
+		bit := t.shards[0].mask + 1
+		t.shards[0].mask |= bit
+		t.shards = append(t.shards, shard{t.shards[0].mask, t.shards[0].value | bit})
+		for key := range t.Entries {
+			if !t.inPass(key) {
+				t.Delete(key)
+			}
+		}
+	}
+}
+
+// Delete forgets a key.
+func (t *KeyTable[K, V]) Delete(key K) {
+	if _, has := t.Entries[key]; has {
+		t.size -= t.cost(key)
+		delete(t.Entries, key)
+	}
+}
+
+// NextPass empties the table, and reports whether keys are left for another pass.
+func (t *KeyTable[K, V]) NextPass() bool {
+	clear(t.Entries)
+	t.size, t.shards = 0, t.shards[1:]
+	return len(t.shards) > 0
+}
