@@ -42,10 +42,7 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 	if !known || !exists || topic.ID != mt.ID {
 		return []private.MirrorFinding{private.FindingIncomplete.Finding("not compared: the topic has no copy")}
 	}
-	source := SourceTopic{Name: t.Name, Settings: map[string]SourceSetting{}}
-	for name, s := range t.Settings {
-		source.Settings[name] = SourceSetting(s)
-	}
+	source := SourceTopic{Name: t.Name, Settings: t.Settings}
 	due, pending, skipped := p.plannedSettings(&source, *mt, topic)
 	for _, note := range skipped {
 		found = append(found, private.FindingIntended.Finding("%s", note.Text))

@@ -35,6 +35,8 @@ type SourceTopic struct {
 	Problem string
 	// Starts has the log start of each partition. Only a topic that is to be adopted needs it.
 	Starts []int64
+	// These say that the mirror's user lacks Read, and AlterConfigs, if permissions were asked for.
+	Unreadable, Unfreezable bool
 }
 
 // FindTopic finds a topic in a list that is sorted by name.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // A copy gets the settings that are in effect for the topic at the source, including those that
@@ -59,10 +60,7 @@ func firstSettings(chosen map[string]string) map[string]string {
 }
 
 // SourceSetting is the value that is in effect for a topic's setting at the source.
-type SourceSetting struct {
-	Value string
-	Own   bool // set on the topic itself, and not a default of the brokers
-}
+type SourceSetting = private.SourceSetting
 
 // isOperationalSetting reports whether a setting is about how a cluster operates the topic, such as
 // its replication or backup, and not about the records. Such settings are never copied.

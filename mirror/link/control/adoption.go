@@ -47,10 +47,6 @@ func (l *sourceListing) applyOrigins(origins mirror.Origins, m *metadata.Mirror)
 		_, known := m.Topic(t.Name)
 		return o.Running && o.ID == t.ID.String() && !known
 	})
-	l.unreadable = slices.DeleteFunc(l.unreadable, func(name string) bool {
-		_, listed := l.topic(name)
-		return !listed
-	})
 	l.origins, l.copiedFromHere = origins, l.copiedFromHere+before-len(l.topics)
 }
 

@@ -165,10 +165,10 @@ func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkP
 		listed, _ := found.topic(t.Name)
 		*listed = t
 	}
-	for _, name := range found.unreadable {
-		if t, _ := found.topic(name); t.Problem == lacksDescribeConfigs {
+	for i := 0; checkPermissions && i < len(found.topics); i++ {
+		if t := &found.topics[i]; t.Unreadable && t.Problem == lacksDescribeConfigs {
 			t.Problem = lacksBoth
-		} else {
+		} else if t.Unreadable {
 			t.Problem = lacksRead
 		}
 	}
@@ -221,7 +221,7 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: fmt.Sprintf(
 			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
-	plan.MissingRights = slices.Concat(missing, plan.MissingRights, freezeNote(found.unfreezable))
+	plan.MissingRights = slices.Concat(missing, plan.MissingRights, freezeNote(found.topics))
 	checks.Wait()
 	plan.Skipped = slices.Concat(warnings, tieredNotes(found.topics, sizes), plan.Skipped,
 		unmatchedPatternNotes(m.Settings[mirror.TopicsInclude], names))

@@ -69,8 +69,6 @@ type sourceListing struct {
 	broker    int32                // one of the source's brokers
 	topics    []mirror.SourceTopic // sorted by name, without their settings
 	others    []mirror.SourceTopic // the topics that the mirror neither has nor selects
-	// These are the topics on which the mirror's user lacks Read, and AlterConfigs.
-	unreadable, unfreezable []string
 	// origins is what the source has copied from this cluster. The topics that it is still copying
 	// are not listed; copiedFromHere counts them.
 	origins        mirror.Origins
@@ -95,15 +93,9 @@ func (s *source) listTopics(ctx context.Context, m *metadata.Mirror, checkPermis
 	l.clusterID, l.broker = listed.ClusterID, listed.Broker
 	for _, t := range listed.Topics {
 		if _, has := m.Topic(t.Name); !has && !s.settings.Selects(t.Name) {
-			l.others = append(l.others, t.SourceTopic)
-			continue
-		}
-		l.topics = append(l.topics, t.SourceTopic)
-		if checkPermissions && t.Denies(kmsg.ACLOperationRead) {
-			l.unreadable = append(l.unreadable, t.Name)
-		}
-		if checkPermissions && t.Denies(kmsg.ACLOperationAlterConfigs) {
-			l.unfreezable = append(l.unfreezable, t.Name)
+			l.others = append(l.others, t)
+		} else {
+			l.topics = append(l.topics, t)
 		}
 	}
 	unlisted, err := s.unlistedTopics(ctx, m, l)

@@ -153,9 +153,10 @@ func (s *source) maySelect(patterns []string, prefix string) bool {
 	})
 }
 
-// freezeNote names the permission that a cut-over needs to freeze the given topics, if there are
-// any.
-func freezeNote(topics []string) []private.MirrorNote {
+// freezeNote names the permission that a cut-over lacks to freeze the topics, if it lacks any.
+func freezeNote(all []mirror.SourceTopic) []private.MirrorNote {
+	mayFreeze := func(t mirror.SourceTopic) bool { return !t.Unfreezable }
+	topics := topicNames(slices.DeleteFunc(slices.Clone(all), mayFreeze))
 	if len(topics) == 0 {
 		return nil
 	}

@@ -15,22 +15,9 @@ import (
 
 // Listing is the topics that the user may describe. It proves nothing about any other topic.
 type Listing struct {
-	ClusterID string        // "" before Kafka 0.10.1
-	Broker    int32         // one of the source's brokers
-	Topics    []ListedTopic // sorted by name
-}
-
-// ListedTopic is a topic without its settings.
-type ListedTopic struct {
-	mirror.SourceTopic
-	operations int32
-}
-
-// Denies reports whether the source says that the user may not do something with the topic. A
-// source that reports permissions at all reports Describe on each topic that it lists.
-func (t ListedTopic) Denies(op kmsg.ACLOperation) bool {
-	const describe = 1 << kmsg.ACLOperationDescribe
-	return t.operations&(describe|1<<op) == describe
+	ClusterID string               // "" before Kafka 0.10.1
+	Broker    int32                // one of the source's brokers
+	Topics    []mirror.SourceTopic // sorted by name
 }
 
 // ListTopics lists the source's topics. Kafka reports permissions from 2.3 on.
@@ -55,10 +42,10 @@ func list(ctx context.Context, source *kgo.Client, req *kmsg.MetadataRequest) (l
 	}
 	for _, t := range resp.Topics {
 		if t.Topic != nil {
-			l.Topics = append(l.Topics, ListedTopic{topicOf(&t), t.AuthorizedOperations})
+			l.Topics = append(l.Topics, topicOf(&t))
 		}
 	}
-	slices.SortFunc(l.Topics, func(a, b ListedTopic) int { return cmp.Compare(a.Name, b.Name) })
+	slices.SortFunc(l.Topics, func(a, b mirror.SourceTopic) int { return cmp.Compare(a.Name, b.Name) })
 	return l, nil
 }
 
@@ -97,6 +84,10 @@ func Topics(ctx context.Context, source kmsg.Requestor, names []string,
 
 func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	topic := mirror.SourceTopic{Name: *t.Topic, ID: t.TopicID, Epochs: make([]int32, len(t.Partitions))}
+	// A source that reports permissions at all reports Describe on each topic that it lists.
+	const describe = 1 << kmsg.ACLOperationDescribe
+	denies := func(op kmsg.ACLOperation) bool { return t.AuthorizedOperations&(describe|1<<op) == describe }
+	topic.Unreadable, topic.Unfreezable = denies(kmsg.ACLOperationRead), denies(kmsg.ACLOperationAlterConfigs)
 	for _, p := range t.Partitions {
 		if p.Partition >= 0 && int(p.Partition) < len(topic.Epochs) {
 			topic.Epochs[p.Partition] = p.LeaderEpoch

@@ -68,13 +68,9 @@ func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {
 				f := failure("the settings of topic "+topic, fault.About("the source", err))
 				f.Topic = topic
 				unread = append(unread, f)
-				continue
+			} else {
+				q.Topics = append(q.Topics, private.SourceSettings{Name: topic, Settings: read[topic].Value()})
 			}
-			values := map[string]private.SourceSetting{}
-			for name, s := range read[topic].Value() {
-				values[name] = private.SourceSetting(s)
-			}
-			q.Topics = append(q.Topics, private.SourceSettings{Name: topic, Settings: values})
 		}
 	}
 	found, err := j.compareAtBroker(ctx, q)
