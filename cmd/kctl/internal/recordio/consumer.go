@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/groupstart"
 	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/ops"
 )
 
 func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, error) {
@@ -45,4 +46,13 @@ func CommitStarts(ctx context.Context, s *ui.Session, cl *kgo.Client, starts gro
 	if err := errors.Join(unresolved, groupstart.Commit(ctx, cl, starts)); err != nil {
 		s.Warn("the start position was not committed: %s", exit.Text(err))
 	}
+}
+
+// Within returns the offset of the log that is nearest to a wanted one, and says if they differ.
+func Within(s *ui.Session, g ops.PartitionLog, wanted int64) int64 {
+	from := min(max(wanted, g.Start), g.End)
+	if from != wanted && wanted != 0 {
+		s.Say("%s has offsets %d to %d; reading from %d", g, g.Start, g.End, from)
+	}
+	return from
 }

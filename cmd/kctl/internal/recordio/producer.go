@@ -65,8 +65,11 @@ func CompressionCodec(name string) (kgo.CompressionCodec, error) {
 	return kgo.NoCompression(), exit.Usagef("-z %s: want none, gzip, snappy, lz4 or zstd", name)
 }
 
+// maxBatchBytes is the largest batch, because the client sends no request above 100 MiB.
+const maxBatchBytes = 64 << 20
+
 // BatchLimit returns the topic's max.message.bytes, or the parameter otherwise if that setting
-// cannot be read. It returns at most 64 MiB, because the client sends no request above 100 MiB.
+// cannot be read. It returns at most maxBatchBytes.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
 	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
 		[]string{"max.message.bytes"})
@@ -77,7 +80,7 @@ func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise in
 	if err != nil || n < 1 {
 		return otherwise
 	}
-	return int32(min(n, 64<<20))
+	return int32(min(n, maxBatchBytes))
 }
 
 // Pacer keeps a producer's average rate, in records or in bytes.

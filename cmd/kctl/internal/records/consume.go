@@ -94,7 +94,6 @@ type consumeOptions struct {
 	writeJSON func([]byte, *recordops.View) []byte // for decoded records; nil: write serves
 	metaOnly  bool
 	group     string
-	hinted    bool
 }
 
 func parseConsumption(s *ui.Session, c *cli.Context) (q consumeOptions, err error) {
@@ -315,12 +314,10 @@ func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 		if !ok {
 			continue
 		}
-		if from < g.Start || from > g.End {
-			if q.start.Kind != ops.AtStart && from != 0 {
-				l.Session.Say("%s has offsets %d to %d; reading from %d", g, g.Start, g.End, min(max(from, g.Start), g.End))
-			}
-			from = min(max(from, g.Start), g.End)
+		if q.start != nil && q.start.Kind == ops.AtStart {
+			from = g.Start
 		}
+		from = recordio.Within(l.Session, g, from)
 		sp := recordio.Span{Log: g, From: from, End: recordio.NoEnd}
 		if q.end != nil {
 			end, ok := ends[g.TopicPartition]

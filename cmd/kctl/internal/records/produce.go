@@ -14,9 +14,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -26,10 +24,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/textfile"
-	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -107,7 +102,6 @@ type produceOptions struct {
 	print      bool
 	keep       bool
 	closeInput func() error
-	retries    *recordio.RetryLog
 	// reading ends at an interrupt or a refused record, also while the input is quiet.
 	reading     context.Context
 	stopReading context.CancelFunc
@@ -130,29 +124,18 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer func() { _ = q.closeInput() }()
-	props, err := admin.LoadProperties(s, c)
-	if err != nil {
-		return err
-	}
-	more, err := recordio.ProducerOptions(c, props)
-	if err != nil {
-		return err
-	}
-	batchBytes := int32(1 << 20)
-	byTopic := kgo.ProducerBatchMaxBytesFn(func(string) int32 { return batchBytes })
-	l, err := admin.Connect(s, c, admin.With(slices.Concat(q.opts, more, []kgo.Opt{byTopic})...))
+	l, err := recordio.NewProducer(s, c, q.topic, q.opts...)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
-	if err := q.useSchemas(l, c); err != nil {
+	if err := q.useSchemas(l.Client, c); err != nil {
 		return err
 	}
 	q.src = repeatingSource(q.src, c.Int("repeat"))
 	if err := checkTargetTopic(l, c, q); err != nil {
 		return err
 	}
-	batchBytes = recordio.BatchLimit(c.Context, l, q.topic, batchBytes)
 	if s.InTTY && c.String("file") == "" && c.String("gen") == "" && !c.Bool("tombstone") {
 		s.Say("type records, one a line; Ctrl-D ends")
 	}
@@ -181,8 +164,6 @@ func (p produceResult) String() string {
 
 func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error) {
 	q = produceOptions{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
-	q.retries = &recordio.RetryLog{}
-	q.opts = append(q.opts, kgo.WithLogger(q.retries))
 	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
 		return q, err
 	}
@@ -340,51 +321,16 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 }
 
 // checkTargetTopic checks that the topic and partition to produce to exist, and creates the topic
-// with --auto-create. A missing topic thus fails at once, and not only after the retries of the
-// producer.
-func checkTargetTopic(l *admin.Client, c *cli.Context, q produceOptions) error {
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	topics, err := l.Topics(ctx, []string{q.topic}, true)
-	if errors.Is(err, kerr.UnknownTopicOrPartition) && c.Bool("auto-create") {
-		topics, err = autoCreate(ctx, l, q.topic)
-	}
+// with --auto-create.
+func checkTargetTopic(l *recordio.Producer, c *cli.Context, q produceOptions) error {
+	n, err := l.Prepare(c.Bool("auto-create"))
 	if err != nil {
 		return err
 	}
-	if n := len(topics[0].Partitions); c.IsSet("partition") && (c.Int("partition") < 0 || c.Int("partition") >= n) {
+	if c.IsSet("partition") && (c.Int("partition") < 0 || c.Int("partition") >= n) {
 		return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("topic %s has partitions 0 to %d, no %d", q.topic, n-1, c.Int("partition"))}
 	}
 	return nil
-}
-
-// autoCreate triggers automatic topic creation and waits for leaders. It gives up if the topic is still unknown after two seconds.
-func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
-	defer cancel()
-	req := ops.MetadataRequest([]string{topic})
-	req.AllowAutoTopicCreation = true
-	for {
-		resp, err := req.RequestWith(ctx, l.Kafka)
-		if err != nil && ctx.Err() == nil {
-			return nil, err
-		}
-		if err == nil && len(resp.Topics) == 1 {
-			t := resp.Topics[0]
-			err = exit.KafkaError(t.ErrorCode, nil)
-			if err == nil && len(t.Partitions) > 0 &&
-				!slices.ContainsFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }) {
-				l.Session.Say("the broker created topic %s with %s", topic, humanize.Count(len(t.Partitions), "partition"))
-				return resp.Topics, nil
-			}
-			if err != nil && !kerr.IsRetriable(err) {
-				return nil, exit.About("topic "+topic, err)
-			}
-		}
-		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
-			return nil, ops.MissingTopic(topic)
-		}
-	}
 }
 
 // produceRun is the state of a running produce command. Callbacks run on the client's goroutines.
@@ -392,26 +338,21 @@ type produceRun struct {
 	mu struct {
 		sync.Mutex
 		produceResult
-		settled int64 // acknowledged or failed
-		err     error
+		err error
 	}
-	retries *recordio.RetryLog
-	stop    context.CancelFunc // stops reading the input
+	stop context.CancelFunc // stops reading the input
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
-func produceAll(ctx context.Context, l *admin.Client, q produceOptions) (produceResult, error) {
+func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
 	defer q.stopReading()
-	sending, giveUp := context.WithCancelCause(context.WithoutCancel(ctx)) // outlives an interrupt for a moment
-	defer giveUp(nil)
-	w := &produceRun{stop: q.stopReading, retries: q.retries}
+	w := &produceRun{stop: q.stopReading}
 	w.mu.topic = q.topic
-	go cancelWhenStalled(ctx, sending, l, giveUp, w)
-	if err := sendRecords(q.reading, sending, l, q, w); err != nil && ctx.Err() == nil {
+	if err := sendRecords(q.reading, l, q, w); err != nil && ctx.Err() == nil {
 		w.fail(err)
 	}
-	err := l.Kafka.Flush(context.WithoutCancel(ctx)) // bounded: watch cancels unacknowledged records
+	err := l.Flush()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	done := w.mu.produceResult
@@ -425,36 +366,8 @@ func produceAll(ctx context.Context, l *admin.Client, q produceOptions) (produce
 	return done, err
 }
 
-// cancelWhenStalled cancels in-flight records after --timeout without an acknowledgement, or two
-// seconds after an interrupt. The client's own timeout counts from the record's timestamp, which is
-// arbitrary.
-func cancelWhenStalled(ctx, sending context.Context, l *admin.Client, giveUp context.CancelCauseFunc, w *produceRun) {
-	ticker := time.NewTicker(min(l.Timeout/10+1, 100*time.Millisecond))
-	defer ticker.Stop()
-	last, since, timeout := int64(-1), time.Now(), l.Timeout
-	interrupted := ctx.Done()
-	for {
-		select {
-		case <-sending.Done():
-			return
-		case <-interrupted:
-			interrupted, timeout, since = nil, min(timeout, 2*time.Second), time.Now()
-		case <-ticker.C:
-		}
-		w.mu.Lock()
-		settled := w.mu.settled
-		w.mu.Unlock()
-		if settled != last || l.Kafka.BufferedProduceRecords() == 0 {
-			last, since = settled, time.Now()
-		} else if time.Since(since) > timeout {
-			giveUp(w.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
-			return
-		}
-	}
-}
-
 // sendRecords reads records and hands them to the client until the source ends or something failed.
-func sendRecords(ctx, sending context.Context, l *admin.Client, q produceOptions, w *produceRun) error {
+func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w *produceRun) error {
 	pace := recordio.NewPacer(q.limit)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
@@ -473,13 +386,7 @@ func sendRecords(ctx, sending context.Context, l *admin.Client, q produceOptions
 		if err := pace.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
 			return nil
 		}
-		r.Topic = q.topic
-		l.Kafka.Produce(sending, r, func(r *kgo.Record, err error) {
-			if err != nil && sending.Err() != nil {
-				err = context.Cause(sending)
-			}
-			w.recordOutcome(l, q, n, r, err)
-		})
+		l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, n, r, err) })
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -489,7 +396,6 @@ func sendRecords(ctx, sending context.Context, l *admin.Client, q produceOptions
 func (w *produceRun) fail(err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.settled++
 	if w.mu.err == nil {
 		w.mu.err = err
 	}
@@ -497,14 +403,13 @@ func (w *produceRun) fail(err error) {
 }
 
 // recordOutcome records the outcome of record n.
-func (w *produceRun) recordOutcome(l *admin.Client, q produceOptions, n int64, r *kgo.Record, err error) {
+func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, n int64, r *kgo.Record, err error) {
 	if err != nil {
-		w.fail(exit.About("record "+strconv.FormatInt(n, 10), produceError(err)))
+		w.fail(exit.About("record "+strconv.FormatInt(n, 10), err))
 		return
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.mu.settled++
 	w.mu.records++
 	w.mu.bytes += int64(len(r.Key) + len(r.Value))
 	if q.print {
@@ -514,11 +419,4 @@ func (w *produceRun) recordOutcome(l *admin.Client, q produceOptions, n int64, r
 		b = append(recordops.AppendTimestamp(append(b, `,"timestamp":`...), r.Timestamp), '}', '\n')
 		l.Session.Out.Write(b)
 	}
-}
-
-func produceError(err error) error {
-	if errors.Is(err, kerr.MessageTooLarge) {
-		return &exit.Error{Err: err, Advice: "raise max.message.bytes of the topic; the client takes its limit from there"}
-	}
-	return err
 }

@@ -1,0 +1,203 @@
+package recordio
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+)
+
+// Producer writes to one topic, for `kctl produce` and for Kafka's tools. One goroutine uses it.
+type Producer struct {
+	*admin.Client
+	topic      string
+	opts       []kgo.Opt
+	batchBytes atomic.Int32
+	large      *kgo.Client // see sendAlone; nil until it is needed
+	retries    RetryLog
+
+	command       context.Context // ends at an interrupt
+	sending       context.Context // outlives an interrupt for a moment
+	giveUp        context.CancelCauseFunc
+	watching      sync.WaitGroup
+	sent, settled atomic.Int64
+}
+
+// NewProducer connects with the command's flags and client properties. The caller closes it.
+func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (*Producer, error) {
+	props, err := admin.LoadProperties(s, c)
+	if err != nil {
+		return nil, err
+	}
+	own, err := ProducerOptions(c, props)
+	if err != nil {
+		return nil, err
+	}
+	p := &Producer{topic: topic, command: c.Context}
+	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
+	p.batchBytes.Store(1 << 20)
+	byTopic := kgo.ProducerBatchMaxBytesFn(func(string) int32 { return p.batchBytes.Load() })
+	if p.Client, err = admin.Connect(s, c, admin.With(p.opts...), admin.With(byTopic)); err != nil {
+		return nil, err
+	}
+	p.Resume()
+	return p, nil
+}
+
+// Prepare returns the number of the topic's partitions, and fits the batches to the topic's limit.
+// A missing topic thus fails at once, and not only after the retries of the client.
+func (p *Producer) Prepare(create bool) (partitions int, err error) {
+	ctx, cancel := context.WithTimeout(p.command, p.Timeout)
+	defer cancel()
+	topics, err := p.Topics(ctx, []string{p.topic}, true)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) && create {
+		topics, err = autoCreate(ctx, p.Client, p.topic)
+	}
+	if err != nil {
+		return 0, err
+	}
+	p.batchBytes.Store(BatchLimit(ctx, p.Client, p.topic, p.batchBytes.Load()))
+	return len(topics[0].Partitions), nil
+}
+
+// autoCreate triggers automatic topic creation and waits for leaders. It gives up if the topic is
+// still unknown after two seconds.
+func autoCreate(ctx context.Context, l *admin.Client, topic string) ([]kmsg.MetadataResponseTopic, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	req := ops.MetadataRequest([]string{topic})
+	req.AllowAutoTopicCreation = true
+	for {
+		resp, err := req.RequestWith(ctx, l.Kafka)
+		if err != nil && ctx.Err() == nil {
+			return nil, err
+		}
+		if err == nil && len(resp.Topics) == 1 {
+			t := resp.Topics[0]
+			err = exit.KafkaError(t.ErrorCode, nil)
+			leaderless := func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader < 0 }
+			if err == nil && len(t.Partitions) > 0 && !slices.ContainsFunc(t.Partitions, leaderless) {
+				l.Session.Say("the broker created topic %s with %s", topic,
+					humanize.Count(len(t.Partitions), "partition"))
+				return resp.Topics, nil
+			}
+			if err != nil && !kerr.IsRetriable(err) {
+				return nil, exit.About("topic "+topic, err)
+			}
+		}
+		if !tick.Sleep(ctx.Done(), 20*time.Millisecond) {
+			return nil, ops.MissingTopic(topic)
+		}
+	}
+}
+
+// Send hands a record to the client. The function done gets its outcome, on any goroutine.
+func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
+	r.Topic = p.topic
+	p.sent.Add(1)
+	sending := p.sending
+	settle := func(r *kgo.Record, err error) {
+		switch {
+		case err != nil && sending.Err() != nil:
+			err = context.Cause(sending)
+		case errors.Is(err, kerr.MessageTooLarge):
+			err = &exit.Error{Err: err, Advice: "raise max.message.bytes of the topic"}
+		}
+		p.settled.Add(1)
+		done(r, err)
+	}
+	if batchSizeBound(r) > int(p.batchBytes.Load()) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
+		settle(r, p.sendAlone(r))
+		return
+	}
+	p.Kafka.Produce(sending, r, settle)
+}
+
+// batchSizeBound is at least the size of an uncompressed batch that has only this record.
+func batchSizeBound(r *kgo.Record) int {
+	const framing, headerFraming = 100, 10
+	size := framing + len(r.Key) + len(r.Value)
+	for _, h := range r.Headers {
+		size += headerFraming + len(h.Key) + len(h.Value)
+	}
+	return size
+}
+
+// sendAlone lets the broker judge a record that is too large for a batch. It may fit once it is
+// compressed, or the user may lack the right to read the topic's limit. A client has one limit for
+// records and batches, so this takes a second client.
+func (p *Producer) sendAlone(r *kgo.Record) (err error) {
+	if p.large == nil {
+		if p.large, err = p.Derive(append(p.opts, kgo.ProducerBatchMaxBytes(maxBatchBytes))...); err != nil {
+			return err
+		}
+	}
+	if err := p.Flush(); err != nil { // keeps the order
+		return err
+	}
+	return p.large.ProduceSync(p.sending, r).FirstErr()
+}
+
+// Flush waits until every record has its outcome. cancelWhenStalled bounds that wait.
+func (p *Producer) Flush() error { return p.Kafka.Flush(context.WithoutCancel(p.command)) }
+
+// Resume lets a producer that has given up send again. Until then every record fails.
+func (p *Producer) Resume() {
+	if p.sending != nil && p.sending.Err() == nil {
+		return
+	}
+	p.watching.Wait()
+	_ = p.Flush() // new records must not share a batch with cancelled ones
+	p.sending, p.giveUp = context.WithCancelCause(context.WithoutCancel(p.command))
+	p.watching.Go(p.cancelWhenStalled)
+}
+
+// cancelWhenStalled cancels in-flight records after --timeout without an acknowledgement, or two
+// seconds after an interrupt. The client's own timeout counts from the record's timestamp, which is
+// arbitrary.
+func (p *Producer) cancelWhenStalled() {
+	ticker := time.NewTicker(min(p.Timeout/10+1, 100*time.Millisecond))
+	defer ticker.Stop()
+	last, since, timeout := int64(-1), time.Now(), p.Timeout
+	interrupted := p.command.Done()
+	for {
+		select {
+		case <-p.sending.Done():
+			return
+		case <-interrupted:
+			interrupted, timeout, since = nil, min(timeout, 2*time.Second), time.Now()
+		case <-ticker.C:
+		}
+		if settled := p.settled.Load(); settled != last || settled == p.sent.Load() {
+			last, since = settled, time.Now()
+		} else if time.Since(since) > timeout {
+			p.giveUp(p.retries.Explain(fmt.Sprintf("no acknowledgement for %s", timeout)))
+			return
+		}
+	}
+}
+
+// Close fails the records that have no outcome yet, and ends the connections.
+func (p *Producer) Close() {
+	p.giveUp(nil)
+	p.watching.Wait()
+	if p.large != nil {
+		p.large.Close()
+	}
+	p.Client.Close()
+}

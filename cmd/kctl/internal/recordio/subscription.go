@@ -1,0 +1,313 @@
+package recordio
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/recordops"
+)
+
+// When a member commits its offsets.
+const (
+	CommitEvery = "every" // after each batch that was written
+	CommitEnd   = "end"
+	CommitNone  = "none"
+)
+
+// ErrIdle ends a subscription that has had no record for its Idle time.
+var ErrIdle = errors.New("no record has arrived in time")
+
+// A Subscription reads topics, also partitions that appear later. In a group it begins at the
+// committed offsets, and commits only records that were written out.
+type Subscription struct {
+	Options   []kgo.Opt  // they name what is read
+	Group     string     // empty: none
+	Commit    string     // default: CommitEvery
+	Start     kgo.Offset // of partitions without a committed offset
+	Isolation kgo.IsolationLevel
+	Until     []ops.PartitionLog // a member stops at the ends of these; nil: never
+	Idle      time.Duration      // 0: no limit
+}
+
+// subscriber is a running Subscription.
+type subscriber struct {
+	Subscription
+	s      *ui.Session
+	l      *admin.Client
+	cl     *kgo.Client
+	take   recordHandler
+	hinted bool
+	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
+	mu     struct {
+		sync.Mutex
+		assigned map[ops.TopicPartition]bool // true once its start position is known
+		joined   bool
+	}
+	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
+	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see skipEmptyTails
+	quiet   time.Time
+}
+
+// Read hands every record to the function each, until that wants no more.
+func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHandler) (err error) {
+	r := &subscriber{
+		Subscription: q, s: l.Session, l: l, take: each, quiet: l.Session.Now(),
+		next: map[ops.TopicPartition]int64{}, skipped: map[ops.TopicPartition]bool{},
+	}
+	r.mu.assigned = map[ops.TopicPartition]bool{}
+	r.Commit = cmp.Or(q.Commit, CommitEvery)
+	if q.Group == "" {
+		r.Commit = CommitNone
+	}
+	if err := r.findEnds(ctx); err != nil {
+		return err
+	}
+	if r.cl, err = l.Derive(r.clientOptions()...); err != nil {
+		return exit.Usagef("%s", err)
+	}
+	defer r.cl.CloseAllowingRebalance()
+	err = r.run(ctx)
+	if r.Commit != CommitNone && (err == nil || errors.Is(err, context.Canceled) || errors.Is(err, ErrIdle)) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+		defer cancel()
+		if err := r.commitLast(ctx); err != nil {
+			return fmt.Errorf("commit: %w", err) // not hidden behind the interrupt
+		}
+		if !r.started() {
+			r.s.Warn("stopped while joining group %s; partitions without an offset still have none", q.Group)
+		}
+	}
+	return err
+}
+
+func (r *subscriber) clientOptions() []kgo.Opt {
+	opts := append([]kgo.Opt{
+		kgo.ConsumeStartOffset(r.Start), kgo.FetchIsolationLevel(r.Isolation), kgo.KeepControlRecords(),
+	}, r.Options...)
+	if r.Group == "" {
+		return opts
+	}
+	gained := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { r.assign(partitions, true) }
+	lost := func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) { r.assign(partitions, false) }
+	opts = append(opts, kgo.ConsumerGroup(r.Group), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.OnPartitionsAssigned(gained), kgo.OnPartitionsRevoked(lost), kgo.OnPartitionsLost(lost))
+	return append(opts, groupstart.Hook(r.onStartOffsets)...)
+}
+
+// findEnds records the end offsets and committed offsets if consumption is to stop at the end.
+func (r *subscriber) findEnds(ctx context.Context) error {
+	if r.Until == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.l.Timeout)
+	defer cancel()
+	topics := make([]string, len(r.Until))
+	for i, g := range r.Until {
+		topics[i] = g.Topic
+	}
+	have, err := groupops.ResumeOffsets(ctx, r.l.Ops(), r.Group, slices.Compact(topics))
+	if err != nil {
+		return err
+	}
+	r.logs = map[ops.TopicPartition]ops.PartitionLog{}
+	for _, g := range r.Until {
+		r.logs[g.TopicPartition] = g
+		r.next[g.TopicPartition] = g.Start
+		if r.Start == kgo.NewOffset().AtEnd() {
+			r.next[g.TopicPartition] = g.End
+		}
+	}
+	maps.Copy(r.next, have)
+	return nil
+}
+
+func (r *subscriber) assign(partitions map[string][]int32, have bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for topic, ps := range partitions {
+		for _, p := range ps {
+			if have {
+				r.mu.assigned[ops.TopicPartition{Topic: topic, Partition: p}] = false
+			} else {
+				delete(r.mu.assigned, ops.TopicPartition{Topic: topic, Partition: p})
+			}
+		}
+	}
+	r.mu.joined = have // a member that lost its partitions has not read them to the end
+}
+
+// onStartOffsets runs after each assignment, before fetching begins.
+func (r *subscriber) onStartOffsets(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+	if r.Commit != CommitNone {
+		CommitStarts(ctx, r.s, cl, starts, err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp := range r.mu.assigned {
+		r.mu.assigned[tp] = true
+	}
+}
+
+// started reports whether the member has joined and has a position in each of its partitions.
+func (r *subscriber) started() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.mu.joined && !slices.Contains(slices.Collect(maps.Values(r.mu.assigned)), false)
+}
+
+func (r *subscriber) run(ctx context.Context) error {
+	for {
+		if r.finished() {
+			return r.s.Flush()
+		}
+		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
+		fetches := r.cl.PollFetches(wait)
+		cancel()
+		more, err := r.deliver(fetches) // also after an interrupt: the final commit covers all that was polled
+		if err = cmp.Or(errors.Join(err, r.s.Flush()), ctx.Err()); err != nil {
+			return err
+		}
+		if r.Commit == CommitEvery && !fetches.Empty() && more {
+			if err := r.cl.CommitUncommittedOffsets(ctx); transient.Commit(err) {
+				r.s.Warn("the group will deliver the last records again: commit: %s", exit.Text(err))
+			} else if err != nil {
+				return fmt.Errorf("commit: %w", err)
+			}
+		}
+		r.cl.AllowRebalance()
+		if !more {
+			return nil
+		}
+		if !fetches.Empty() {
+			r.quiet = r.s.Now()
+		} else if err := cmp.Or(r.skipEmptyTails(ctx), r.noteSilence()); err != nil {
+			return err
+		}
+	}
+}
+
+// deliver writes records. At the record limit it rewinds the client to just after the last one.
+func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
+	recordops.RestoreTimestamps(fetches)
+	err = PollError(r.s, fetches)
+	more = true
+	back := map[string]map[int32]kgo.EpochOffset{}
+	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
+		for _, rec := range f.Records {
+			if !more && err == nil { // the group reads it next time
+				if back[f.Topic] == nil {
+					back[f.Topic] = map[int32]kgo.EpochOffset{}
+				}
+				back[f.Topic][f.Partition] = kgo.EpochOffset{Epoch: -1, Offset: rec.Offset}
+				return
+			}
+			if err != nil {
+				return
+			}
+			tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+			r.next[tp], r.skipped[tp] = rec.Offset+1, false
+			if !rec.Attrs.IsControl() {
+				more, err = r.take(&f.FetchPartition, rec)
+			}
+		}
+	})
+	if len(back) > 0 {
+		r.cl.SetOffsets(back)
+	}
+	return more, err
+}
+
+// skipEmptyTails finishes partitions that end in aborted records or in batches that compaction has
+// emptied. The client skips those silently.
+func (r *subscriber) skipEmptyTails(ctx context.Context) error {
+	for _, tp := range r.ownedPartitions() {
+		g, ok := r.logs[tp]
+		if !ok || r.next[tp] >= g.End {
+			continue
+		}
+		rest := Span{Log: g, From: max(r.next[tp], g.Start), End: g.End}
+		next, err := SkipEmpty(ctx, r.l, rest, r.Isolation)
+		if err != nil {
+			return err
+		}
+		if next >= g.End {
+			r.next[tp], r.skipped[tp] = g.End, true
+		}
+	}
+	return nil
+}
+
+// ownedPartitions lists the partitions in which the member has a position.
+func (r *subscriber) ownedPartitions() (partitions []ops.TopicPartition) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp, positioned := range r.mu.assigned {
+		if positioned {
+			partitions = append(partitions, tp)
+		}
+	}
+	return partitions
+}
+
+// commitLast commits the records that were read. It then also commits the offsets that
+// skipEmptyTails has skipped, which would otherwise count as lag.
+func (r *subscriber) commitLast(ctx context.Context) error {
+	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
+		return err
+	}
+	var last []*kgo.Record
+	committed := r.cl.CommittedOffsets() // another member may have read further
+	for _, tp := range r.ownedPartitions() {
+		if at := r.next[tp]; r.skipped[tp] && committed[tp.Topic][tp.Partition].Offset < at {
+			last = append(last, &kgo.Record{Topic: tp.Topic, Partition: tp.Partition, Offset: at - 1, LeaderEpoch: -1})
+		}
+	}
+	if len(last) == 0 {
+		return nil
+	}
+	return r.cl.CommitRecords(ctx, last...)
+}
+
+// finished reports whether all assigned partitions are read up to their recorded end offsets.
+func (r *subscriber) finished() bool {
+	if r.logs == nil {
+		return false
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for tp, positioned := range r.mu.assigned {
+		if !positioned || r.next[tp] < r.logs[tp].End {
+			return false
+		}
+	}
+	return r.mu.joined
+}
+
+// noteSilence explains a long wait for records, and ends one that is too long.
+func (r *subscriber) noteSilence() error {
+	silence := r.s.Now().Sub(r.quiet)
+	if r.Idle > 0 && silence >= r.Idle {
+		return ErrIdle
+	}
+	if r.Group != "" && !r.hinted && silence >= Silence {
+		r.hinted = true
+		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %[1]s` shows it",
+			r.Group)
+	}
+	return nil
+}
