@@ -134,8 +134,7 @@ func (f *fetch) convertWithinReservation(it *fetchItem, slice *commitlog.Slice) 
 	f.api.metrics.fetchConverted(magic)
 	set, next, err = batch.DownConvert(nil, batches, magic, batch.DownOptions{
 		From: it.from, MaxBytes: max(1, min(f.maxBytes-f.out.spent, int(it.maxBytes))),
-		WholeFirst:           f.firstBatchMayExceedLimit(it),
-		MaxDecompressedBytes: it.part.Rules().MaxDecompressedBytes, MaxRecordBytes: f.converting.recordBytes,
+		WholeFirst: f.firstBatchMayExceedLimit(it), MaxRecordBytes: f.converting.recordBytes,
 	})
 	f.out.spent += len(set)
 	return set, next, err

@@ -32,17 +32,13 @@ func (p *produce) validateWithinBudget(records []byte, admit admitFunc) (batch.A
 		return p.validateInReservedMemory(records, admit)
 	}
 	p.wakes.Fire() // the request's earlier batches need not wait
-	limit := p.rules.MaxDecompressedBytes
 	if len(records) <= smallBatchBytes {
-		lowered := limit <= 0 || limit > smallDecompressedBytes
-		if lowered {
-			p.rules.MaxDecompressedBytes = smallDecompressedBytes
-		}
+		p.rules.MaxDecompressedBytes = smallDecompressedBytes
 		a, err := p.waitForMemoryAndValidate(budget.SmallValidation, records, admit)
-		if _, invalid := errors.AsType[*batch.InvalidError](err); !invalid || !lowered {
+		p.rules.MaxDecompressedBytes = 0
+		if _, invalid := errors.AsType[*batch.InvalidError](err); !invalid {
 			return a, err
 		}
-		p.rules.MaxDecompressedBytes = limit
 	}
 	return p.waitForMemoryAndValidate(budget.Validation, records, admit)
 }

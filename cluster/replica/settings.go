@@ -130,13 +130,13 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 
 func batchRules(c *config.TopicConfig) batch.Rules {
 	r := batch.Rules{
-		MaxBytes:             int(c.Records.MaxBatchBytes),
-		MaxDecompressedBytes: int(c.Records.MaxDecompressedBytes),
-		Compacted:            c.Retention.Compact,
-		LogAppendTime:        c.Records.LogAppendTime,
-		BeforeMax:            c.Records.BeforeMax,
-		AfterMax:             c.Records.AfterMax,
-		HeaderOnly:           c.Records.HeaderOnly,
+		MaxBytes:                   int(c.Records.MaxBatchBytes),
+		MaxDecompressedRecordBytes: int(c.Records.MaxDecompressedBytes),
+		Compacted:                  c.Retention.Compact,
+		LogAppendTime:              c.Records.LogAppendTime,
+		BeforeMax:                  c.Records.BeforeMax,
+		AfterMax:                   c.Records.AfterMax,
+		HeaderOnly:                 c.Records.HeaderOnly,
 	}
 	target, known := batch.ParseCodec(c.Records.Codec)
 	if !known {

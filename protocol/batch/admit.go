@@ -11,8 +11,10 @@ import (
 type Rules struct {
 	// MaxBytes is max.message.bytes: the largest batch as sent and as stored, header included. 0 is no limit.
 	MaxBytes int
-	// MaxDecompressedBytes is max.decompressed.message.bytes: how much a compressed batch may decompress to. 0 is the
-	// format's own limit of 2147483639 bytes.
+	// MaxDecompressedRecordBytes is max.decompressed.message.bytes: the largest record in a
+	// compressed batch, without the bytes of its length. 0 is no limit.
+	MaxDecompressedRecordBytes int
+	// MaxDecompressedBytes bounds what a whole batch decompresses to. 0 is the format's own limit.
 	MaxDecompressedBytes int
 	// MaxRecordBytes bounds one message inside a compressed message set of an old client, which is needed in one piece.
 	// 0 is no limit.

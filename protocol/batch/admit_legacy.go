@@ -148,7 +148,7 @@ func admitWrapper(wrapper *legacyRecord, r *Rules) (Admitted, error) {
 		return Admitted{}, err
 	}
 	defer s.close()
-	s.maxTake = r.MaxRecordBytes
+	s.maxTake, s.maxRecord = r.MaxRecordBytes, r.MaxDecompressedRecordBytes
 	c := newConverter(r, wrapper.codec)
 	defer c.w.Drop()
 	for {

@@ -333,3 +333,25 @@ func TestAdmitWalksWithoutAllocating(t *testing.T) {
 		}
 	}
 }
+
+func TestDecompressedLimitIsForOneRecord(t *testing.T) {
+	for _, size := range []int{100, 5000, 20_000, 200_000} { // each is read in another way
+		value := make([]byte, size)
+		ten := slices.Repeat([]Record{{Value: value, Timestamp: start}}, 10)
+		for i := range ten {
+			ten[i].Offset = int64(i)
+		}
+		fits, tooLow := open(), open()
+		fits.MaxDecompressedRecordBytes, tooLow.MaxDecompressedRecordBytes = size+30, size
+		admit(t, build(t, BuilderOptions{}, ten...), tooLow)
+		for _, c := range allCodecs[1:] {
+			b := build(t, BuilderOptions{Codec: c}, ten...)
+			admit(t, b, fits)
+			_ = refused[*InvalidError](t, b, tooLow)
+		}
+		old := message(1, 0, start, nil, value)
+		set := wrap(t, legacyRecord{magic: 1, codec: Gzip}, 2, old, old, old)
+		admitLegacy(t, set, fits)
+		_ = refusedLegacy[*InvalidError](t, set, tooLow)
+	}
+}

@@ -46,10 +46,11 @@ type checker struct {
 	bounds        timeBounds
 	baseTimestamp int64
 	compacted     bool
-	maxUnpacked   int
 	content       RecordCheck      // may be nil
 	maxRecord     int              // the largest record that the RecordCheck gets
 	key, value    lastAcceptedPart // of the last record that the RecordCheck accepted
+
+	maxUnpacked, maxUnpackedRecord int // of a compressed batch, and of each record in it
 
 	index        int32 // of the next record
 	maxTimestamp int64
@@ -62,7 +63,7 @@ type checker struct {
 func newChecker(b Batch, r *Rules) checker {
 	return checker{
 		bounds: r.bounds(), baseTimestamp: b.BaseTimestamp(), compacted: r.Compacted,
-		maxUnpacked: r.MaxDecompressedBytes, maxTimestamp: noTimestamp,
+		maxUnpacked: r.MaxDecompressedBytes, maxUnpackedRecord: r.MaxDecompressedRecordBytes, maxTimestamp: noTimestamp,
 		content: r.Check, maxRecord: r.checkedRecordLimit(),
 	}
 }
@@ -73,6 +74,9 @@ func (c *checker) check(s *stream, b Batch) error {
 		return err
 	}
 	defer s.close()
+	if b.Codec() != None {
+		s.maxRecord = c.maxUnpackedRecord
+	}
 	if err := c.checkRecords(s, b.RecordCount()); err != nil {
 		return err
 	}
@@ -92,7 +96,7 @@ func (c *checker) checkRecords(s *stream, count int32) error {
 		return c.checkRecordsWithContent(s, count)
 	}
 	for c.index < count {
-		s.buf = c.skipValidRecordsFast(s.buf, count)
+		c.skipValidRecords(s, count)
 		if c.index == count {
 			break
 		}
@@ -101,6 +105,12 @@ func (c *checker) checkRecords(s *stream, count int32) error {
 			return c.malformed(bad)
 		}
 		if n > 0 {
+			if s.maxRecord > 0 && n > s.maxRecord {
+				size, _ := varint32(s.buf)
+				if err := s.checkRecordSize(int(size)); err != nil {
+					return err
+				}
+			}
 			s.buf = s.buf[n:]
 		} else {
 			var err error
@@ -111,6 +121,14 @@ func (c *checker) checkRecords(s *stream, count int32) error {
 		c.checkRecord(h)
 	}
 	return nil
+}
+
+// skipValidRecords takes the fast way, unless that could pass a record above the stream's limit.
+func (c *checker) skipValidRecords(s *stream, count int32) {
+	const largestSkipped = 1<<13 - 1 // a length of two bytes
+	if s.maxRecord == 0 || s.maxRecord >= largestSkipped {
+		s.buf = c.skipValidRecordsFast(s.buf, count)
+	}
 }
 
 func (c *checker) malformed(why string) error {

@@ -93,19 +93,21 @@ func (s *stream) takeEntry() (messageSetEntry, error) {
 	if ended {
 		return nil, io.EOF
 	}
-	if len(s.buf) < overhead {
-		if _, err := s.take(overhead); err != nil {
+	head, split := s.buf, len(s.buf) < overhead
+	if split {
+		if head, err = s.take(overhead); err != nil {
 			return nil, err
 		}
-		size := int(Batch(s.scratch).i32(posSize))
-		if size < minMessage || overhead+size < 0 { // the sum overflows where int has 32 bits
-			return nil, errSmallInner()
-		}
-		return s.gather(overhead + size)
 	}
-	size := int(Batch(s.buf).i32(posSize))
+	size := int(Batch(head).i32(posSize))
 	if size < minMessage || overhead+size < 0 { // the sum overflows where int has 32 bits
 		return nil, errSmallInner()
+	}
+	if err := s.checkRecordSize(size); err != nil {
+		return nil, err
+	}
+	if split {
+		return s.gather(overhead + size)
 	}
 	return s.take(overhead + size)
 }

@@ -79,7 +79,7 @@ func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 	// No record has this prefix, so the first is always checked.
 	c.key, c.value = lastAcceptedPart{ofKey, NeedsAll}, lastAcceptedPart{ofValue, NeedsAll}
 	for c.index < count {
-		s.buf = c.skipValidRecordsFast(s.buf, count)
+		c.skipValidRecords(s, count)
 		if c.index == count {
 			break
 		}
@@ -111,7 +111,7 @@ func (c *checker) checkRecordsWithContent(s *stream, count int32) error {
 }
 
 func (c *checker) takeRecord(s *stream) ([]byte, error) {
-	size, err := s.varint32()
+	size, err := s.recordSize()
 	if err != nil {
 		return nil, err
 	}

@@ -159,7 +159,7 @@ func skipHeaders(p []byte) string {
 
 // readRecordAcrossChunks reads a record that spans chunks, without copying its bytes.
 func (s *stream) readRecordAcrossChunks() (recordSummary, error) {
-	size, err := s.varint32()
+	size, err := s.recordSize()
 	if err != nil {
 		return recordSummary{}, err
 	}

@@ -29,6 +29,8 @@ type stream struct {
 	maxTake int         // bytes that take may gather; 0: no limit
 	scratch []byte      // where take joins bytes from several chunks
 	tee     *compressor // receives every chunk, to recompress during validation
+
+	maxRecord int // see Rules.MaxDecompressedRecordBytes
 }
 
 // open begins with the payload of a batch.
@@ -161,6 +163,23 @@ func (s *stream) gather(n int) ([]byte, error) {
 		s.buf = s.buf[part:]
 	}
 	return s.scratch, nil
+}
+
+// recordSize reads the length of the next record, so that one that is too large is refused before
+// it is decompressed.
+func (s *stream) recordSize() (int32, error) {
+	size, err := s.varint32()
+	if err != nil {
+		return 0, err
+	}
+	return size, s.checkRecordSize(int(size))
+}
+
+func (s *stream) checkRecordSize(size int) error {
+	if s.maxRecord > 0 && size > s.maxRecord {
+		return invalidf("a record of %d bytes exceeds max.decompressed.message.bytes, which is %d", size, s.maxRecord)
+	}
+	return nil
 }
 
 // varint32 reads a varint that may span two chunks.

@@ -112,7 +112,7 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 		return err
 	}
 	l := &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: maxBytes - batch.HeaderSize}
-	reader := batch.NewReader(q.part.Rules().MaxDecompressedBytes)
+	reader := batch.NewReader(0) // NextWithin bounds the memory
 	defer reader.Close()
 	err = replica.Scan(ctx, q.part, q.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
 		var here []share.Batch
