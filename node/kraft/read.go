@@ -88,6 +88,7 @@ func (r *replay) applySnapshot(fsys vfs.FS, path string) error {
 
 func (r *replay) applyLogBatch(b batch.Batch) error {
 	from := r.next
+	r.state.LastWritten = b.MaxTimestamp()
 	if b.BaseOffset() > from {
 		return fmt.Errorf("offsets %d to %d are missing from Kafka's metadata log", from, b.BaseOffset()-1)
 	}

@@ -30,6 +30,9 @@ type State struct {
 	NextProducerID int64
 	// End is the offset after the last record.
 	End int64
+	// LastWritten is the time of the last batch in ms since 1970, or 0. It says when Kafka last ran,
+	// because even an idle controller writes twice a second (KIP-835).
+	LastWritten int64
 	// UnknownTypes are the record types that Apache Kafka 4.4 does not have. They were skipped.
 	UnknownTypes []uint32
 	// TornBytes counts the bytes after the last complete batch, which a killed Kafka may leave.

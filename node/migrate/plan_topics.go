@@ -177,5 +177,8 @@ func (p *Plan) topicSettings(t topic, create metadata.CreateTopic, compacts bool
 	if !policyKnown(had, compacts) || !samePolicy(had, gets) {
 		return controller.WithUnknownPolicy(gets.Topic), nil
 	}
+	if disproved, err := p.disprovesRetention(t, had); disproved || err != nil {
+		return controller.WithUnknownPolicy(gets.Topic), err
+	}
 	return gets.Topic, nil
 }

@@ -3,6 +3,7 @@ package migrate_test
 import (
 	"os"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
@@ -135,4 +136,51 @@ func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
 	demand(t, b.settings("old", "retention.ms"), "604800000")
 	b.set("old", "cleanup.policy", "compact")
 	demand(t, b.unknown(), "[]")
+}
+
+func TestImportKeepsWhatKafkaHadKept(t *testing.T) {
+	const week, held = "log.retention.hours=168", "at once delete 3 records of t "
+	written := time.Now().AddDate(-1, 0, 0)
+	// stoppedAfter makes a log of two segments, with two records and one.
+	stoppedAfter := func(d time.Duration) *kafka {
+		k := newKafka(t)
+		k.topic("t")
+		k.produce("t-0", batch.BuilderOptions{}, "a", "b")
+		k.write("t-0/00000000000000000000.timeindex",
+			string(files.EncodeTimes(nil, []files.TimeEntry{{Timestamp: written.UnixMilli(), Rel: 1}})))
+		k.write("t-0/00000000000000000002.log", "")
+		k.produce("t-0", batch.BuilderOptions{}, "c")
+		k.topic("short")
+		k.set(ofTopic, "short", "retention.ms=1000")
+		k.produce("short-0", batch.BuilderOptions{}, "a")
+		noOp := record(20, noTags)
+		noOp.Timestamp = written.Add(d).UnixMilli()
+		k.meta(noOp)
+		k.stop()
+		return k
+	}
+	aged := stoppedAfter(167 * time.Hour)
+	demand(t, aged.says(week), "!at once", "!unknown")
+	demand(t, aged.says(week, "log.retention.bytes=10"), "at once delete 2 records of t ")
+	demand(t, aged.says(week, "log.retention.bytes=100"), "!at once")
+
+	k, data := stoppedAfter(169*time.Hour), t.TempDir()
+	demand(t, k.says(week), held, "!of short", "-c cleanup.policy=delete -c retention.ms=604800000")
+	demand(t, k.says(week, "log.retention.check.interval.ms=2h"), "!at once")
+	demand(t, k.says(week, "log.cleanup.policy=compact"), "!at once")
+	demand(t, k.says("log.retention.ms=9223372036854775807"), "!at once")
+	b := k.start(data, week)
+	awaitStart := func(topic string, offset int64) {
+		testkit.Eventually(t, "retention has run", func() bool {
+			starts, err := b.adm.ListStartOffsets(b.within(), topic)
+			return err == nil && starts[topic][0].Offset == offset
+		})
+	}
+	awaitStart("short", 1)
+	b.stop()
+	b = k.start(data, week)
+	demand(t, b.unknown(), "[{t true}]")
+	b.expect("t", "a b c")
+	b.set("t", "retention.ms", "604800000")
+	awaitStart("t", 3)
 }
