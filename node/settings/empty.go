@@ -21,7 +21,7 @@ func (l *outdatedReview) checkEmptyProtections(b *config.Broker) {
 		})
 	}
 	sources := map[string]string{}
-	for name, variable := range l.emptyVariables {
+	for name, variable := range l.env.empty {
 		// An empty variable overrides nothing, but a default may have taken the place of its value.
 		if !l.given(name) {
 			sources[name] = variable

@@ -18,6 +18,12 @@ type setting struct {
 	derived     bool   // not given by the operator
 	secret      bool   // the value is a secret, whatever the option; see secrets.go
 	masked      bool   // name stands for lines of a file that may be part of a secret
+	layer       layer
+	ofFile      bool // the value is the content of a file that a _FILE variable names
+	afterMark   bool // a byte order mark precedes the name
+	// dispensable says that Kafka does not read the source in this way. If the value is refused, the
+	// start goes on without it.
+	dispensable bool
 }
 
 const flagSource = "flag"
@@ -26,7 +32,7 @@ const flagSource = "flag"
 type environment struct {
 	karst, kafka []setting // by name of the variable
 	ignored      int       // variables under KAFKA_ that are no settings, such as KAFKA_HEAP_OPTS
-	misspelled   []Warning // ignored variables that resemble an address or directory option
+	warnings     []Warning // about ignored variables
 	// empty has the variables without a value, by their options. They override no other source.
 	empty map[string]string
 }
@@ -42,10 +48,12 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			continue
 		}
 		s, known, err := variable(name, value, readFile)
-		if err != nil {
-			return env, err
-		}
+		s.dispensable = namesOptionByChance(name, s.name)
 		switch {
+		case err != nil && s.dispensable:
+			env.warnings = append(env.warnings, Warning{Names: []string{name}, Text: "ignored: " + err.Error()})
+		case err != nil:
+			return env, err
 		case value == "":
 			env.empty[s.name] = name
 		case strings.HasPrefix(name, "KARST_") && (known || !fromOrchestrator(name, value)):
@@ -55,7 +63,7 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		case strings.HasPrefix(name, "KAFKA_"):
 			env.ignored++
 			if near := config.Suggest(config.ScopeBroker, s.name); slices.Contains(addressOptions, near) || slices.Contains(directoryOptions, near) {
-				env.misspelled = append(env.misspelled, Warning{Names: []string{name}, Text: "no such option, ignored" + didYouMean(variableOf(near))})
+				env.warnings = append(env.warnings, Warning{Names: []string{name}, Text: "no such option, ignored" + didYouMean(variableOf(near))})
 			}
 		}
 	}
@@ -63,6 +71,20 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		return strings.Compare(rank(b.source), rank(a.source))
 	})
 	return env, nil
+}
+
+// namesOptionByChance reports whether a KAFKA_ variable leads to one of Karst's own options, but
+// may be meant for another program, as KAFKA_LOG_LEVEL is. Options of security do not count: a
+// broker that started without them would be open.
+func namesOptionByChance(variable, option string) bool {
+	return strings.HasPrefix(variable, "KAFKA_") && !strings.Contains(variable, "_KARST_") &&
+		isOwnOption(option) && !isSecurity(option) &&
+		option != "karst.create.topics" && option != "karst.cluster.id" // Kafka's images have these
+}
+
+// isOwnOption reports whether Kafka lacks an option. Those of mirrors are from KIP-1279.
+func isOwnOption(name string) bool {
+	return strings.HasPrefix(name, "karst.") || strings.HasPrefix(name, "mirror.")
 }
 
 func rank(variable string) string {
@@ -113,9 +135,9 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 				err = failure.Err // the variable may hold the secret itself
 			}
 			if err != nil {
-				return s, false, fmt.Errorf("read the file that %s names: %w", name, err)
+				return setting{name: option}, false, fmt.Errorf("read the file that %s names: %w", name, err)
 			}
-			return setting{name: option, value: valueOfFile(option, b), source: name}, true, nil
+			return setting{name: option, value: valueOfFile(option, b), source: name, ofFile: true}, true, nil
 		}
 	}
 	return setting{name: spellAsOption(rest, apacheSpelling), value: value, source: name}, false, nil
@@ -156,4 +178,9 @@ func variableOf(option string) string {
 		option = "kafka." + option
 	}
 	return strings.ToUpper(strings.NewReplacer(".", "_", "_", "__", "-", "___").Replace(option))
+}
+
+// ownVariableOf is the KARST_ variable for an option.
+func ownVariableOf(option string) string {
+	return variableOf("karst." + strings.TrimPrefix(option, "karst."))
 }

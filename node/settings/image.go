@@ -31,14 +31,14 @@ var imageConfigFiles = []string{
 
 // detectImage reads KARST_IMAGE to find out which of Karst's container images this is. It ignores
 // unknown values, because scripts use that name for an image reference too.
-func (l *loader) detectImage() {
-	image := l.getenv(imageVariable)
+func (in *input) detectImage() {
+	image := in.getenv(imageVariable)
 	if image != imagePlain && image != imageCompat {
 		return
 	}
-	l.image, l.CompatImage = image, image == imageCompat
-	if i := slices.IndexFunc(imageConfigFiles, l.host.exists); i >= 0 && l.o.File == "" {
-		l.o.File, l.mountedFile = imageConfigFiles[i], true
+	in.image = image
+	if i := slices.IndexFunc(imageConfigFiles, in.host.exists); i >= 0 && in.o.File == "" {
+		in.o.File, in.mountedFile = imageConfigFiles[i], true
 	}
 }
 
@@ -158,7 +158,7 @@ var commandPlaceholder = pattern.Lazy(`_\{(HOSTNAME|PORT)_COMMAND\}`)
 // runCommands fills in the settings that come from shell commands.
 func (l *loader) runCommands() {
 	for _, c := range commandVariables {
-		if l.getenv(c.variable) == "" || l.has(c.option) || slices.ContainsFunc(synonymsOf(c.option), l.has) {
+		if l.getenv(c.variable) == "" || slices.ContainsFunc(namesOf(c.option), l.has) {
 			continue
 		}
 		if out, ok := l.commandOutput(c.variable, c.option); ok {

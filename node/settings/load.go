@@ -64,7 +64,8 @@ type Loaded struct {
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
 
-	redact func(string) string // hides the secrets of secrets.go in a text
+	redact       func(string) string // hides the secrets of secrets.go in a text
+	firstReading reading             // see RecordReading
 }
 
 // Warning is a problem that the operator should see but that does not prevent startup.
@@ -116,17 +117,32 @@ func Load(o Options) (*Loaded, error) {
 	if o.ReadFile == nil {
 		o.ReadFile = os.ReadFile
 	}
-	l := &loader{
-		Loaded: &Loaded{Static: map[string]string{}, Sources: map[string]string{}},
-		o:      o, host: cmp.Or(o.host, LocalHost()), used: map[string]bool{}, rejected: map[string]string{},
-	}
+	in := &input{o: o, host: cmp.Or(o.host, LocalHost())}
 	if o.ForLater {
-		l.host.inUse = func(string) bool { return false }
+		in.host.inUse = func(string) bool { return false }
 	}
-	l.detectImage()
-	if err := l.read(); err != nil {
+	in.detectImage()
+	if err := in.read(); err != nil {
 		return nil, err
 	}
+	l, err := in.load()
+	if err != nil {
+		return nil, err
+	}
+	return l.Loaded, secrets{l}.hideSecrets()
+}
+
+// interpret checks the input in one reading. refused has the dispensable sources to do without.
+func (in *input) interpret(r reading, refused map[string]bool) *loader {
+	l := &loader{
+		Loaded: &Loaded{
+			Static: map[string]string{}, Sources: map[string]string{}, Warnings: slices.Clone(in.warnings),
+			IgnoredVariables: in.env.ignored, CompatImage: in.image == imageCompat,
+		},
+		input: in, reading: r, raw: map[string]setting{}, used: map[string]bool{}, rejected: map[string]string{},
+	}
+	l.merge(refused)
+	l.warnOfDifferences()
 	secrets{l}.readSecrets(false)
 	l.translateKafkaSettings()
 	l.checkKindOfFile()
@@ -144,30 +160,36 @@ func Load(o Options) (*Loaded, error) {
 	l.checkZooKeeper()
 	l.finishEntries()
 	if len(l.errs) > 0 {
-		return l.Loaded, secrets{l}.hideSecrets()
+		return l
 	}
 	b.ClusterID, b.SecretFiles, b.Store.Marker = clusterID, l.secretFiles(), storeMarker
 	l.addHostDefaults(b)
 	old.noteOutdated(b)
 	l.checkReplication(b)
 	l.secureCluster(b)
-	return l.Loaded, secrets{l}.hideSecrets()
+	return l
 }
 
-// read merges the sources of settings in rising order of precedence. Within one source, the last
-// setting of a name wins.
-func (l *loader) read() error {
-	file, fileErr := l.o.readProperties()
-	env, envErr := readEnviron(l.o.Environ, l.o.ReadFile)
-	sets, setsErr := splitSets(l.o.Sets)
+// read gathers the settings of all sources.
+func (in *input) read() error {
+	file, fileErr := in.o.readProperties()
+	env, envErr := readEnviron(in.o.Environ, in.o.ReadFile)
+	sets, setsErr := splitSets(in.o.Sets)
 	var flags []setting
-	for _, name := range slices.Sorted(maps.Keys(l.o.Flags)) {
-		flags = append(flags, setting{name: name, value: l.o.Flags[name], source: flagSource})
+	for _, name := range slices.Sorted(maps.Keys(in.o.Flags)) {
+		flags = append(flags, setting{name: name, value: in.o.Flags[name], source: flagSource})
 	}
-	l.raw = merge([][]setting{file, env.kafka, env.karst, sets, flags})
-	l.IgnoredVariables, l.Warnings, l.emptyVariables = env.ignored, env.misspelled, env.empty
-	if l.o.File != "" && len(file) == 0 && l.image == "" {
-		l.warn("the file has no settings", l.o.File)
+	for i, source := range [...][]setting{
+		inFile: file, inKafkaVariable: env.kafka, inKarstVariable: env.karst, inSet: sets, inFlag: flags,
+	} {
+		for j := range source {
+			source[j].layer = layer(i)
+		}
+		in.settings = append(in.settings, source...)
+	}
+	in.env, in.dialect, in.warnings = env, dialectOf(env.kafka), env.warnings
+	if in.o.File != "" && len(file) == 0 && in.image == "" {
+		in.warnings = append(in.warnings, Warning{Names: []string{in.o.File}, Text: "the file has no settings"})
 	}
 	return errors.Join(fileErr, envErr, setsErr)
 }
@@ -180,6 +202,7 @@ func (o Options) readProperties() ([]setting, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the configuration: %w", err)
 	}
+	marked := hasByteOrderMark(string(b))
 	if b, err = textfile.Decode(b); err != nil {
 		return nil, fmt.Errorf("read the configuration %s: %w", o.File, err)
 	}
@@ -190,7 +213,10 @@ func (o Options) readProperties() ([]setting, error) {
 	var out []setting
 	for _, p := range properties.Mask(props, isSettingName) {
 		source := fmt.Sprintf("%s:%d", filepath.Base(o.File), p.Line)
-		out = append(out, setting{name: p.Name, value: p.Value, written: p.Written, source: source, masked: p.Masked})
+		out = append(out, setting{
+			name: p.Name, value: p.Value, written: p.Written, source: source, masked: p.Masked,
+			afterMark: marked && p.Line == 1,
+		})
 	}
 	return out, nil
 }
@@ -208,41 +234,6 @@ func splitSets(sets []string) ([]setting, error) {
 		out = append(out, setting{name: name, value: value, source: "--set"})
 	}
 	return out, nil
-}
-
-// merge merges layers of settings, of which later layers take precedence. A setting also overrides
-// its synonyms in earlier layers: KAFKA_LOG_RETENTION_HOURS in the environment wins over
-// log.retention.ms in the file.
-func merge(layers [][]setting) map[string]setting {
-	out := map[string]setting{}
-	depth := map[string]int{}
-	for i, layer := range layers {
-		for _, s := range layer {
-			for _, other := range synonymsOf(s.name) {
-				if d, ok := depth[other]; ok && d < i {
-					delete(out, other)
-				}
-			}
-			out[s.name], depth[s.name] = s, i
-		}
-	}
-	return out
-}
-
-// synonymsOf lists the other names of the same setting.
-func synonymsOf(name string) []string {
-	switch name {
-	case "node.id":
-		return []string{"broker.id"}
-	case "broker.id":
-		return []string{"node.id"}
-	case "log.dirs":
-		return []string{"log.dir"}
-	case "log.dir":
-		return []string{"log.dirs"}
-	}
-	o, _ := config.Lookup(config.ScopeBroker, name)
-	return slices.DeleteFunc(slices.Clone(o.Synonyms), func(s string) bool { return s == name })
 }
 
 func (l *loader) classifyAll() {

@@ -66,7 +66,7 @@ func TestPrecedenceOfSources(t *testing.T) {
 func TestAStrongerSourceWinsOverOtherNamesForTheSame(t *testing.T) {
 	l := load(t, Options{
 		Flags:    map[string]string{"node.id": "2"},
-		Environ:  []string{"KAFKA_LOG_RETENTION_HOURS=24", "KAFKA_LOG_DIRS=/b"},
+		Environ:  []string{"KARST_LOG_RETENTION_HOURS=24", "KAFKA_LOG_DIRS=/b"},
 		File:     "f",
 		ReadFile: files(map[string]string{"f": "broker.id=1\nlog.retention.ms=5\nlog.dir=/a\nlog.roll.ms=7\nlog.roll.hours=3\n"}),
 	})

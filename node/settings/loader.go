@@ -12,24 +12,38 @@ import (
 	"github.com/karstlog/karst/config"
 )
 
-// loader holds the state of one run of Load. It collects all problems, so that the operator can
-// correct them all at once.
-type loader struct {
-	*Loaded
+// input is what Load has read, before any of it is interpreted.
+type input struct {
 	o    Options
 	host *Host
-	raw  map[string]setting // all sources merged, and the settings derived from them
 
-	emptyVariables map[string]string // see environment.empty
+	image       string // imagePlain or imageCompat; empty outside of an image
+	mountedFile bool   // o.File is one of imageConfigFiles, and nobody named it
 
-	image       string   // imagePlain or imageCompat; empty outside of an image
-	mountedFile bool     // o.File is one of imageConfigFiles, and nobody named it
-	existing    bool     // the data directory holds a broker already
-	fromVoters  bool     // see config.Cluster.FromVoters
-	optional    []string // see config.Broker.OptionalAddrs
+	settings []setting // of all sources, in rising order of precedence
+	env      environment
+	dialect  dialect
+	warnings []Warning
+}
+
+// loader holds the state of one interpretation of the input. It collects all problems, so that the
+// operator can correct them all at once.
+type loader struct {
+	*Loaded
+	*input
+	raw map[string]setting // all sources merged, and the settings derived from them
+
+	reading     reading
+	ambiguous   bool              // another reading may give other values
+	unlikeKafka []config.Outdated // where this reading does not give Kafka's value
+
+	existing   bool     // the data directory holds a broker already
+	fromVoters bool     // see config.Cluster.FromVoters
+	optional   []string // see config.Broker.OptionalAddrs
 
 	used        map[string]bool   // settings that take effect through derived ones
 	rejected    map[string]string // the reason, by setting
+	blamed      []setting         // what the errors are about
 	errs        []error
 	secretTexts []string // see secrets.go
 }
@@ -40,6 +54,11 @@ func (l *loader) translateKafkaSettings() {
 	for _, name := range l.names() {
 		if o, _ := config.Lookup(config.ScopeBroker, name); o.Type == config.TypeList {
 			l.rewrite(name, strings.TrimRight(l.value(name), ", ")) // Kafka 3 accepts a comma at the end
+		}
+	}
+	for _, name := range namesOf("log.retention.ms") {
+		if l.number(name) < 0 {
+			l.rewrite(name, "-1") // for Kafka, every negative number means no limit
 		}
 	}
 	if l.image != "" {
@@ -124,8 +143,8 @@ func (l *loader) values() map[string]string {
 	return out
 }
 
-func (l *loader) getenv(name string) string {
-	for _, variable := range l.o.Environ {
+func (in *input) getenv(name string) string {
+	for _, variable := range in.o.Environ {
 		if value, ok := strings.CutPrefix(variable, name+"="); ok {
 			return value
 		}
@@ -161,6 +180,7 @@ func (l *loader) warn(text string, names ...string) {
 // where the first of those settings with a known source was set.
 func (l *loader) reject(err error, names ...string) {
 	for _, name := range names {
+		l.blamed = append(l.blamed, l.raw[name])
 		l.rejected[name] = strings.TrimPrefix(l.rejected[name]+"; "+err.Error(), "; ")
 	}
 	if i := slices.IndexFunc(names, func(name string) bool { return l.raw[name].source != "" }); i >= 0 {
@@ -177,7 +197,7 @@ func (l *loader) refuse(text string, names ...string) {
 // or that a program embeds, may have run with these settings under an earlier version; an upgrade
 // must not stop it, so it gets a warning.
 func (l *loader) refuseAtFirstStart(text string, names ...string) {
-	if !l.existing && !l.o.Embedded {
+	if l.isDispensable(names...) && l.reading != asBefore || !l.existing && !l.o.Embedded {
 		l.refuse(text, names...)
 		return
 	}

@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -26,7 +27,7 @@ type outdatedReview struct {
 
 // reportMisreadValue refuses or reports one value that an earlier release misread.
 func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
-	if l.isFirstStart() && !l.mayJoin() {
+	if l.isDispensable(o.Name) && l.reading == asKafka || l.isFirstStart() && !l.mayJoin() {
 		l.reject(o, o.Name)
 		return
 	}
@@ -44,7 +45,7 @@ func (l *outdatedReview) mayJoin() bool { return l.has("karst.join") && !l.isTru
 // noteOutdated passes the values that earlier releases misread on to the node. Only the node learns
 // whether it forms a new cluster, and so whether to refuse those values.
 func (l *outdatedReview) noteOutdated(b *config.Broker) {
-	b.Outdated = l.kept
+	b.Outdated = slices.Concat(l.kept, l.unlikeKafka)
 	if l.isFirstStart() {
 		for _, o := range l.kept {
 			b.FoundingError = errors.Join(b.FoundingError, o)
@@ -95,7 +96,6 @@ var (
 // differs from Karst's.
 func (l *outdatedReview) checkSecret(s setting) {
 	const escape = `write each character outside ASCII as \uXXXX`
-	fromImage := strings.HasPrefix(s.source, "KAFKA_") && !strings.HasSuffix(s.source, "_FILE") && !s.derived
 	switch {
 	case !s.secret && providers.HasReference(s.value):
 		l.reportMisreadValue(config.Outdated{
@@ -119,8 +119,6 @@ func (l *outdatedReview) checkSecret(s setting) {
 	case utf8.RuneCountInString(s.written) != len(s.written):
 		l.warn("the secret is read as UTF-8, but Java reads a properties file as ISO 8859-1; "+escape+
 			", here and in the files of Java clients", s.name)
-	case fromImage && strings.Contains(s.value, `\`):
-		l.warn("backslashes in "+s.source+" are kept, but Kafka's images take one level of them away", s.name)
 	case s.written != "" && !s.secret && quotedOrCommented().MatchString(s.value):
 		l.warn("quotes around the secret, and a comment after it, are part of the secret", s.name)
 	}

@@ -65,7 +65,6 @@ func TestWarningsAboutSecretsAndReplication(t *testing.T) {
 	const managed = "default.replication.factor=3\nmin.insync.replicas=2"
 	runCases(t, []loadCase{
 		{name: "UTF-8", file: "karst.admin.user=a\nkarst.admin.password=grün", warned: []string{"ISO 8859-1"}},
-		{name: "backslash", env: `KAFKA_SSL_KEY_PASSWORD=a\\b`, warned: []string{"backslashes in KAFKA_SSL_KEY_PASSWORD"}},
 		{name: "one broker", file: managed, warned: []string{"write default.replication.factor=1", "write min.insync.replicas=1"}},
 		{
 			name: "two brokers", file: managed, env: "KARST_BOOTSTRAP_EXPECT=2 KARST_JOIN=k2:7946",

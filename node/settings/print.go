@@ -31,7 +31,7 @@ func (l *Loaded) Print(w io.Writer) error {
 		case isResolved || v.Source == config.SourceStatic:
 			fmt.Fprintf(&set, "# %s\n%s=%s\n", cmp.Or(l.Sources[name], "default"), name, escapeValue(value))
 		case !v.Null && v.Option.Treatment == config.Honour &&
-			!slices.ContainsFunc(synonymsOf(name), func(other string) bool { return l.Sources[other] != "" }):
+			!slices.ContainsFunc(namesOf(name), func(other string) bool { return l.Sources[other] != "" }):
 			fmt.Fprintf(&defaults, "#%s=%s\n", name, cmp.Or(adaptiveDefaults[name], escapeValue(value)))
 		}
 	}

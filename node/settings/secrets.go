@@ -58,7 +58,7 @@ func (l secrets) resolve(r providers.Resolver, s setting) {
 		err = errors.New("a ${...} in it names none of config.providers; write ${PROVIDER:PATH:KEY} or ${PROVIDER:KEY}")
 	}
 	if err != nil {
-		variable := "KARST_" + strings.TrimPrefix(strings.TrimPrefix(variableOf(s.name), "KAFKA_"), "KARST_") + "_FILE"
+		variable := ownVariableOf(s.name) + "_FILE"
 		l.reject(fmt.Errorf("%s: %w; a file with the whole value can also be named in %s", s.name, err, variable), s.name)
 		l.Entries = append(l.Entries, Entry{Name: s.name, Value: hidden, Source: s.source})
 		delete(l.raw, s.name) // or its text would cause further errors

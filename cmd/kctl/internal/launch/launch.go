@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/node/settings"
 )
@@ -53,6 +54,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 			return err
 		}
 	}
+	if err := loaded.RecordReading(vfs.OS()); err != nil {
+		return explainStartError(err, loaded)
+	}
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
 	n := node.New(node.Options{
 		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
@@ -68,10 +72,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	go func() { done <- n.Run(ctx) }()
 	select {
 	case err := <-done:
-		if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) {
-			return &exit.Error{Err: err, Advice: permissionAdvice(loaded.CompatImage)}
-		}
-		return err
+		return explainStartError(err, loaded)
 	case <-n.Ready():
 	}
 	releasing, stopReleasing := context.WithCancel(ctx)
@@ -108,6 +109,13 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	}
 	log.Info("stopped")
 	return nil
+}
+
+func explainStartError(err error, loaded *settings.Loaded) error {
+	if denied, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(denied, fs.ErrPermission) {
+		return &exit.Error{Err: err, Advice: permissionAdvice(loaded.CompatImage)}
+	}
+	return err
 }
 
 // permissionAdvice says what to do about a file that the broker may not access. The advice gives

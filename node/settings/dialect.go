@@ -1,0 +1,104 @@
+package settings
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/properties"
+)
+
+// dialect says which of Kafka's images reads a variable. Each ignores those of the other.
+type dialect int8
+
+const (
+	anyImage dialect = iota
+	apache           // and Confluent
+	bitnami
+)
+
+// dialect is anyImage for all but the variables that name one of Kafka's options.
+func (s setting) dialect() dialect {
+	switch {
+	case s.layer != inKafkaVariable || isOwnOption(s.name):
+		return anyImage
+	case strings.HasPrefix(s.source, "KAFKA_CFG_"):
+		return bitnami
+	}
+	return apache
+}
+
+// dialectOf recognizes the image by the variables without which it does not start.
+func dialectOf(variables []setting) dialect {
+	found := anyImage
+	for _, s := range variables {
+		if slices.Contains([]string{"node.id", "process.roles", "zookeeper.connect"}, s.name) {
+			if found != anyImage && found != s.dialect() {
+				return anyImage
+			}
+			found = s.dialect()
+		}
+	}
+	return found
+}
+
+// throughImage returns the value that Java reads after an image has written the variable into a
+// properties file. If the text does not make exactly one property there, it stays as it is, and
+// whole is false: Kafka would lose a part of it, or the next variable.
+func (s setting) throughImage() (value string, whole bool) {
+	if s.dialect() == anyImage || s.ofFile {
+		return s.value, true
+	}
+	props, err := properties.Parse("this=" + s.value + "\nnext=")
+	if err != nil || len(props) != 2 || props[1].Name != "next" {
+		return s.value, false
+	}
+	return props[0].Value, true
+}
+
+// warnOfDifferences names the input that every broker reads otherwise than Kafka does, because
+// Kafka's reading is not what its author can have meant.
+func (l *loader) warnOfDifferences() {
+	for _, given := range l.settings {
+		o, _ := config.Lookup(config.ScopeBroker, given.name)
+		if o.Treatment != config.Honour || isOwnOption(o.Name) || l.raw[given.name].source != given.source {
+			continue
+		}
+		if _, whole := given.throughImage(); !whole {
+			l.warn(given.source+" is read as it stands, but Kafka's images end a value at a line break, and take "+
+				"backslashes for escapes", given.name)
+		}
+		text := given.written
+		if given.dialect() != anyImage && !given.ofFile {
+			text = given.value
+		} else if o.Sensitive {
+			text = "" // see checkSecret
+		}
+		if utf8.RuneCountInString(text) != len(text) {
+			l.warn("the value is read as UTF-8, but Kafka reads it as ISO 8859-1", given.name)
+		}
+		if l.isKafkas(given) && isThrottleRate(given.name) {
+			l.warn("this counts, but Kafka takes it only at run time", given.name)
+		}
+		if given.afterMark {
+			l.warn("this line counts, but Kafka ignores it, because the file begins with a byte order mark", given.name)
+		}
+		if d := given.dialect(); d != anyImage && l.dialect != anyImage && d != l.dialect {
+			l.warn(given.source+" counts, but the image that the other variables are for may ignore it", given.name)
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.env.empty)) {
+		o, _ := config.Lookup(config.ScopeBroker, name)
+		variable := l.env.empty[name]
+		if strings.HasPrefix(variable, "KAFKA_") && !isOwnOption(name) && o.Treatment == config.Honour &&
+			o.Check("") == nil && l.raw[name].layer == inFile && (l.has(name) || o.Default != "") {
+			l.warn(variable+" is empty and counts as not set, but Apache's image sets the empty value", name)
+		}
+	}
+}
+
+func isThrottleRate(name string) bool {
+	return hasAny(name, ".throttled.rate", "replica.alter.log.dirs.io.")
+}

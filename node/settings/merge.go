@@ -1,0 +1,231 @@
+package settings
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+)
+
+// A setting can be given several times: in several sources, and under several names, such as
+// log.retention.ms and log.retention.hours. Kafka's images write their variables into one file, so
+// a later source replaces only the same name, and then the finest unit wins. Karst's own sources
+// replace all names. See reading.go for the brokers that do not follow Kafka in this.
+
+// layer is a kind of source, in rising order of precedence.
+type layer int8
+
+const (
+	inFile layer = iota
+	inKafkaVariable
+	inKarstVariable
+	inSet
+	inFlag
+)
+
+// merge fills l.raw, without the sources that an earlier attempt has refused.
+func (l *loader) merge(refused map[string]bool) {
+	rivals := map[string][]setting{}
+	for _, s := range l.settings {
+		if s.dispensable && refused[s.source] {
+			l.warn("ignored, as in Kafka: its value cannot be used for "+s.name, s.source)
+			continue
+		}
+		first := namesOf(s.name)[0]
+		rivals[first] = append(rivals[first], s)
+	}
+	for _, name := range slices.Sorted(maps.Keys(rivals)) {
+		chosen := l.choose(rivals[name], refused)
+		for _, s := range chosen {
+			l.raw[s.name] = s
+		}
+		l.warnOfLosers(chosen[0], rivals[name])
+	}
+}
+
+// choose returns the settings that stay of the rivals for one option. The first one counts.
+func (l *loader) choose(rivals []setting, refused map[string]bool) []setting {
+	before, kafkas := survivors(rivals, func(setting) bool { return true }), l.readAsKafka(rivals)
+	old, kafka := before[0], kafkas[0]
+	if old.meaning() == kafka.meaning() {
+		return before
+	}
+	l.ambiguous = true
+	if refused[old.source] || l.reading.takes(kafka, old) {
+		return kafkas
+	}
+	o := config.Outdated{
+		Name: old.name, Source: config.SourceStatic,
+		Reason: fmt.Sprintf("%s counts here, but Kafka takes %s", old.origin(), kafka.origin()),
+		Fix:    "remove the one that you do not want, on every broker",
+	}
+	if old.source == kafka.source {
+		o.Reason = "backslashes in " + old.source + " are kept, but Kafka's images take one level of them away"
+		o.Fix = "give the value that you want in " + ownVariableOf(old.name) + ", which is read as it stands"
+	}
+	l.warn(o.Reason+"; "+o.Fix, o.Name)
+	l.unlikeKafka = append(l.unlikeKafka, o)
+	before[0].dispensable = old.source == kafka.source
+	return before
+}
+
+// survivors returns the last setting of each name, the finest unit first. A setting also removes
+// the other names of earlier layers, if exclusive is true of either.
+func survivors(rivals []setting, exclusive func(setting) bool) (left []setting) {
+	for _, s := range rivals {
+		left = append(slices.DeleteFunc(left, func(earlier setting) bool {
+			return earlier.name == s.name || earlier.layer < s.layer && (exclusive(s) || exclusive(earlier))
+		}), s)
+	}
+	names := namesOf(left[0].name)
+	slices.SortFunc(left, func(a, b setting) int { return slices.Index(names, a.name) - slices.Index(names, b.name) })
+	return left
+}
+
+// readAsKafka is survivors by the rules of the image for which the variables were written. If that
+// is not known, all variables count, and of two retentions the longer.
+func (in *input) readAsKafka(rivals []setting) []setting {
+	left := in.readAs(in.dialect, rivals)
+	if in.dialect == anyImage && isRetention(left[0].name) {
+		for _, d := range []dialect{apache, bitnami} {
+			if slices.ContainsFunc(rivals, func(s setting) bool { return s.dialect() == d }) {
+				if other := in.readAs(d, rivals); isSafer(other[0], left[0]) {
+					left = other
+				}
+			}
+		}
+	}
+	return left
+}
+
+// readAs leaves out the variables of the other image, unless nothing else gives the setting.
+func (in *input) readAs(d dialect, rivals []setting) []setting {
+	known := slices.DeleteFunc(slices.Clone(rivals), func(s setting) bool {
+		return d != anyImage && s.dialect() != anyImage && s.dialect() != d
+	})
+	if len(known) == 0 {
+		known = rivals
+	}
+	// Kafka does not start with two different ids, so there is no meaning to follow.
+	left := survivors(known, func(s setting) bool { return !in.isKafkas(s) || s.name == "node.id" })
+	for i := range left {
+		left[i].value, _ = left[i].throughImage()
+	}
+	return left
+}
+
+// isKafkas reports whether Kafka has the setting's source too.
+func (in *input) isKafkas(s setting) bool {
+	return s.layer <= inKafkaVariable || s.layer == inSet && in.o.AsKafka
+}
+
+// takes reports whether Kafka's value replaces the different one of earlier releases.
+func (r reading) takes(kafka, old setting) bool {
+	o, _ := config.Lookup(config.ScopeBroker, old.name)
+	switch {
+	case r == asBefore:
+		return false
+	case o.Sensitive:
+		return r == asKafka && kafka.meaning() != ""
+	case isProtection(old.name) && old.source == kafka.source:
+		// Without its backslash, \. in a rule matches more, and \, in a name means another user.
+		return !strings.Contains(intendedEscapes.Replace(old.value), `\`)
+	case isProtection(old.name), r == asJoiner && (isRetention(old.name) || strings.HasPrefix(old.name, "log.clean")):
+		return isSafer(kafka, old)
+	}
+	return true
+}
+
+var intendedEscapes = strings.NewReplacer(`\\`, "", "\\\n", "", "\\\r", "", `\:`, "", `\=`, "", `\u`, "")
+
+func hasAny(name string, parts ...string) bool {
+	return slices.ContainsFunc(parts, func(part string) bool { return strings.Contains(name, part) })
+}
+
+func isRetention(name string) bool { return hasAny(name, "retention.") && !hasAny(name, ".check.") }
+
+// isSecurity reports whether an option is about encryption, logins or ACLs.
+func isSecurity(name string) bool {
+	return hasAny(name, "ssl.", ".tls", ".key", ".sse", "sasl.", "password", "users", "listener", "security.",
+		"reauth", ".oidc.", "token.", "principal.", "authorizer.", ".acl.", "config.providers")
+}
+
+// isProtection reports whether an option is about security or durability.
+func isProtection(name string) bool {
+	return isSecurity(name) || hasAny(name, "durability", "flush.", "insync", "replication.factor", "unclean.")
+}
+
+// isSafer reports whether a is known to keep more records than b, or to protect them better.
+func isSafer(a, b setting) bool {
+	x, errX := strconv.ParseInt(a.meaning(), 10, 64)
+	y, errY := strconv.ParseInt(b.meaning(), 10, 64)
+	switch numbers := errX == nil && errY == nil; {
+	case numbers && isRetention(a.name):
+		return y >= 0 && (x < 0 || x > y)
+	case numbers && hasAny(a.name, "insync", "replication.factor"):
+		return x > y
+	case numbers && hasAny(a.name, "flush."):
+		return x > 0 && x < y
+	case hasAny(a.name, "unclean.", "allow.everyone."):
+		return a.meaning() == "false"
+	}
+	return strings.HasSuffix(a.name, "ssl.client.auth") && a.meaning() == "required"
+}
+
+// warnOfLosers says which of two spellings counts. It is no surprise that a variable replaces the
+// same name in a file, or that Karst's own sources replace Kafka's.
+func (l *loader) warnOfLosers(winner setting, rivals []setting) {
+	if slices.ContainsFunc(l.unlikeKafka, func(o config.Outdated) bool { return o.Name == winner.name }) {
+		return
+	}
+	for _, s := range rivals {
+		replaced := s.layer < winner.layer && !l.isKafkas(winner) ||
+			s.name == winner.name && (s.layer != inKafkaVariable || s.source == winner.source || s.layer < winner.layer)
+		if !replaced && s.meaning() != winner.meaning() {
+			l.warn(winner.origin()+" counts, and not "+s.origin(), winner.name)
+		}
+	}
+}
+
+// namesOf lists all names of a setting, in the order in which Kafka looks for them.
+func namesOf(name string) []string {
+	o, _ := config.Lookup(config.ScopeBroker, name)
+	for _, names := range [][]string{{"node.id", "broker.id"}, {"log.dirs", "log.dir"}, o.Synonyms} {
+		if slices.Contains(names, name) {
+			return names
+		}
+	}
+	return []string{name}
+}
+
+// meaning returns a text that is the same for rivals with the same effect.
+func (s setting) meaning() string {
+	o, _ := config.Lookup(config.ScopeBroker, s.name)
+	value, err := o.Canonical(s.value)
+	if err != nil {
+		return strings.TrimSpace(s.value)
+	}
+	if !slices.Contains(o.Synonyms, s.name) {
+		return value
+	}
+	n, _ := strconv.ParseInt(value, 10, 64) // it is canonical
+	millis := map[config.Unit]int64{config.Milliseconds: 1, config.Minutes: 60_000, config.Hours: 3_600_000}
+	return strconv.FormatInt(max(-1, n*millis[o.Unit]), 10)
+}
+
+// origin names a setting in a message. Only numbers are shown, since a text may hold a secret.
+func (s setting) origin() string {
+	value := ""
+	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Type == config.TypeInt || o.Type == config.TypeLong {
+		if number, err := o.Canonical(s.value); err == nil {
+			value = "=" + number
+		}
+	}
+	if s.layer == inKafkaVariable || s.layer == inKarstVariable {
+		return s.source + value
+	}
+	return s.name + value + " (" + s.source + ")"
+}
