@@ -15,7 +15,8 @@ import (
 
 // Fetch, key 1, versions 0-18. Responds at once if min bytes are available, a partition has an error or max wait is 0.
 // Otherwise it parks: one Waiter watches all its partitions until the deadline, and the fetch reads again when woken.
-// Archived records wake it when they are loaded, and are sent whatever min bytes says, as in Kafka.
+// Available are the bytes in the logs, also those that do not fit into this response. A later
+// segment and archived records are always enough, as in Kafka; the latter wake it when loaded.
 // Records that must come from the disk may be held back; see fetch_replay.go.
 // v0-v1 message sets of magic 0
 // v2-v3 of magic 1 (KIP-31, KIP-32)
@@ -186,9 +187,10 @@ func (f *fetch) readAndAnswerOrPark() (reuse bool) {
 	if replay.held {
 		f.answerWithin(replay.pause)
 	}
-	if !due && bytes < f.minBytes && len(f.items) > 0 && time.Now().Before(f.deadline) && f.mayPark() {
+	missing := f.missingBytes(bytes)
+	if !due && missing > 0 && len(f.items) > 0 && time.Now().Before(f.deadline) && f.mayPark() {
 		f.paused = replay.held && replay.alone
-		f.waitForMoreBytes(bytes)
+		f.waitForMoreBytes(missing)
 		return false
 	}
 	f.markFinished()
@@ -203,6 +205,30 @@ func (f *fetch) readAndAnswerOrPark() (reuse bool) {
 	}
 	f.call.ReplyFetch(resp)
 	return !f.timed || f.timer.Stop()
+}
+
+// missingBytes returns how many bytes must arrive before another attempt can reach min bytes, after
+// one that has read the given number. The fetch has enough if the result is not positive.
+func (f *fetch) missingBytes(read int) int {
+	if read >= f.minBytes || f.minBytes == 1 {
+		return f.minBytes - read
+	}
+	missing, openTxn := f.minBytes, false
+	for i := 0; i < len(f.items) && missing > 0; i++ {
+		it := &f.items[i]
+		if it.idle() {
+			openTxn = openTxn || it.offsets.StableOffset < it.offsets.HighWatermark
+			continue
+		}
+		openTxn = openTxn || it.res.StableOffset < it.res.HighWatermark
+		if read > 0 { // after an empty response, the client would only ask again
+			missing -= it.res.Available
+		}
+	}
+	if f.committed && openTxn { // its marker is small, but may release any number of records
+		return min(missing, 1)
+	}
+	return missing
 }
 
 // readUnderReplayQuota calls readPartitions under the rate limit for replays (reads from the disk),
@@ -315,7 +341,7 @@ func (f *fetch) readPartitions(replays *replayer) (bytes int, due bool) {
 			left = max(left-n, 0)
 		}
 	}
-	return bytes, due || held > 0
+	return bytes, due
 }
 
 // authorize requires Read on the topic, or ClusterAction from a client that claims to be a broker.
@@ -405,8 +431,8 @@ func (f *fetch) markFinished() {
 
 // waitForMoreBytes waits for the missing bytes. It releases the records read so far, because the
 // next attempt reads again.
-func (f *fetch) waitForMoreBytes(have int) {
-	f.wait.Arm(int64(f.minBytes-have), len(f.items))
+func (f *fetch) waitForMoreBytes(missing int) {
+	f.wait.Arm(int64(missing), len(f.items))
 	for i := range f.items {
 		it := &f.items[i]
 		if !it.idle() {

@@ -12,7 +12,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // long is a max wait that no test sits out.
@@ -140,6 +142,30 @@ func TestFetchWaitsForRecords(t *testing.T) {
 			t.Fatalf("round %d: %d and %d bytes of %d", round, len(got[0].RecordBatches), len(got[1].RecordBatches), size)
 		}
 	}
+}
+
+func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
+	const never = 1 << 30
+	r := newRig(t, rigOptions{})
+	r.topic("t", 3, map[string]string{"segment.bytes": "1048576"})
+	c := r.dial()
+	large := func(index int32) {
+		c.produce(7, 1, part{"t", index, makeBatch(t, batch.BuilderOptions{}, rec{value: string(make([]byte, 600_000))})})
+	}
+	large(0)
+	large(0)
+	large(1)
+	c.put("t", 2, 1)
+	for name, req := range map[string]*kmsg.FetchRequest{
+		"a later segment":           fetchReq(11, never, 700_000, from{topic: "t", max: 2 << 20}),
+		"a batch that does not fit": fetchReq(11, never, 900, from{topic: "t", index: 2}, from{topic: "t", index: 1, max: 1000}),
+	} {
+		if got := flatten(c.ask(req).(*kmsg.FetchResponse)); len(offsets(t, got[0].RecordBatches)) != 1 {
+			t.Errorf("%s: %d bytes", name, len(got[0].RecordBatches))
+		}
+	}
+	c.send(fetchReq(11, never, 700_000, from{topic: "t", offset: 1, max: 2 << 20}))
+	testkit.Eventually(t, "a fetch of the last segment waits", func() bool { return r.mustGet("t", 0).Parked() == 1 })
 }
 
 func TestFetchGivesWhatThereIsAfterMaxWait(t *testing.T) {

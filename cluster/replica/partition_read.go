@@ -45,6 +45,7 @@ type ReadRequest struct {
 // ReadResult is one partition of a fetch response. Release Slice after sending it.
 type ReadResult struct {
 	Slice         commitlog.Slice
+	Available     int // see commitlog.Slice.Available; also set if the first batch did not fit
 	HighWatermark int64
 	StableOffset  int64
 	LogStart      int64
@@ -129,14 +130,14 @@ func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (
 		}
 		if again || err != nil {
 			res.Slice.Release()
-			res.Aborted = nil
+			res.Aborted, res.Available = nil, 0
 		}
 	}
 	return err
 }
 
 func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
-	res.Slice, err = p.readLogSlice(*q, before)
+	res.Slice, res.Available, err = p.readLogSlice(*q, before)
 	if err == nil && q.Committed && res.Slice.Len() > 0 {
 		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
 	}
@@ -160,6 +161,9 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 		LocalStart:  localStart, Committed: q.Committed,
 	})
 	res.Slice, res.Pending = got.Slice, got.Pending
+	if got.Pending == nil && (got.Slice.Len() > 0 || got.End <= q.From) { // loaded, even if none fitted
+		res.Available = commitlog.Plenty
+	}
 	switch {
 	case err != nil:
 		return false, &RemoteError{err}
@@ -223,22 +227,23 @@ func (e *env) servesFromAnotherRack(rack string) bool {
 // readLogSlice reads local records whose offsets are lower than the parameter before. If the first
 // batch does not fit, it returns nothing rather than a part of it (KIP-74). A later batch may be
 // incomplete.
-func (p *Partition) readLogSlice(q ReadRequest, before int64) (commitlog.Slice, error) {
+func (p *Partition) readLogSlice(q ReadRequest, before int64) (s commitlog.Slice, available int, err error) {
 	if q.MaxBytes <= 0 && !q.WholeFirst {
-		return commitlog.Slice{}, nil
+		return s, 0, nil
 	}
 	o := commitlog.ReadOptions{
 		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader, Replay: q.Replay,
 	}
-	s, err := p.log.Read(o)
+	s, err = p.log.Read(o)
+	available = s.Available()
 	if err != nil || q.WholeFirst || s.Len() < q.MaxBytes {
-		return s, err
+		return s, available, err
 	}
 	fits, err := p.firstBatchFits(o)
 	if err != nil || !fits {
 		s.Release()
 	}
-	return s, err
+	return s, available, err
 }
 
 // firstBatchFits reports whether the first batch fits into o.MaxBytes.

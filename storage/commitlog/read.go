@@ -80,7 +80,7 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 			return Slice{}, err
 		}
 		if pos, ok := r.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
-			return r.slice(segs[i], locatedBatch{pos: pos}, limit, before, o) // everything fits, so no header is needed
+			return r.slice(segs[i:], locatedBatch{pos: pos}, limit, before, o) // everything fits, so no header is needed
 		}
 		b, ok, err := r.locate(segs[i], o.From, limit)
 		if err != nil {
@@ -93,15 +93,19 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 			return Slice{}, nil
 		}
 		if ok {
-			return r.slice(segs[i], b, limit, before, o)
+			return r.slice(segs[i:], b, limit, before, o)
 		}
 	}
 	return Slice{}, nil
 }
 
-// slice returns the Slice of segment s that begins at batch b and ends at position limit at the
-// latest. It applies the size limits in o and acquires the file.
-func (r *reader) slice(s *segment, b locatedBatch, limit, before int64, o ReadOptions) (Slice, error) {
+// slice returns the Slice of the first of segs that begins at batch b and ends at position limit at
+// the latest. It applies the size limits in o and acquires the file.
+func (r *reader) slice(segs []*segment, b locatedBatch, limit, before int64, o ReadOptions) (Slice, error) {
+	s, available := segs[0], int32(min(limit-b.pos, Plenty))
+	if len(segs) > 1 && segs[1].base < before {
+		available = Plenty
+	}
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
 	if o.WholeFirst {
 		n = max(n, min(b.size, limit-b.pos))
@@ -112,7 +116,7 @@ func (r *reader) slice(s *segment, b locatedBatch, limit, before int64, o ReadOp
 	// A fetch of thousands of partitions would hold a file open for each. Return nothing now; a
 	// later fetch gets this partition's records.
 	if !o.WholeFirst && s.file.cache.nearLimit() {
-		return Slice{}, nil
+		return Slice{available: available}, nil
 	}
 	f, err := s.file.acquire()
 	if err != nil {
@@ -128,7 +132,7 @@ func (r *reader) slice(s *segment, b locatedBatch, limit, before int64, o ReadOp
 	if n == limit-b.pos { // the read took all there is, so the next read will begin at this position
 		r.hints.put(s, before, limit)
 	}
-	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold}, nil
+	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold, available: available}, nil
 }
 
 // readLimitPos returns the position in segment i at which a read must stop: the end of the last

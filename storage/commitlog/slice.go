@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"io"
+	"math"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -18,11 +19,20 @@ type Slice struct {
 	pos    int64
 	n      int
 	cold   bool // the bytes are probably not in the page cache
+
+	available int32
 }
 
 // MemorySlice returns a Slice of the n bytes of buffer that begin at index at. The buffer must not
 // change any more.
 func MemorySlice(buffer *[]byte, at, n int) Slice { return Slice{memory: buffer, pos: int64(at), n: n} }
+
+// Plenty is the result of Available if more segments follow. No fetch can ask for more.
+const Plenty = math.MaxInt32
+
+// Available returns how many bytes Log.Read found from the Slice's start on, before its limits cut
+// the Slice short. A fetch that waits for a minimum counts these.
+func (s *Slice) Available() int { return int(s.available) }
 
 // Held returns how many bytes of memory the Slice keeps from being garbage-collected. It is 0 for a
 // range of a file.

@@ -84,18 +84,17 @@ func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, 
 }
 
 // hasMinBytes reports whether the logs have enough bytes from their first available records on.
-// Archived records are always enough.
+// A later segment and archived records are always enough.
 func (x *shareCall) hasMinBytes(fetchable []fetchedPartition) bool {
 	missing := x.Fetch.MinBytes
 	if missing <= 1 {
 		return true
 	}
 	for _, src := range fetchable {
-		res, _, err := src.readNext(0, missing)
-		missing -= res.Slice.Len()
-		archived := res.Pending != nil || res.Slice.Held() > 0
+		res, _, err := src.readNext(0, 1)
+		missing -= res.Available
 		res.Slice.Release()
-		if missing <= 0 || archived || err != nil {
+		if missing <= 0 || res.Pending != nil || err != nil {
 			return true
 		}
 	}

@@ -3,6 +3,7 @@ package delivery_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -41,4 +42,17 @@ func TestShareFetchSendsExactlyTheAcquiredBatches(t *testing.T) {
 	r.want(second.batches(0), "[]") // as on Kafka
 	r.want(second.batches(300_000), "[0 2 3 4 5 6]")
 	r.want(second.batches(1), "[7]")
+}
+
+func TestShareFetchDoesNotWaitAtTheEndOfASegment(t *testing.T) {
+	b := karsttest.Start(t, shareOptions("log.segment.bytes=1048576")...)
+	r := newShareRig(t, b.Bootstrap(), "jobs")
+	large := strings.Repeat("x", 600_000)
+	r.produce(r.client(kgo.ProducerBatchCompression(kgo.NoCompression())), "0", large, large)
+	r.want(r.reset(0), nil)
+	s := r.session("a")
+	r.want(s.next(1), "0-0#1")
+	s.minBytes = 700_000
+	defer time.AfterFunc(time.Minute, s.conn.Close).Stop()
+	r.want(s.fetch(1, time.Hour), "1-1#1")
 }

@@ -148,6 +148,7 @@ type shareSession struct {
 	member    string
 	epoch     int32
 	throttled bool
+	minBytes  int32
 }
 
 func (r *shareRig) session(member string) *shareSession {
@@ -167,7 +168,7 @@ func (s *shareSession) fetch(records int32, wait time.Duration) string {
 	s.Helper()
 	resp := s.send(&kmsg.ShareFetchRequest{
 		GroupID: &s.name, MemberID: &s.member, ShareSessionEpoch: s.epoch, MaxWaitMillis: int32(wait.Milliseconds()),
-		MaxBytes: 1 << 20, MaxRecords: records, ShareAcquireMode: 1,
+		MinBytes: s.minBytes, MaxBytes: 1 << 20, MaxRecords: records, ShareAcquireMode: 1,
 		Topics: []kmsg.ShareFetchRequestTopic{{TopicID: s.id, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)}},
 	}).(*kmsg.ShareFetchResponse)
 	s.throttled = resp.ThrottleMillis > 0
