@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -465,4 +466,30 @@ func TestVerificationOfTransactionsIsSwitchedOff(t *testing.T) {
 		t.Fatal(resp, err)
 	}
 	testkit.Eventually(t, "a batch that nobody asks about", func() bool { return p.write(9, 1, "never added") == 0 })
+}
+
+func TestCommitWakesAFetchThatWaitsForMinBytes(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	p := newTxnProducer(dial(t, b), "x")
+	p.add(3, 0)
+	p.write(9, 0, string(make([]byte, 20_000)))
+	fetching := make(fetchSent, 1)
+	cl := connect(t, b, kgo.ConsumeTopics("t"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.FetchMinBytes(10_000), kgo.FetchMaxWait(time.Hour), kgo.WithHooks(fetching))
+	defer cl.Close()
+	testkit.Eventually(t, "a fetch", func() bool { return len(fetching) > 0 })
+	p.end(3, true)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if got := cl.PollFetches(ctx); got.NumRecords() != 1 {
+		t.Errorf("%d records: %v", got.NumRecords(), got.Err())
+	}
+}
+
+type fetchSent chan struct{}
+
+func (f fetchSent) OnBrokerWrite(_ kgo.BrokerMetadata, key int16, _ int, _, _ time.Duration, _ error) {
+	if key == kmsg.Fetch.Int16() {
+		tick.Wake(f)
+	}
 }

@@ -24,6 +24,8 @@ type input struct {
 	env      environment
 	dialect  dialect
 	warnings []Warning
+
+	ambiguous bool // an interpretation has found that another reading may give other values
 }
 
 // loader holds the state of one interpretation of the input. It collects all problems, so that the
@@ -34,7 +36,6 @@ type loader struct {
 	raw map[string]setting // all sources merged, and the settings derived from them
 
 	reading     reading
-	ambiguous   bool              // another reading may give other values
 	unlikeKafka []config.Outdated // where this reading does not give Kafka's value
 
 	existing   bool     // the data directory holds a broker already
