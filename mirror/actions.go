@@ -33,6 +33,8 @@ type Action struct {
 	// Replace lists the local topics that a recovery must delete, because the source has another
 	// topic of that name now. Deleting a topic cannot be part of Change.
 	Replace []*metadata.Topic
+	// Truncations are what a recovery needs before it can make its change.
+	Truncations []Truncation
 }
 
 // TargetOf finds a mirror and those of its topics that the patterns match. A pattern that matches

@@ -14,9 +14,9 @@ import (
 // On the return from a standby site, the mirror finds its topics here already, and adopts them. An
 // adopted topic is no fresh copy: each side may have records that the other lacks, and neither may
 // lose them. So the topic keeps its records below the source's log start, and a retention that is
-// longer than the source's. If the source has older records, the partition is copied again from
-// there. If the source has deleted its copy of the topic while it was live, the topic is adopted as
-// failed, so that it does not come back to life unless the user decides so.
+// longer than the source's. Older records that only the source has are left to a recovery. If the
+// source has deleted its copy of the topic while it was live, the topic is adopted as failed, so
+// that it does not come back to life unless the user decides so.
 
 // adopt turns an existing local topic into a copy. One of the two topics must once have been copied
 // from the other.
@@ -168,39 +168,27 @@ func declinedNotes(t *metadata.MirrorTopic) (notes []private.MirrorNote) {
 	return notes
 }
 
-// Unchecked lists the adopted topics whose log starts have yet to be compared with the source's.
+// Unchecked lists the adopted topics whose logs have yet to be compared with the source's.
 func Unchecked(m *metadata.Mirror) []*metadata.MirrorTopic {
 	return slices.DeleteFunc(slices.Collect(m.Topics()), func(t *metadata.MirrorTopic) bool {
 		return t.Adopted.Millis == 0 || t.Adopted.Checked || !t.State.Fetches()
 	})
 }
 
-// CheckAdoptions returns the change that copies an adopted partition again if the source has older
-// records than it. That loses nothing, because the partition is known to be a part of the source's
-// log. It happens once for each adoption: a copy that falls short later is not emptied without the
-// user, since it would not protect the source until it had caught up.
+// CheckAdoptions returns the change that forgets the forks of the adopted topics whose partitions
+// are all known to agree with the source.
 func (t Target) CheckAdoptions(progress Progresses) metadata.AlterMirror {
-	var rewinds []metadata.CopyChange
-	var checked []*metadata.MirrorTopic
-	for _, mt := range Unchecked(t.Mirror) {
+	checked := slices.DeleteFunc(Unchecked(t.Mirror), func(mt *metadata.MirrorTopic) bool {
 		local, exists := t.Image.TopicByID(mt.ID)
-		complete := true
 		for i := 0; exists && i < len(local.Partitions); i++ {
 			p := progress[PartitionName{mt.Name, int32(i)}]
-			known := p.Verified && !hasFailed(mt.Partition(int32(i))) && p.Epoch == local.Partitions[i].LeaderEpoch
-			complete = complete && known && p.Lacking == 0
-			if known && p.Lacking > 0 && p.SourceEnd >= p.End {
-				rewinds = append(rewinds, metadata.CopyChange{
-					TopicID: mt.ID, Partition: int32(i), Step: metadata.RewindCopy, LeaderEpoch: p.Epoch,
-				})
+			if !p.Verified || hasFailed(mt.Partition(int32(i))) || p.Epoch != local.Partitions[i].LeaderEpoch {
+				return true
 			}
 		}
-		if complete {
-			checked = append(checked, mt)
-		}
-	}
-	c := Edit(t.Image, t.Mirror, checked, func(mt *metadata.MirrorTopic) {
+		return false
+	})
+	return Edit(t.Image, t.Mirror, checked, func(mt *metadata.MirrorTopic) {
 		mt.Adopted.Checked, mt.Adopted.Forks = true, nil
 	})
-	return withCopyChanges(c, rewinds)
 }

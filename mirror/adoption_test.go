@@ -82,30 +82,6 @@ func TestAdoptionGoesByWhatTheSourceHasCopied(t *testing.T) {
 	}
 }
 
-func TestAdoptedPartitionIsCopiedAgainOnlyOnceAndOnlyIfTheSourceHasItAll(t *testing.T) {
-	c := newControlled(t, sourceTopic("a", 1))
-	c.own("a", nil)
-	c.apply(c.differences(true).Change)
-	rewinds := func(edit func(*Progress)) bool {
-		before := c.partitions("a")[0]
-		p := Progress{Epoch: before.LeaderEpoch, Verified: true, Start: 5, End: 9, SourceEnd: 9, Lacking: 5}
-		edit(&p)
-		c.apply(c.target().CheckAdoptions(Progresses{{"a", 0}: p}))
-		return c.partitions("a")[0].Rewind != before.Rewind
-	}
-	if rewinds(func(p *Progress) { p.Verified = false }) || rewinds(func(p *Progress) { p.SourceEnd = 8 }) ||
-		rewinds(func(p *Progress) { p.Epoch-- }) {
-		t.Fatal("records were dropped that the source may lack")
-	}
-	if !rewinds(func(*Progress) {}) || rewinds(func(p *Progress) { p.Lacking = 0 }) || rewinds(func(*Progress) {}) {
-		t.Fatalf("after the check: %+v", c.record("a"))
-	}
-	losses := c.do(c.target().Recover(c.source, Progresses{{"a", 0}: {Start: 5, End: 9, Lacking: 5}})).Losses
-	if len(losses) != 1 || !losses[0].Anew {
-		t.Errorf("recover: %+v", losses)
-	}
-}
-
 func TestUnexpiredTellsATrimFromRetention(t *testing.T) {
 	now, log := time.UnixMilli(1000), LogState{Start: 0, End: 1000, Bytes: 10_000}
 	firstSince := func(millis int64) int64 { return millis } // each record has its offset as its timestamp

@@ -187,9 +187,9 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 		t.Fatalf("retention must spare the failed partition: %+v", p)
 	}
 	progress := Progresses{a0: {Start: 2, End: 10}, {"a", 1}: {End: 4}}
-	wantRefusal(t, "the source has no topic a")(c.target().Recover(nil, progress))
-	wantRefusal(t, "the loss is unknown")(c.target().Recover(c.source, nil))
-	losses := c.do(c.target().Recover(c.source, progress)).Losses
+	wantRefusal(t, "the source has no topic a")(c.target().Recover(Recovery{Source: nil, Progress: progress}))
+	wantRefusal(t, "the loss is unknown")(c.target().Recover(Recovery{Source: c.source, Progress: nil}))
+	losses := c.do(c.target().Recover(Recovery{Source: c.source, Progress: progress})).Losses
 	if p := c.partitions("a")[0]; len(losses) != 1 || losses[0].From != 7 || losses[0].To != 10 || p.Rewind.To != 7 ||
 		p.Copying.Hold || len(c.record("a").Partitions) > 0 {
 		t.Errorf("%+v, %+v", losses, p)
@@ -197,7 +197,7 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 
 	c.source[0].ID = uuid.UUID{99}
 	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorTopicGone, Anew: true})
-	a, err := c.target().Recover(c.source, progress)
+	a, err := c.target().Recover(Recovery{Source: c.source, Progress: progress})
 	losses = c.do(a, err).Losses
 	if len(losses) != 2 || !losses[1].Anew || losses[0].From != 2 || len(a.Replace) != 1 {
 		t.Fatalf("a replaced topic: %+v", losses)
@@ -206,25 +206,6 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 	c.poll()
 	if now := c.record("a"); now.ID != c.source[0].ID || now.SourceID != now.ID || len(now.Partitions) > 0 {
 		t.Errorf("the new copy: %+v", now)
-	}
-}
-
-func TestRecoverCopiesAnewWhatIsArchivedPastTheDivergence(t *testing.T) {
-	for archived, from := range map[int64]int64{7: 7, 8: 2} {
-		c := newControlled(t, sourceTopic("a", 1))
-		c.poll()
-		c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorDiverged, At: 7})
-		id := metadata.PartitionID{Topic: c.record("a").ID}
-		c.apply(metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
-		c.apply(metadata.CommitArchives{Generation: 1, Entries: []metadata.ArchiveCommit{{
-			PartitionID: id, LeaderEpoch: c.partitions("a")[0].LeaderEpoch,
-			Pointer: metadata.Pointer{Catalog: metadata.ObjectName{Stamp: metadata.StampOf(c.im)}, End: archived},
-		}}})
-		loss := c.do(c.target().Recover(c.source, Progresses{a0: {Start: 2, End: 10}})).Losses[0]
-		kept := metadata.ArchivesOf(c.im).Pointer(id.Topic, 0).Exists()
-		if loss.From != from || loss.Anew != (from == 2) || kept == loss.Anew {
-			t.Errorf("archived up to %d: %+v, pointer kept: %v", archived, loss, kept)
-		}
 	}
 }
 

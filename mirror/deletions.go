@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -54,37 +53,6 @@ func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (a
 func (p Progress) hasSeenStart(start int64) bool {
 	return p.Epoch == 0 || p.SourceStart >= start && !p.Unassessed
 }
-
-// empties reports whether the pending log start leaves no record, although the retention would.
-func (p Progress) empties() bool { return p.Unexpired > 0 && p.PendingStart >= max(p.End, p.SourceEnd) }
-
-// CheckDeletions returns what a cut-over stores about the user's choice, or the reason why the
-// choice does not cover the deletions. A cluster that keeps no origins can store only the choice to
-// keep the records, so there the consent to empty a partition is checked only here.
-func (t Target) CheckDeletions(choice private.DeletionsChoice, deletions []private.MirrorDeletion,
-) (metadata.CutoverDeletions, error) {
-	emptied := slices.IndexFunc(deletions, func(d private.MirrorDeletion) bool {
-		return d.Empties && !IsRepartitionTopic(d.Topic)
-	})
-	switch {
-	case choice == private.DeleteNothing:
-		return metadata.DeleteNothing, nil
-	case choice == private.DeleteAll:
-		return metadata.DeleteAll, nil
-	case choice != private.DeleteAfterAsking && choice != private.DeleteUnlessEmpty:
-		return 0, badRequest("a cut-over has no choice %q for deletions", choice)
-	case emptied >= 0:
-		return 0, refused("%s-%d: %s", deletions[emptied].Topic, deletions[emptied].Partition, wouldEmpty)
-	case choice == private.DeleteAfterAsking && len(deletions) > 0:
-		return 0, refused("the cut-over would delete records, which needs a confirmation")
-	case KeepsOrigins(t.Image):
-		return metadata.DeleteUnlessEmpty, nil
-	}
-	return metadata.DeleteAll, nil
-}
-
-const wouldEmpty = "the source has deleted all of its records, and the cut-over would delete them here too; " +
-	"give --keep-records to keep them, or --yes"
 
 // StartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
 // after a cut-over.

@@ -246,7 +246,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	case err != nil:
 		return Step{Wait: err}
 	case shared < log.End:
-		return divergedWithin(shared, local, replacedFrom, shared)
+		return oldestRecordsOf(r, log).addTo(divergedWithin(shared, local, replacedFrom, shared))
 	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return divergedWithin(r.End, local, "the source ends at offset %d, and this copy at %d", r.End, log.End)
 	}

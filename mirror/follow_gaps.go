@@ -6,7 +6,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -24,22 +23,27 @@ import (
 // local ones may differ, because they follow later or not at all. With the zero value, the source
 // may remove a tombstone or a marker at once.
 type SourceCleanup struct {
-	Compacts        bool
-	DeleteRetention time.Duration
+	Compacts                bool
+	DeleteRetention, MinLag time.Duration
 }
 
-const deleteRetentionMs = "delete.retention.ms"
+const deleteRetentionMs, minCompactionLagMs = "delete.retention.ms", "min.compaction.lag.ms"
 
 // CleanupSettings returns the names of the settings that CleanupOf reads.
-func CleanupSettings() []string { return []string{cleanupPolicy, deleteRetentionMs} }
+func CleanupSettings() []string {
+	return []string{cleanupPolicy, deleteRetentionMs, minCompactionLagMs}
+}
 
 // CleanupOf reads a SourceCleanup from the settings of the source's topic, which may be missing.
 func CleanupOf(settings map[string]string) SourceCleanup {
-	const longest = 100 * 365 * 24 * time.Hour                     // well within a Duration
-	ms, _ := strconv.ParseInt(settings[deleteRetentionMs], 10, 64) // 0 if the value is missing
+	const longest = 100 * 365 * 24 * time.Hour // well within a Duration
+	duration := func(name string) time.Duration {
+		ms, _ := strconv.ParseInt(settings[name], 10, 64) // 0 if the value is missing
+		return time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond
+	}
 	return SourceCleanup{
 		Compacts:        slices.Contains(policies(settings[cleanupPolicy]), "compact"),
-		DeleteRetention: time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond,
+		DeleteRetention: duration(deleteRetentionMs), MinLag: duration(minCompactionLagMs),
 	}
 }
 
@@ -56,29 +60,6 @@ type Suspicion struct {
 	// has trimmed, so they could not be. They go when the local log start follows the source's.
 	Unchecked bool
 	At        int64
-}
-
-// SuspicionOf returns the suspicion that the metadata stores for a partition.
-func SuspicionOf(p metadata.MirrorPartition) Suspicion {
-	if hasFailed(p) || p.Reason == "" {
-		return Suspicion{}
-	}
-	return Suspicion{Unchecked: p.Anew, At: p.At}
-}
-
-// StoreIn returns the state of a partition with the suspicion added. A failure leaves no room for
-// it, so the recovery of a partition whose keys are unchecked must copy all of it again.
-func (s Suspicion) StoreIn(p metadata.MirrorPartition) metadata.MirrorPartition {
-	p.Anew = p.Anew || s.Unchecked
-	switch {
-	case hasFailed(p):
-	case s.Unchecked:
-		p.At, p.Reason = s.At, uncheckedKeys
-	case s.At > 0:
-		p.At, p.Reason = s.At, "keys below offset "+strconv.FormatInt(s.At, 10)+" may have been deleted at the "+
-			"source, which trimmed its log before all of it was copied"
-	}
-	return p
 }
 
 const uncheckedKeys = "the source removed records before they were copied, and the keys have not been " +

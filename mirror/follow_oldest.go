@@ -32,6 +32,15 @@ func oldestRecordsOf(r CheckResponse, log LogState) oldestRecords {
 	return o
 }
 
+// addTo makes the recovery from a step's failure fetch the older records too, so that the user need
+// not recover twice.
+func (o oldestRecords) addTo(s Step) Step {
+	if f := s.Failure; f != nil && o.from < o.to {
+		f.Anew, f.Text = true, f.Text+"; it also has older records, so all are copied again"
+	}
+	return s
+}
+
 // lacking counts the offsets below the local log start that the copy should have, as far as the
 // source still has them.
 func (f *Follower) lacking() int64 { return max(0, f.oldest.to-max(f.oldest.from, f.source.start)) }

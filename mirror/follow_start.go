@@ -16,18 +16,6 @@ type PendingStart struct {
 	Since  time.Time
 }
 
-// StartRules say how a topic's log start follows the source's.
-type StartRules struct {
-	Follows bool          // false if retention.* is excluded from copying
-	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
-	// AdoptedAt is the source's log start when the partition was adopted. The start does not follow
-	// while the log has records below that offset, because no other copy of them is left.
-	AdoptedAt int64
-}
-
-// Apply reports whether the start of the log follows the source's now.
-func (r StartRules) Apply(log LogState) bool { return r.Follows && log.Start >= r.AdoptedAt }
-
 // Trim returns the offset to which the local log start may rise now, and the pending start that the
 // caller should store in place of pending. The delay counts only for a start that was stored.
 func (f *Follower) Trim(now time.Time, rules StartRules, pending PendingStart, log LogState) (int64, PendingStart) {

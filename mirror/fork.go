@@ -12,19 +12,6 @@ import (
 // trimmed away seems to end at the log start. So a cut-over and a failover store the offset, a
 // cluster reports it with its origins, and an adoption gives it to the partitions' leaders.
 
-// copiedTo returns, by partition, the offset up to which an ended copy was equal to its source, or
-// unknownEnd. After a failover from a source that still ran, a few more records may have arrived.
-// The list is empty after a failover by an earlier release.
-func copiedTo(t *metadata.MirrorTopic) (ends []int64) {
-	if t.Ends != nil || !t.State.Ended() {
-		return t.Ends
-	}
-	for _, p := range t.Partitions {
-		ends = append(ends, p.At)
-	}
-	return ends
-}
-
 // endAt returns a partition's entry in a result of copiedTo.
 func endAt(ends []int64, partition int) int64 {
 	switch {
@@ -41,14 +28,11 @@ func (t Target) failoverEnds(topic string, progress Progresses) (ends []metadata
 	mt, _ := t.Mirror.Topic(topic)
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := int32(0); exists && int(i) < len(local.Partitions); i++ {
-		end := metadata.MirrorPartition{Partition: i, At: unknownEnd}
+		end := int64(unknownEnd)
 		if p, reported := progress[PartitionName{topic, i}]; reported {
-			end.At = p.HighWatermark
+			end = forkOf(mt.Partition(i), p.HighWatermark)
 		}
-		if record := mt.Partition(i); record.Cause == metadata.MirrorDiverged {
-			end.At = min(end.At, record.At)
-		}
-		ends = append(ends, end)
+		ends = append(ends, endedAt(i, end))
 	}
 	return ends
 }

@@ -50,12 +50,29 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 		Advice: "after a rehearsal, delete them here and run `kctl mirror resume " + m.Name +
 			"`; to keep them as they are, add them to the mirror's " + TopicsExclude,
 	})
+	older := lackedOldest(m)
+	add(older > maxLag, Obstacle{
+		Reason: "only the source has " + humanize.Count(older, "older record"),
+		Advice: "`kctl mirror recover " + m.Name + "` empties their partitions here, and copies them again",
+	})
 	add(m.State == private.Stopping && !m.Copies(), Obstacle{Reason: "the topics are not open for writes yet"})
 	add(m.SourceError != "", Obstacle{Reason: "the source does not answer"})
 	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
 	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
 	add(m.OffsetsDue, Obstacle{Reason: "the offsets of groups are not copied yet"})
 	return all
+}
+
+// lackedOldest returns the part of the lag that lies below the copy's start; see Progress.Lacking.
+func lackedOldest(m private.Mirror) (offsets int64) {
+	for _, t := range m.Topics {
+		for _, p := range t.Partitions {
+			if p.Error != "" {
+				offsets += max(0, p.LagRecords-max(0, p.SourceEnd-p.HighWatermark))
+			}
+		}
+	}
+	return offsets
 }
 
 // LagObstacles is the part of Obstacles that a single topic or partition has too.

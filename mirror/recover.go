@@ -4,51 +4,63 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// Recover lets the failed partitions follow the source again. It truncates them to what they share
-// with the source, and copies again those that lack the source's oldest records. A topic that the
-// source has replaced is deleted and copied anew, so that it gets the new topic's id and loses the
-// offsets of its groups, as at the source. Recover refuses if it cannot say which records would be
-// lost, or if the source no longer has a topic.
-func (t Target) Recover(source []SourceTopic, progress Progresses) (a Action, failed error) {
-	var rewinds []metadata.CopyChange
-	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return t.needsRecovery(mt, source, progress) })
+// Recovery is what `kctl mirror recover` goes by.
+type Recovery struct {
+	Source       []SourceTopic // with their Starts
+	Progress     Progresses
+	DiscardOlder bool // the user gives up the older records that a partition cannot keep
+	Truncated    map[Truncation]Truncated
+}
+
+// Truncation asks for a partition's archive in the object store, Of, to be cut to the offsets from
+// Start up to End. The archive would otherwise bring back the records that a recovery removes.
+type Truncation struct {
+	metadata.PartitionID
+	Of         metadata.Pointer
+	Start, End int64
+}
+
+// Truncated is the shorter archive, or the reason why it could not be written.
+type Truncated struct {
+	Pointer metadata.Pointer
+	Err     error
+}
+
+// Recover lets the failed partitions follow the source again, and copies again those that lack the
+// source's oldest records; Recovery.discards says what that removes. A topic that the source has
+// replaced is deleted and copied anew, so that it gets the new topic's id and loses the offsets of
+// its groups, as at the source. If the result has Truncations, it changes nothing: the caller
+// carries them out, and asks again.
+func (t Target) Recover(r Recovery) (a Action, failed error) {
+	var rewinds []metadata.Command
+	topics := t.topicsWhere(func(mt *metadata.MirrorTopic) bool { return len(t.toRecover(mt, r)) > 0 })
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		local, _ := t.Image.TopicByID(mt.ID)
-		s, listed := FindTopic(source, mt.Name)
-		replaced := listed && s.Replaces(mt)
-		deletes := replaced && !controller.OwnedByRegistry(t.Image, mt.Name)
+		s, listed := FindTopic(r.Source, mt.Name)
+		deletes := listed && s.Replaces(mt) && !controller.OwnedByRegistry(t.Image, mt.Name)
 		if !listed || len(s.Epochs) < len(local.Partitions) && !deletes {
 			failed = refused("the source has no topic %s with %d partitions or more; keep the copy with "+
 				"`kctl mirror failover %s --topics %[1]s`, or delete it with `kctl topic delete %[1]s`",
 				mt.Name, len(local.Partitions), t.Mirror.Name)
 			return
 		}
-		for n := range local.Partitions {
-			archived := metadata.ArchivesOf(t.Image).Pointer(mt.ID, int32(n)).End
-			loss, lost, err := offsetsLostByRecovery(mt, int32(n), replaced, archived, progress)
-			failed = cmp.Or(failed, err)
-			if !lost {
-				continue
-			}
+		for _, n := range t.toRecover(mt, r) {
+			loss, err := r.discards(mt, n, s)
 			a.Answer.Losses = append(a.Answer.Losses, loss)
-			if deletes {
+			if failed = cmp.Or(failed, err); failed != nil || deletes {
 				continue
 			}
-			rewind := metadata.CopyChange{
-				TopicID: mt.ID, Partition: int32(n), Step: metadata.RewindCopy, LeaderEpoch: local.Partitions[n].LeaderEpoch,
-			}
-			if !loss.Anew {
-				rewind.To = loss.From
-			}
-			rewinds = append(rewinds, rewind)
-			mt.SetPartition(metadata.MirrorPartition{Partition: int32(n), Missed: mt.Partition(int32(n)).Missed})
+			commands, missing, err := t.rewind(local, loss, r)
+			rewinds, a.Truncations, failed = append(rewinds, commands...), append(a.Truncations, missing...), err
+			mt.SetPartition(metadata.MirrorPartition{Partition: n, Missed: mt.Partition(n).Missed})
 		}
 		if deletes {
 			a.Replace = append(a.Replace, local)
@@ -56,58 +68,60 @@ func (t Target) Recover(source []SourceTopic, progress Progresses) (a Action, fa
 			mt.SourceID = s.ID
 		}
 	})
-	a.Change, a.Answer.Topics = withCopyChanges(a.Change, rewinds), Names(topics)
+	a.Change.With, a.Answer.Topics = append(a.Change.With, rewinds...), Names(topics)
+	if len(a.Truncations) > 0 {
+		a.Change = metadata.AlterMirror{}
+	}
 	return a, failed
 }
 
-func (t Target) needsRecovery(mt *metadata.MirrorTopic, source []SourceTopic, progress Progresses) bool {
+// toRecover lists the partitions of a topic that need a recovery.
+func (t Target) toRecover(mt *metadata.MirrorTopic, r Recovery) (partitions []int32) {
 	local, exists := t.Image.TopicByID(mt.ID)
 	if !exists || mt.State.Ended() {
-		return false
+		return nil
 	}
-	for n := range local.Partitions {
-		if mustCopyAgain(mt, progress[PartitionName{mt.Name, int32(n)}]) {
-			return true
+	s, listed := FindTopic(r.Source, mt.Name)
+	for n := range int32(len(local.Partitions)) {
+		if listed && s.Replaces(mt) || hasFailed(mt.Partition(n)) || r.Progress[PartitionName{mt.Name, n}].Lacking > 0 {
+			partitions = append(partitions, n)
 		}
 	}
-	s, listed := FindTopic(source, mt.Name)
-	return listed && s.Replaces(mt) || slices.ContainsFunc(mt.Partitions, hasFailed)
+	return partitions
 }
 
-// mustCopyAgain reports whether a partition lacks older records that CheckAdoptions will not bring.
-func mustCopyAgain(t *metadata.MirrorTopic, p Progress) bool {
-	return p.Lacking > 0 && (t.Adopted.Millis == 0 || t.Adopted.Checked)
-}
-
-func hasFailed(p metadata.MirrorPartition) bool { return p.Cause != 0 }
-
-// offsetsLostByRecovery returns the offsets that a recovery removes from a partition. The whole
-// partition is copied again if the topic was replaced at the source, or if some of those offsets
-// are in the archive. archived is the offset at which the partition's archive ends.
-func offsetsLostByRecovery(t *metadata.MirrorTopic, partition int32, replaced bool, archived int64, progress Progresses,
-) (loss private.MirrorLoss, lost bool, err error) {
-	record := t.Partition(partition)
-	p, reported := progress[PartitionName{t.Name, partition}]
-	if !hasFailed(record) && !replaced {
-		return private.MirrorLoss{
-			Topic: t.Name, Partition: partition, LagRecords: -1, From: p.Start, To: p.End, Anew: true,
-			Reason: "the source has these records and older ones, so all are copied again",
-		}, mustCopyAgain(t, p), nil
+// rewind returns the commands that remove a loss from a partition's log and archive, or else the
+// truncation that they need first.
+func (t Target) rewind(local *metadata.Topic, loss private.MirrorLoss, r Recovery,
+) (commands []metadata.Command, missing []Truncation, _ error) {
+	id, archives := metadata.PartitionID{Topic: local.ID, Partition: loss.Partition}, metadata.ArchivesOf(t.Image)
+	epoch, old := local.Partitions[id.Partition].LeaderEpoch, archives.Pointer(id.Topic, id.Partition)
+	cut := Truncation{PartitionID: id, Of: old}
+	if !loss.Anew {
+		cut.Start, cut.End = max(old.Start, r.Progress[PartitionName{local.Name, id.Partition}].Start), loss.From
 	}
-	if !reported {
-		return loss, false, refused("the leader of %s-%d does not answer, so the loss is unknown", t.Name, partition)
+	tiered := strings.EqualFold(t.Image.Configs(topicResource(local.Name))["remote.storage.enable"], "true")
+	switch shorter, tried := r.Truncated[cut]; {
+	case cut.End <= cut.Start || cut.End >= old.End: // RewindCopy drops all of the archive, or none
+	case !tried:
+		return nil, []Truncation{cut}, nil
+	case shorter.Err == nil:
+		// A commit cannot lower the archive's end, and an adoption has no precondition. So the commit
+		// only checks that the archive has not changed. The adoption raises the leader epoch.
+		generation := archives.Claim().Generation
+		commands = append(commands, metadata.CommitArchives{Generation: generation, Entries: []metadata.ArchiveCommit{
+			{PartitionID: id, LeaderEpoch: epoch, Previous: old.Committed, Pointer: old},
+		}}, metadata.AdoptArchives{Generation: generation, Entries: []metadata.ArchiveAdoption{
+			{PartitionID: id, Pointer: shorter.Pointer},
+		}})
+		epoch++
+	case tiered: // any other partition has all records on its disks, and uploads them again
+		return nil, nil, refused("nothing was removed, because %s-%d needs the object store to keep %s: %v",
+			local.Name, id.Partition, humanize.Count(cut.End-cut.Start, "older offset"), shorter.Err)
 	}
-	loss = private.MirrorLoss{
-		Topic: t.Name, Partition: partition, LagRecords: -1, From: min(record.At, p.End), To: p.End, Reason: record.Reason,
-		Anew: record.Anew || replaced || record.Cause == metadata.MirrorMissedDelete || record.At <= p.Start,
-	}
-	if loss.Anew = loss.Anew || loss.From < archived; loss.Anew {
-		loss.From = p.Start
-	}
-	if replaced {
-		loss.Reason = "the source's topic has another id"
-	}
-	return loss, true, nil
+	return append(commands, metadata.AlterCopies{Changes: []metadata.CopyChange{
+		{TopicID: id.Topic, Partition: id.Partition, Step: metadata.RewindCopy, LeaderEpoch: epoch, To: cut.End},
+	}}), nil, nil
 }
 
 // LocalChoices returns what the new copy of a replaced topic takes over from the local topic.

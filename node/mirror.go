@@ -2,10 +2,14 @@ package node
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/control"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/mirror/link/fetcher"
@@ -36,6 +40,7 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 	m.Service = control.New(control.Options{
 		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers,
 		Extras: m.extras, Progress: m.fetchers.Progress, Wall: n.o.Wall, Logger: n.log, Failures: n.failures,
+		Truncate: n.truncateArchive,
 	})
 	n.registry.MustRegister(gauges.Collector(func(ctx context.Context) []private.Mirror {
 		if n.phase.Load() != nil || !n.quorum.IsLeader() {
@@ -44,6 +49,13 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 		return m.Status(ctx, private.MirrorsRequest{}).Mirrors
 	}))
 	return m
+}
+
+func (n *Node) truncateArchive(ctx context.Context, im *metadata.Image, t mirror.Truncation) (metadata.Pointer, error) {
+	if n.archive.store == nil {
+		return metadata.Pointer{}, fmt.Errorf("broker %d has no karst.store", n.id)
+	}
+	return stored.Truncate(ctx, n.archive.store, im, t.PartitionID, archive.Range{Start: t.Start, End: t.End})
 }
 
 func (m mirrors) start(parts *stages) {

@@ -2,8 +2,6 @@ package stored
 
 import (
 	"context"
-	"errors"
-	"io"
 	"math"
 	"slices"
 
@@ -31,7 +29,7 @@ func (s *salvage) rebuildState(ctx context.Context, c *archive.Catalog, pieces [
 		if !s.exists(p) {
 			continue
 		}
-		if err := r.read(ctx, s.at.Open(&archive.Catalog{Pieces: []archive.Piece{p}}, r.end)); Gone(err) {
+		if err := s.at.OpenPiece(p, r.end).Each(ctx, p.End, r.apply); Gone(err) {
 			delete(s.sizes, p.Name)
 		} else if err != nil {
 			return err
@@ -65,20 +63,11 @@ type replay struct {
 	end       int64
 }
 
-func (r *replay) read(ctx context.Context, cursor *Cursor) error {
-	for {
-		batches, err := cursor.Next(ctx)
-		if errors.Is(err, io.EOF) {
-			return nil
-		} else if err != nil {
-			return err
-		}
-		for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
-			r.noteEpoch(b.LeaderEpoch(), b.BaseOffset())
-			r.producers.Replay(b, 0)
-			r.end = b.NextOffset()
-		}
-	}
+func (r *replay) apply(b batch.Batch) error {
+	r.noteEpoch(b.LeaderEpoch(), b.BaseOffset())
+	r.producers.Replay(b, 0)
+	r.end = b.NextOffset()
+	return nil
 }
 
 func (r *replay) firstUndecided() int64 {

@@ -1,5 +1,5 @@
-// Package stored reads a store's owner, catalogs and pieces, and rebuilds lost catalogs. It
-// verifies every checksum, caches nothing, and waits for each request. Damage is an
+// Package stored reads a store's owner, catalogs and pieces, rebuilds lost catalogs, and truncates
+// archives. It verifies every checksum, caches nothing, and waits for each request. Damage is an
 // *archive.DamageError.
 package stored
 
@@ -87,7 +87,7 @@ func (p Partition) Blocks(ctx context.Context, piece archive.Piece, blocks []arc
 
 // Check reads and verifies all batches of a piece, one block at a time.
 func (p Partition) Check(ctx context.Context, piece archive.Piece) (err error) {
-	cursor := p.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, piece.Start)
+	cursor := p.OpenPiece(piece, piece.Start)
 	for cursor.RangeBytes = archive.BlockBytes; err == nil; {
 		_, err = cursor.Next(ctx)
 	}
@@ -151,6 +151,30 @@ type Cursor struct {
 // there is a gap. It makes no request.
 func (p Partition) Open(c *archive.Catalog, from int64) *Cursor {
 	return &Cursor{RangeBytes: 4 << 20, of: p, pieces: c.Pieces[c.Find(from):], from: from}
+}
+
+// OpenPiece is Open for a single piece.
+func (p Partition) OpenPiece(piece archive.Piece, from int64) *Cursor {
+	return p.Open(&archive.Catalog{Pieces: []archive.Piece{piece}}, from)
+}
+
+// Each calls do for the remaining batches that lie below the offset end, until it fails.
+func (c *Cursor) Each(ctx context.Context, end int64, do func(batch.Batch) error) error {
+	for len(c.pieces) > 0 && c.pieces[0].Start < end {
+		batches, err := c.Next(ctx)
+		if err != nil {
+			return err
+		}
+		for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+			if b.NextOffset() > end {
+				return nil
+			}
+			if err := do(b); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
 }
 
 // Next returns one or more whole batches, which are valid until the next call, or io.EOF. After any

@@ -24,8 +24,8 @@ type Adoption struct {
 	// Declined are the source's settings at that time that the topic has not taken, sorted by
 	// name. Each is ignored for as long as the source keeps that value.
 	Declined []PendingSetting
-	// Checked is set once every partition has been compared with the source, and those that lacked
-	// older records have been rewound.
+	// Checked is set once every partition has been compared with the source, and is known to agree
+	// with it.
 	Checked bool
 	// ACLsCompared and QuotasCompared are set once the mirror has compared this cluster's rules of
 	// that kind with the source's, and has taken over those that it follows from then on.

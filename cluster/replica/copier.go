@@ -196,6 +196,32 @@ func (c Copier) BatchAt(offset int64) (batch.Batch, error) {
 // LastAppend returns when this replica last wrote a batch, also before a restart; zero if unknown.
 func (c Copier) LastAppend() time.Time { return c.p.log.LastAppend() }
 
+// HeldCompaction stands for the committed records that a replica had at one moment. A copying
+// partition compacts only the records that its mirror has released.
+type HeldCompaction struct {
+	MinLag time.Duration // min.compaction.lag.ms
+	p      *Partition
+	rewind metadata.Rewind
+	end    int64
+}
+
+// HeldCompaction returns false if all committed records are released. It works on followers too.
+func (c Copier) HeldCompaction() (HeldCompaction, bool) {
+	p, r := c.p, c.p.role.Load()
+	if r.err != nil {
+		return HeldCompaction{}, false
+	}
+	h := HeldCompaction{p.Settings().Log.MinCompactionLag, p, r.meta.Rewind, p.log.HighWatermark()}
+	return h, h.end > p.log.Compactor().Released()
+}
+
+// Release lets the replica compact the records, unless a rewind has replaced them.
+func (h HeldCompaction) Release() {
+	if h.p.role.Load().meta.Rewind == h.rewind {
+		h.p.log.Compactor().Release(h.end)
+	}
+}
+
 // Foreign reports whether the log's offsets and transactions still belong to the source of the
 // copy.
 func (c Copier) Foreign() bool { return c.p.role.Load().meta.Copying.Foreign() }
@@ -230,7 +256,7 @@ func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold
 	if c.Foreign() {
-		config.KeepProducersBelow = c.LocalIDsBelow
+		config.Copied, config.KeepProducersBelow = true, c.LocalIDsBelow
 	}
 	return config
 }

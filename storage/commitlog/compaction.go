@@ -32,6 +32,7 @@ type Compactor struct {
 	failure   atomic.Pointer[error] // why the last pass failed
 	keyMapEnd atomic.Int64          // the latest compaction drops records whose key recurs below this offset
 	pauses    atomic.Int32          // number of Pause calls that are not resumed yet
+	released  atomic.Int64          // see Release
 }
 
 // Compactor returns the log's compactor.
@@ -56,6 +57,13 @@ func (cp *Compactor) Pause() (resume func(), ok bool) {
 	cp.pauses.Add(1)
 	return func() { cp.pauses.Add(-1) }, true
 }
+
+// Release lets a log with Config.Copied compact the records below an offset. That holds until the
+// log is closed, or truncated below the offset.
+func (cp *Compactor) Release(below int64) { cp.released.Store(min(below, cp.end.Load())) }
+
+// Released returns the offset of Release, or 0.
+func (cp *Compactor) Released() int64 { return cp.released.Load() }
 
 // Reach returns how far compaction has reached, including a pass that is still running. Below that
 // offset the log may lack tombstones, and records that later records have replaced. The log must be
@@ -193,6 +201,9 @@ func (cp *Compactor) cleanable(now time.Time) (cleanableRange, error) {
 		limit = -1
 	} else if config.Archive.Exists {
 		limit = min(limit, config.Archive.End)
+	}
+	if cp.config.Load().Copied {
+		limit = min(limit, cp.Released())
 	}
 	minLag := cp.config.Load().MinCompactionLag.Milliseconds()
 	for c.n+1 < len(c.segs) && c.segs[c.n+1].base <= limit {

@@ -33,9 +33,10 @@ type Config struct {
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
 	MaxProducers       int           // the most producers per log; beyond it, the longest idle are dropped
 
-	// Hold and KeepProducersBelow are no topic settings. They come from the state of a partition
+	// The next three fields are no topic settings. They come from the state of a partition
 	// that copies its records from another cluster or from a backup.
 	Hold               bool  // neither retention nor compaction removes anything
+	Copied             bool  // compaction stops at Compactor.Released
 	KeepProducersBelow int64 // producers with a lower id do not expire
 
 	Archive Archive

@@ -226,6 +226,7 @@ func (t *truncator) lowerOffsets(end int64) {
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
 	t.retention.compactor.keyMapEnd.Store(t.cleaned.Load())
+	t.retention.compactor.Release(min(t.retention.compactor.Released(), end))
 	t.reader.hints.forget()
 }
 

@@ -1,7 +1,11 @@
 package archive_test
 
 import (
+	"errors"
+	"fmt"
 	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
@@ -17,17 +21,72 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 		karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
 	source.CreateTopic("t", 1)
 	source.fill("t", 0, 0, 10)
-	s.Eventually(func() error {
-		from := inproc.Settings("bootstrap.servers=" + source.Addresses()[0])
-		q := private.CreateMirrorRequest{Name: "m", Settings: from}
-		plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, q)
-		s.Must(err)
-		return plan.Err()
-	})
+	s.mirror(source)
 	s.checkFilled("t", 0, 0, 10)
 	s.Alter("t", tiered, keepsNone)
 	s.awaitTiered("t", 0, 10)
 	s.Brokers[0].Restart()
 	source.fill("t", 0, 10, 20)
 	s.checkFilled("t", 0, 0, 20)
+}
+
+// mirror creates the mirror m.
+func (s *site) mirror(source *site, pairs ...string) {
+	s.T.Helper()
+	from := inproc.Settings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
+	s.Eventually(func() error {
+		plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, private.CreateMirrorRequest{Name: "m", Settings: from})
+		return errors.Join(err, plan.Err())
+	})
+}
+
+// changeMirror repeats an action on the mirror m until it affects a partition.
+func (s *site) changeMirror(action private.MirrorAction) (a private.MirrorChanged) {
+	s.T.Helper()
+	s.Eventually(func() (err error) {
+		a, err = private.ChangeMirror.Call(s.Ctx(), s.Client, private.ChangeMirrorRequest{Name: "m", Action: action})
+		if err != nil || len(a.Losses) == 0 {
+			return errors.Join(err, fmt.Errorf("%s: %+v", action, a))
+		}
+		return nil
+	})
+	return a
+}
+
+func TestReturnKeepsTheArchivedHistory(t *testing.T) {
+	testkit.SlowParallel(t)
+	for name, settings := range map[string][]string{"tiered": {tiered, keepsNone}, "backed up": nil} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			main := startSiteOn(t, directory(t), 3, restorable(karsttest.OnDisk(t.TempDir()))...)
+			standby := startSiteOn(t, nil, 1)
+			main.awaitOwner()
+			main.CreateTopic("t", 1, "karst.backup=false") // so that the fork comes to lie within a piece
+			main.fill("t", 0, 0, 52)
+			standby.mirror(main)
+			standby.awaitOffset("t", 0, logEnd, 52)
+			standby.changeMirror(private.MirrorFailover)
+			main.Produce("t", 0, "never copied")
+			main.Alter("t", append(settings, "karst.backup=true")...)
+			if main.awaitArchived("t", 0, 53); settings != nil {
+				main.awaitTiered("t", 0, 53)
+			}
+			standby.fill("t", 0, 52, 60)
+			trimmed, err := standby.Admin.DeleteRecords(standby.Ctx(), kadm.Offsets{"t": {0: {Topic: "t", At: 50}}})
+			standby.Must(errors.Join(err, trimmed.Error()))
+
+			main.mirror(standby)
+			if l := main.changeMirror(private.MirrorRecover).Losses[0]; l.From != 52 || l.To != 53 || l.Anew {
+				t.Fatalf("the recovery removes %+v", l)
+			}
+			main.awaitArchived("t", 0, 60)
+			for _, b := range main.Brokers {
+				b.Restart()
+				main.checkFilled("t", 0, 0, 60)
+			}
+			main.completePoint()
+			main.restore(private.RestoreRequest{Topic: "t", As: "restored"})
+			main.checkFilled("restored", 0, 0, 60)
+		})
+	}
 }

@@ -1,10 +1,14 @@
 package mirror_test
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
@@ -124,4 +128,38 @@ func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
 	}
 	local.awaitEnd("old", "ended", 0, 5)
 	local.wantRecords("ended", 0, "0:before", "3:second")
+}
+
+func TestCopyCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
+	testkit.SlowParallel(t)
+	source := startSite(t, 1, inproc.Options("log.cleaner.backoff.ms=3600000")...)
+	local := startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000")...)
+	for _, topic := range []string{"kept", "compacted"} {
+		source.CreateTopic(topic, 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
+	}
+	local.create("old", source)
+	local.awaitEnd("old", "kept", 0, 0)
+	source.Alter("kept", "cleanup.policy=delete")
+	for _, topic := range []string{"kept", "compacted"} {
+		for i, key := range []string{"k", "k", "k", "end"} { // the timestamps give each record a segment
+			r := &kgo.Record{Topic: topic, Key: []byte(key), Value: []byte("v")}
+			r.Timestamp = time.Now().Add(time.Duration(i) * time.Second)
+			source.Must(source.Client.ProduceSync(source.Ctx(), r).FirstErr())
+			local.awaitEnd("old", topic, 0, r.Offset+1)
+		}
+	}
+	local.Eventually(func() error {
+		dirs, err := local.Admin.DescribeAllLogDirs(local.Ctx(), nil)
+		sizes := map[string][]int64{}
+		dirs.Each(func(d kadm.DescribedLogDir) {
+			d.Topics.Each(func(p kadm.DescribedLogDirPartition) { sizes[p.Topic] = append(sizes[p.Topic], p.Size) })
+		})
+		if len(sizes["kept"]) != 3 || slices.Max(sizes["compacted"]) >= slices.Min(sizes["kept"]) {
+			return errors.Join(err, fmt.Errorf("the replicas have the sizes %v", sizes))
+		}
+		return nil
+	})
+	if got := local.keysBelow("kept"); got != "k k k" {
+		t.Errorf("the copy has the keys %q", got)
+	}
 }

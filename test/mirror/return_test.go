@@ -43,6 +43,9 @@ func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
 	standby.end("main", private.MirrorFailover, "")
 
 	main.create("standby", standby)
+	main.await("standby", "the older records", func(m private.Mirror) bool { return m.LagRecords == 4 })
+	main.awaitOffsets("part", 1, 3)
+	main.change("standby", private.MirrorRecover)
 	main.await("standby", "no lag", func(m private.Mirror) bool { return m.LagRecords == 0 })
 	main.wantRecords("all", 0, "0:a", "1:b", "2:c")
 	main.end("standby", private.MirrorCutover, "")

@@ -58,6 +58,7 @@ func (s *source) loadStarts(ctx context.Context, im *metadata.Image, topics []mi
 	}), earliest, readUncommitted)
 	for i := range topics {
 		t := &topics[i]
+		t.Starts = nil
 		for n := range t.Epochs {
 			start, ok := starts[mirror.PartitionName{Topic: t.Name, Partition: int32(n)}]
 			if !ok {

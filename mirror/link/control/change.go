@@ -167,19 +167,31 @@ func (s *Service) recoverFailed(ctx context.Context, q private.ChangeMirrorReque
 	}
 	defer source.client.Close()
 	progress, unsettled := s.settledProgress(ctx, q, nil)
+	source.loadStarts(ctx, whole.Image, found.topics)
+	r := mirror.Recovery{
+		Source: found.topics, Progress: progress, DiscardOlder: q.Deletions == private.DeleteAll,
+		Truncated: map[mirror.Truncation]mirror.Truncated{},
+	}
 	var target mirror.Target
-	var replace []*metadata.Topic
-	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
-		a, err := t.Recover(found.topics, progress)
-		target, replace = t, a.Replace
-		return a, err
-	})
+	var action mirror.Action
+	decide := func(t mirror.Target) (_ mirror.Action, err error) {
+		target = t
+		action, err = t.Recover(r)
+		return action, err
+	}
+	answer, err := s.decideAndPropose(ctx, q, decide)
+	for err == nil && !q.DryRun && len(action.Truncations) > 0 { // an upload can make another round necessary
+		if err := s.truncations.await(ctx, target.Image, action.Truncations, r.Truncated); err != nil {
+			return private.MirrorChanged{}, err
+		}
+		answer, err = s.decideAndPropose(ctx, q, decide)
+	}
 	answer.Notes = append(answer.Notes, unsettled...)
 	if err != nil || q.DryRun || len(answer.Losses) == 0 {
 		return answer, err
 	}
-	if len(replace) > 0 {
-		if err := s.replaceTopics(ctx, target, replace); err != nil {
+	if len(action.Replace) > 0 {
+		if err := s.replaceTopics(ctx, target, action.Replace); err != nil {
 			return answer, err
 		}
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
@@ -37,6 +38,8 @@ type Options struct {
 	Extras   *extras.Service
 	// Progress reports the partitions of a mirror that this broker leads.
 	Progress func(mirror string) []mirror.Progress
+	// Truncate writes a shorter archive into the object store.
+	Truncate func(context.Context, *metadata.Image, mirror.Truncation) (metadata.Pointer, error)
 	Wall     func() time.Time
 	Logger   *slog.Logger
 	Failures *failing.Tracker
@@ -45,8 +48,9 @@ type Options struct {
 // Service serves the requests for mirrors on one broker, and runs their pollers while that broker
 // is the controller. Without a mirror it only waits for changes of the metadata.
 type Service struct {
-	o  Options
-	mu struct {
+	o           Options
+	truncations truncations
+	mu          struct {
 		sync.Mutex
 		pollers map[string]*poller // by the mirror's name; only Run changes the map
 	}
@@ -55,6 +59,8 @@ type Service struct {
 // New returns a Service that polls no source until Run is called.
 func New(o Options) *Service {
 	s := &Service{o: o}
+	s.truncations = truncations{write: o.Truncate, tasks: tasks.New(), slots: make(tasks.Semaphore, parallelTruncations)}
+	s.truncations.mu.jobs = map[mirror.Truncation]*truncation{}
 	s.mu.pollers = map[string]*poller{}
 	return s
 }
@@ -63,6 +69,7 @@ func New(o Options) *Service {
 func (s *Service) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
+	all.Go(func() { _ = s.truncations.tasks.Run(ctx) }) // it ends only with ctx
 	changed := make(chan struct{}, 1)
 	sub := s.o.Quorum.Subscribe()
 	defer sub.Close()

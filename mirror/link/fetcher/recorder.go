@@ -119,19 +119,7 @@ func stateToStore(index int32, pending mirror.PendingStart, missed int64, f *mir
 	if pending.Offset > 0 {
 		record.PendingStart, record.PendingSinceMillis = pending.Offset, pending.Since.UnixMilli()
 	}
-	if f == nil {
-		return record
-	}
-	record.At, record.Anew, record.Reason = f.At, f.Anew, f.Text
-	switch f.Reason {
-	case mirror.Diverged:
-		record.Cause = metadata.MirrorDiverged
-	case mirror.SourceDeleted:
-		record.Cause = metadata.MirrorTopicGone
-	case mirror.TombstonesMissed:
-		record.Cause = metadata.MirrorMissedDelete
-	}
-	return record
+	return f.StoreIn(record)
 }
 
 func (r *recorder) propose(ctx context.Context, reports []metadata.MirrorReport) {

@@ -14,6 +14,7 @@
 //	session*.go   checks the local logs against the source, fetches, and watches its end offsets
 //	recorder.go   moves log starts, and stores failures in the metadata
 //	comparer.go   compares the keys with the source's after a gap
+//	compaction.go lets leaders and followers compact what the source compacts
 //	partition.go  one partition's state
 package fetcher
 
@@ -92,7 +93,7 @@ func (s *Set) Run(ctx context.Context) error {
 	}
 }
 
-// applyImage keeps one running source for each mirror of which this broker leads a partition. It
+// applyImage keeps one running source for each mirror that has servedTopics on this broker. It
 // restarts the source of a mirror whose settings have changed.
 func (s *Set) applyImage(ctx context.Context, im *metadata.Image) {
 	s.settings = config.MirrorOf(s.o.Replicas.Layers(im, ""))
@@ -105,7 +106,7 @@ func (s *Set) applyImage(ctx context.Context, im *metadata.Image) {
 		}
 	}
 	for m := range mirrors.All() {
-		topics, src := s.ledTopics(im, m), s.mu.sources[m.Name]
+		topics, src := s.servedTopics(im, m), s.mu.sources[m.Name]
 		switch {
 		case len(topics) > 0 && src == nil:
 			src = newSource(s, m)
@@ -130,11 +131,11 @@ func (s *Set) stop(name string) {
 	src.stop()
 }
 
-// ledTopics returns the mirror's topics that have a partition which this broker leads and copies.
-func (s *Set) ledTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
+// servedTopics returns the mirror's topics of which this broker leads or compacts a partition.
+func (s *Set) servedTopics(im *metadata.Image, m *metadata.Mirror) (topics []topicView) {
 	for mt := range m.Topics() {
 		t, ok := im.TopicByID(mt.ID)
-		if ok && !mt.State.Ended() && slices.ContainsFunc(t.Partitions, s.leadsCopy) {
+		if ok && !mt.State.Ended() && (slices.ContainsFunc(t.Partitions, s.leadsCopy) || s.compactedReplicas(t) != nil) {
 			fetches := m.State != metadata.MirrorPaused && mt.State.Fetches()
 			topics = append(topics, topicView{local: t, mirrored: mt, fetches: fetches})
 		}

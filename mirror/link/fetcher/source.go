@@ -38,6 +38,7 @@ type source struct {
 	rawSettings  map[string]string // the mirror's settings as the metadata stores them
 	settings     config.Mirror     // the broker's settings; only those fixed at startup are used
 	followsStart bool
+	filters      mirror.Settings
 	logger       *slog.Logger
 
 	router     *router
@@ -90,7 +91,7 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	s.followsStart = filters.FollowsStart()
+	s.filters, s.followsStart = filters, filters.FollowsStart()
 	plain, err := dial.Open(s.settings.Key, s.rawSettings)
 	if err != nil {
 		return err
@@ -124,6 +125,7 @@ func (s *source) start(ctx context.Context) {
 		s.running.Go(func() { s.router.run(ctx) })
 		s.running.Go(func() { s.recorder.run(ctx) })
 		s.running.Go(func() { s.comparer.run(ctx) })
+		s.running.Go(func() { s.releaseCompaction(ctx) })
 	}
 }
 

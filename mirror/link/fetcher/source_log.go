@@ -84,7 +84,11 @@ func (s *session) askCleanup(ctx context.Context, due []*entry) (map[string]mirr
 	for same := range byTopic(due) {
 		topics = append(topics, same[0].key.topic)
 	}
-	read, err := remote.Settings(ctx, s.broker(), kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
+	return readCleanup(ctx, s.broker(), topics)
+}
+
+func readCleanup(ctx context.Context, from kmsg.Requestor, topics []string) (map[string]mirror.SourceCleanup, error) {
+	read, err := remote.Settings(ctx, from, kmsg.ConfigResourceTypeTopic, topics, mirror.CleanupSettings()...)
 	cleanup := make(map[string]mirror.SourceCleanup, len(read))
 	for topic, settings := range read {
 		values := map[string]string{}

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -150,13 +151,17 @@ func recoverCommand(s *ui.Session) *cli.Command {
 			"these may be the last copy. Save them with `kctl consume` first, or keep them with `kctl mirror "+
 			"failover`.",
 			"kctl mirror recover old --dry-run", "kctl mirror recover old --topics clicks"),
-		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag()},
-			output.Flags(), admin.Flags()),
+		Flags: cmdline.FlagSet([]cli.Flag{topicsFlag(), &cli.BoolFlag{
+			Name: "discard-older", Usage: "copy a partition anew even if it has older records than the source",
+		}}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, changeAction(private.MirrorRecover, recoverPartitions)),
 	})
 }
 
 func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error) {
+	if c.Bool("discard-older") {
+		ch.q.Deletions = private.DeleteAll
+	}
 	planned, err := ch.preview(c)
 	if err != nil {
 		return nil, err
@@ -203,5 +208,6 @@ func recoverPartitions(s *ui.Session, c *cli.Context, ch change) ([]loss, error)
 }
 
 func sameLoss(a, b private.MirrorLoss) bool {
-	return a.Topic == b.Topic && a.Partition == b.Partition && a.From == b.From && a.To == b.To && a.Anew == b.Anew
+	return a.Topic == b.Topic && a.Partition == b.Partition && a.Anew == b.Anew &&
+		(a.From == b.From && a.To == b.To || mirror.LosesNothing(b))
 }

@@ -1,0 +1,116 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// This file decides what a copy may discard. By itself, a copy discards only what the source's
+// users have told the source to discard. Any other record that the source cannot give again goes
+// only after a plan has counted it, and the user has agreed.
+//
+//	adoption    discards nothing, and its older records outlast the source's trims (StartRules).
+//	compaction  reaches only the records that the source is known to compact too (MayCompact).
+//	cut-over    applies the source's pending deletions, with the user's consent (CheckDeletions).
+//	recovery    removes what follows the fork. The older records that only this cluster has need a
+//	            consent of their own (Recovery.discards).
+
+// StartRules say how a topic's log start follows the source's.
+type StartRules struct {
+	Follows bool          // false if retention.* is excluded from copying
+	Delay   time.Duration // karst.mirror.delete.delay.ms, or 0 during a cut-over
+	// AdoptedAt is the source's log start when the partition was adopted. The start does not follow
+	// while the log has records below that offset, because no other copy of them is left.
+	AdoptedAt int64
+}
+
+// Apply reports whether the start of the log follows the source's now.
+func (r StartRules) Apply(log LogState) bool { return r.Follows && log.Start >= r.AdoptedAt }
+
+// MayCompact reports whether a replica may compact the records that it had before source was read
+// from the source. Records arrive at once and settings later, so the local cleanup.policy alone may
+// be one that the source has given up. minLag is the local min.compaction.lag.ms. A setting that is
+// not copied is the user's own choice.
+func (s Settings) MayCompact(source SourceCleanup, minLag time.Duration) bool {
+	return !s.Properties.Match(cleanupPolicy) ||
+		source.Compacts && (source.MinLag <= minLag || !s.Properties.Match(minCompactionLagMs))
+}
+
+// empties reports whether the pending log start leaves no record, although the retention would.
+func (p Progress) empties() bool { return p.Unexpired > 0 && p.PendingStart >= max(p.End, p.SourceEnd) }
+
+// CheckDeletions returns what a cut-over stores about the user's choice, or the reason why the
+// choice does not cover the deletions. A cluster that keeps no origins can store only the choice to
+// keep the records, so there the consent to empty a partition is checked only here.
+func (t Target) CheckDeletions(choice private.DeletionsChoice, deletions []private.MirrorDeletion,
+) (metadata.CutoverDeletions, error) {
+	emptied := slices.IndexFunc(deletions, func(d private.MirrorDeletion) bool {
+		return d.Empties && !IsRepartitionTopic(d.Topic)
+	})
+	switch {
+	case choice == private.DeleteNothing:
+		return metadata.DeleteNothing, nil
+	case choice == private.DeleteAll:
+		return metadata.DeleteAll, nil
+	case choice != private.DeleteAfterAsking && choice != private.DeleteUnlessEmpty:
+		return 0, badRequest("a cut-over has no choice %q for deletions", choice)
+	case emptied >= 0:
+		return 0, refused("%s-%d: %s", deletions[emptied].Topic, deletions[emptied].Partition, wouldEmpty)
+	case choice == private.DeleteAfterAsking && len(deletions) > 0:
+		return 0, refused("the cut-over would delete records, which needs a confirmation")
+	case KeepsOrigins(t.Image):
+		return metadata.DeleteUnlessEmpty, nil
+	}
+	return metadata.DeleteAll, nil
+}
+
+const wouldEmpty = "the source has deleted all of its records, and the cut-over would delete them here too; " +
+	"give --keep-records to keep them, or --yes"
+
+// olderAtSource is the reason of a recovery that only fetches older records.
+const olderAtSource = "the source has these records and older ones, so all are copied again"
+
+// LosesNothing reports whether the source gives again all that a recovery removes from a partition.
+// Such a partition still follows the source, so its offsets move while the user decides.
+func LosesNothing(l private.MirrorLoss) bool { return l.Reason == olderAtSource }
+
+// discards returns the offsets that a recovery removes from a partition, or why it must not.
+func (r Recovery) discards(t *metadata.MirrorTopic, partition int32, source *SourceTopic) (private.MirrorLoss, error) {
+	record, name := t.Partition(partition), fmt.Sprintf("%s-%d", t.Name, partition)
+	p, reported := r.Progress[PartitionName{t.Name, partition}]
+	loss := private.MirrorLoss{
+		Topic: t.Name, Partition: partition, LagRecords: -1, From: p.Start, To: p.End, Anew: true, Reason: record.Reason,
+	}
+	fork := forkOf(record, p.End)
+	switch {
+	case !reported:
+		return loss, refused("the leader of %s does not answer, so the loss is unknown", name)
+	case source.Replaces(t):
+		loss.Reason = "the source's topic has another id"
+		return loss, nil
+	case !hasFailed(record):
+		loss.Reason = olderAtSource
+	case record.Cause == metadata.MirrorDiverged && !record.Anew && fork > p.Start:
+		loss.From, loss.Anew = fork, false
+		return loss, nil
+	}
+	if int(partition) >= len(source.Starts) {
+		return loss, refused("the source does not report where %s starts, so the loss is unknown", name)
+	}
+	older := min(fork, source.Starts[partition]) - p.Start
+	if older <= 0 {
+		return loss, nil
+	}
+	lost := fmt.Sprintf("%s from %d on that the source no longer has", humanize.Count(older, "older offset"), p.Start)
+	if !r.DiscardOlder {
+		return loss, refused("%s can only be copied anew, which would also discard %s; save the records with `kctl "+
+			"consume` and add --discard-older, or leave the topic out with --topics", name, lost)
+	}
+	loss.Reason += "; this also discards " + lost
+	return loss, nil
+}
