@@ -100,12 +100,13 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 	for _, r := range p.source.Origins.Rules {
 		recorded.add(r.Record)
 		followsHere := r.Running || recordIsCurrent && p.made.has[r.Record]
-		if adopting || followsHere && p.scope.KeepsOrigins {
+		newerThanBackup := p.source.Origins.Restored && !hasKey(p.here, r.Record)
+		if adopting && !newerThanBackup || followsHere && p.scope.KeepsOrigins {
 			cameFromHere.add(r.Record)
 		}
 	}
 	if adopting {
-		for _, r := range p.atSource.list {
+		for _, r := range slices.Concat(p.atSource.list, p.restoredRules(k)) {
 			take(r)
 		}
 	}

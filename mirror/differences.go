@@ -129,6 +129,7 @@ func (p Poll) Differences() Differences {
 	}
 	if p.Mirror.State.Fetches() {
 		d.adoptDeleted()
+		d.warnOfRestoredTopics()
 	}
 	d.forgetDeleted()
 	slices.Sort(d.Adopted)

@@ -25,6 +25,9 @@ type Origins struct {
 	Topics  []private.OriginTopic // sorted by name
 	Rules   []OriginRule
 	Version uint64 // rises with each change of a running mirror
+	// These are as in private.Origins.
+	Restored bool
+	Filters  []map[string]string
 }
 
 // OriginRule is an ACL or a quota that was copied. It may have been removed since.
@@ -100,7 +103,7 @@ func (o Origins) RunningTopics() map[string]bool {
 
 // Answer returns the origins as private.MirrorOrigins reports them.
 func (o Origins) Answer() private.Origins {
-	answer := private.Origins{Topics: o.Topics, Version: o.Version}
+	answer := private.Origins{Topics: o.Topics, Version: o.Version, Restored: o.Restored, Filters: o.Filters}
 	for _, r := range o.Rules {
 		answer.Rules = append(answer.Rules, r.Encode())
 	}
@@ -117,6 +120,7 @@ func (r OriginRule) Encode() private.OriginRule {
 // release, because this cluster can have no such rule.
 func OriginsFrom(answer private.Origins) Origins {
 	o := Origins{Known: true, Topics: answer.Topics, Version: answer.Version}
+	o.Restored, o.Filters = answer.Restored, answer.Filters
 	for _, r := range answer.Rules {
 		commands, err := metadata.Decode(r.Rule)
 		if err != nil || len(commands) != 1 {
@@ -154,7 +158,7 @@ func (t Target) pastAfterDeletion() *metadata.MirrorPast {
 		if mt.State.Ended() { // otherwise the copy was given up, and no client has used it
 			past.Topics = append(past.Topics, metadata.MirrorTopic{
 				Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
-				Ends: mt.Ends, Partitions: mt.Partitions,
+				Ends: mt.Ends, Partitions: mt.Partitions, EndedMillis: mt.EndedMillis,
 			})
 		}
 	}

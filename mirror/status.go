@@ -50,6 +50,7 @@ var stateNames = [...]string{
 func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions) private.Mirror {
 	s := private.Mirror{
 		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
+		Restored: wasRestored(im),
 	}
 	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting

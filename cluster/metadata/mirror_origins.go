@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"fmt"
+	"iter"
 	"slices"
 )
 
@@ -56,7 +57,7 @@ const (
 type MirrorPast struct {
 	SourceID string
 	Made     []Record // as in MirrorHead
-	// Topics is sorted by name, with only Name, ID, SourceID, State, Groups, Ends and Partitions. If
+	// Topics is sorted by name, with only the fields that a return needs. If
 	// EndedMillis is set too, Pending has the settings that the copy had at that time. Such an entry
 	// is there from the end of the copy on.
 	Topics []MirrorTopic
@@ -69,6 +70,9 @@ func (ms Mirrors) Past(sourceID string) MirrorPast {
 	}
 	return MirrorPast{SourceID: sourceID}
 }
+
+// Pasts yields the past of each source that has one.
+func (ms Mirrors) Pasts() iter.Seq[*MirrorPast] { return ms.past.Values() }
 
 // putPast stores past, which may be nil, in place of the entry for the same source.
 func (ms *Mirrors) putPast(past *MirrorPast) {

@@ -59,7 +59,7 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q privat
 	if err := h.o.Quorum.Barrier(limited); err != nil {
 		return private.Origins{Failure: broker.PrivateFailure(err)}
 	}
-	origins, who := mirror.OriginsOf(h.o.Quorum.Image(), q.ClusterID), h.o.Guard.Caller(c)
+	origins, who := mirror.OriginsFor(h.o.Quorum.Image(), q), h.o.Guard.Caller(c)
 	origins.Topics = slices.DeleteFunc(origins.Topics, func(t private.OriginTopic) bool {
 		return !who.Sees(acl.Topic, t.Name)
 	})
@@ -69,6 +69,7 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q privat
 		})
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
+		origins.Filters = nil
 		origins.Rules = slices.DeleteFunc(origins.Rules, func(r mirror.OriginRule) bool {
 			_, isQuota := r.Record.(metadata.Quota)
 			return isQuota

@@ -46,7 +46,8 @@ type Mirror struct {
 	Name     string            `json:"name"`
 	State    string            `json:"state"`
 	SourceID string            `json:"source_cluster_id"`
-	Settings map[string]string `json:"settings"` // secrets are hidden
+	Restored bool              `json:"restored,omitempty"` // this cluster was restored from a backup
+	Settings map[string]string `json:"settings"`           // secrets are hidden
 	MirrorLag
 	// SourceError says why the controller's last poll failed. PolledMs is the age of the last poll
 	// that succeeded; -1: none has.

@@ -10,6 +10,8 @@ const MirrorOriginsKey = 10064
 // OriginsRequest names the cluster that the copies came from.
 type OriginsRequest struct {
 	ClusterID string `json:"cluster_id"`
+	// RestoredTopics are the ids of its topics, if the cluster was restored from a backup.
+	RestoredTopics []string `json:"restored_topics,omitempty"`
 }
 
 // Origins lists what a cluster's mirrors have copied from another cluster.
@@ -19,6 +21,10 @@ type Origins struct {
 	Rules  []OriginRule  `json:"rules"`
 	// Version rises with each change of a running mirror of that cluster.
 	Version uint64 `json:"version"`
+	// Restored says that the copies came from the clusters that the caller replaces. Filters has
+	// the filters of each ended mirror of those.
+	Restored bool                `json:"restored,omitempty"`
+	Filters  []map[string]string `json:"filters,omitempty"`
 }
 
 // OriginTopic is a topic that was copied.

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -27,7 +28,7 @@ func (s *Service) listWithOrigins(ctx context.Context, source *source, m *metada
 	if err != nil {
 		return l, err
 	}
-	origins, isKarst, err := s.o.Extras.ReadOrigins(ctx, source.client)
+	origins, isKarst, err := remote.Origins(ctx, source.client, mirror.OriginsRequest(s.o.Quorum.Image()))
 	if err != nil && source.origins != nil {
 		return l, nil
 	} else if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
@@ -54,7 +55,10 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 		atSource := setOf(users)
 		for _, name := range slices.Sorted(maps.Keys(here)) {
 			if !atSource[name] {
-				e.Skipped = append(e.Skipped, notef("The user %.200q exists only here, and can still log in.", name))
+				n := notef("The user %.200q exists only here, and can still log in; if it was deleted at the "+
+					"source, run `kctl user delete %s` here.", name, humanize.ShellWord(name))
+				n.Kind = private.NoteWarning
+				e.Skipped = append(e.Skipped, n)
 			}
 		}
 	}

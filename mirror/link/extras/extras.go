@@ -162,8 +162,3 @@ func setOf(names []string) map[string]bool {
 	}
 	return set
 }
-
-// ReadOrigins is remote.Origins about this cluster.
-func (s *Service) ReadOrigins(ctx context.Context, source *kgo.Client) (_ mirror.Origins, isKarst bool, _ error) {
-	return remote.Origins(ctx, source, private.OriginsRequest{ClusterID: s.o.Image().ClusterID().String()})
-}

@@ -154,6 +154,11 @@ func (j Job) sourceOrigins(ctx context.Context) (origins mirror.Origins, _ error
 	}
 	defer source.Close()
 	var q private.OriginsRequest
+	for _, t := range j.Mirror.Topics {
+		if j.Mirror.Restored && t.AdoptedAtMs != 0 {
+			q.RestoredTopics = append(q.RestoredTopics, t.ID)
+		}
+	}
 	err = rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
 		if q.ClusterID, err = remote.ClusterID(ctx, j.Local.Kafka); err == nil {
 			origins, _, err = remote.Origins(ctx, source, q)
