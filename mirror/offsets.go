@@ -1,5 +1,11 @@
 package mirror
 
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/internal/humanize"
+)
+
 // Records keep their offsets in the copy, so a group's committed offset needs no translation. What
 // has to be decided is whether it may replace the offset that the group has here.
 //
@@ -92,6 +98,25 @@ func MayWrite(source SourceOffset, local LocalOffset) bool {
 // copied. It is false once the group has committed here, because the group then chose its position.
 func LeftBehind(source SourceOffset, local LocalOffset) bool {
 	return !local.Exists || (local.Copied || local.Inherited) && local.Offset != source.Offset
+}
+
+// Skips reports whether a group without members would skip records that it has not read at the
+// source, because a client has moved it further here. That client may have been a test, or a
+// consumer that has moved. Only the user knows, so a cut-over waits and verify reports it. source
+// is the zero value if the group has offsets at the source only in other partitions of the topic.
+func Skips(source SourceOffset, local LocalOffset) bool {
+	return !MayWrite(source, local) && local.Offset > source.Offset
+}
+
+// SkipAdvice says what to do about a group that Skips.
+func SkipAdvice(group, topic string, share bool) string {
+	noun := "group"
+	if share {
+		noun = "share-group"
+	}
+	return fmt.Sprintf("if a test has done that, run `kctl %s delete-offsets %s --topic %s --yes` here, or the group "+
+		"skips records; if its consumers have moved here, start them, or delete those offsets at the source",
+		noun, humanize.ShellWord(group), topic)
 }
 
 // DecideOffset returns the position to commit, if any.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -202,4 +203,28 @@ func TestMirrorBackAndTheSecondTry(t *testing.T) {
 	here.says("mirror cutover old", 0)
 	here.says("consume orders -s start --exit -o value", 0, "^a\nb\nc\nd\ne\n")
 	here.hasOffsets("app", "3")
+}
+
+func TestGroupThatWasTestedAgainstTheCopySkipsNothing(t *testing.T) {
+	testkit.SlowParallel(t)
+	source, here := startSecuredPair(t)
+	source.says("topic create clicks -p 2", 0)
+	source.fill("clicks", "v", 5, 5)
+	source.commit("app", "orders", 4)
+	source.commit("app", "clicks", 2)
+	here.awaitStatus("mirror create old --from "+source.addr, 0, "orders")
+	here.says("mirror verify old --wait 2m", 0)
+	here.commit("app", "orders", 20)
+	here.commit("app", "clicks", 2, 5) // the source has no offset in the second partition
+	here.says("mirror cutover old --no-wait", 0)
+	for _, topic := range []string{"clicks", "orders"} {
+		advice := "group delete-offsets app --topic " + topic + " --yes"
+		here.until("the cut-over waits with its advice", func() bool {
+			return regexp.MustCompile("waiting:.*" + advice).MatchString(here.says("mirror status old", 0))
+		})
+		here.says("mirror verify old --wait 0s", exit.Unhealthy, advice)
+		here.says(advice, 0)
+	}
+	here.says("mirror cutover old", 0)
+	here.says("group export app -o csv", 0, ",orders,0,4,", ",clicks,0,2,", "!,clicks,1,5,")
 }

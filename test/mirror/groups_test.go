@@ -156,6 +156,8 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 
 	old.commitAt("b", "t", 6) // the last copy must bring it
 	here.change("old", private.MirrorCutover, "t")
+	here.await("old", "the advice", func(m private.Mirror) bool { return notesName(m.Waiting, "moved", "start them") })
+	here.member("moved", "t", 1)
 	here.await("old", "the cut-over", func(m private.Mirror) bool { return topicOf(m, "t").State == private.Stopped })
 	here.wantPosition("b", "t", 6)
 	here.wantPosition("moved", "t", 8)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -236,7 +237,10 @@ func (r *groupsRound) send(ctx context.Context, groups []*wire.PbSourceGroup) (d
 			continue
 		}
 		done = append(done, r.read.Group(string(groups[i].Id)))
-		if result.Reason != "" {
+		if strings.HasPrefix(result.Reason, skipsRemark) {
+			note.Kind = private.NoteWarning
+			r.wait(note)
+		} else if result.Reason != "" {
 			r.report.Skipped = append(r.report.Skipped, note)
 		}
 	}
@@ -368,9 +372,7 @@ func (c *Copier) callCoordinator(ctx context.Context, to metadata.BrokerID, q *w
 // toProto returns a group's offsets as a message for its coordinator.
 func toProto(g *remote.Group) *wire.PbSourceGroup {
 	out := &wire.PbSourceGroup{Id: []byte(g.ID), Share: g.IsShare()}
-	for _, tp := range slices.SortedFunc(maps.Keys(g.Offsets), func(a, b group.TopicPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	}) {
+	for _, tp := range sortedPartitions(g.Offsets) {
 		o := g.Offsets[tp]
 		out.Offsets = append(out.Offsets, &wire.PbSourceOffset{
 			Topic: tp.Topic, Partition: tp.Partition, Offset: o.Offset, LeaderEpoch: o.LeaderEpoch,
@@ -378,4 +380,10 @@ func toProto(g *remote.Group) *wire.PbSourceGroup {
 		})
 	}
 	return out
+}
+
+func sortedPartitions[V any](m map[group.TopicPartition]V) []group.TopicPartition {
+	return slices.SortedFunc(maps.Keys(m), func(a, b group.TopicPartition) int {
+		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
+	})
 }

@@ -176,6 +176,7 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 		g.err = errInUse
 	}
 	g.planLacking(im, name, source.Lacking)
+	supplied, topics := map[group.TopicPartition]mirror.SourceOffset{}, map[string]bool{}
 	for _, o := range source.Offsets {
 		c := offsetCopy{TopicPartition: group.TopicPartition{Topic: o.Topic, Partition: o.Partition}}
 		c.source.Position = mirror.Position{Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: string(o.Metadata)}
@@ -190,13 +191,26 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 			}
 		case mirror.MayWrite(c.source, c.local):
 			g.due = append(g.due, c)
-		case c.local.Offset > c.source.Offset && g.remark == "":
-			g.remark = fmt.Sprintf("has committed here and stays at offset %d of %s-%d; the source has %d",
-				c.local.Offset, c.Topic, c.Partition, c.source.Offset)
+		}
+		supplied[c.TopicPartition], topics[c.Topic] = c.source, true
+	}
+	for _, tp := range sortedPartitions(g.local.offsets) {
+		local := g.local.offsets[tp]
+		if topics[tp.Topic] && targetTopic(im, name, tp) != nil && mirror.Skips(supplied[tp], local.LocalOffset) {
+			g.remark = fmt.Sprintf("%s %d of %s-%d, past the %d that it has reached at the source", skipsRemark,
+				local.Offset, tp.Topic, tp.Partition, supplied[tp].Offset)
+			if name != noMirror {
+				g.remark += "; " + mirror.SkipAdvice(g.id, tp.Topic, g.share)
+			}
+			break
 		}
 	}
 	return g
 }
+
+// skipsRemark begins the remark about a group for which mirror.Skips holds. The controller goes by
+// these words, because the coordinators of earlier releases send them too.
+const skipsRemark = "has committed here and stays at offset"
 
 type ranges map[group.TopicPartition]mirror.OffsetRange
 

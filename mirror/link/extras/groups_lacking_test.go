@@ -267,3 +267,14 @@ func TestCopiedOffsetDoesNotPointPastARewoundLog(t *testing.T) {
 	r.loseAndRecover("w")
 	r.wantOffset("g", 4)
 }
+
+func TestCutoverWaitsForAnIdleGroupThatIsAheadHere(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	r.commitHere("g", 5, -1, time.Now())
+	r.wantFinish("or the group skips records")
+	r.deleteGroup("g")
+	r.wantFinish()
+	r.wantOffset("g", 5)
+}

@@ -18,7 +18,7 @@ import (
 
 // The copy of an offset is always a few seconds old, so it never equals that of a group which keeps
 // committing. It is right once it has reached the offset that the source had in the first look. An
-// offset that a client has committed here belongs to a consumer that has moved, and may differ.
+// offset that a client has committed here may differ while the group has members here.
 
 // offsetCheck compares the offsets of groups in the mirror's topics.
 type offsetCheck struct {
@@ -150,7 +150,7 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 		if _, seen := c.first[o.at]; o.atSource.IsPresent() && !seen {
 			c.first[o.at] = o.source
 		}
-		o.first = c.first[o.at]
+		o.first, o.readsAtSource, o.share = c.first[o.at], source.Topics[tp.Topic], here.share
 		c.heldByRecords = c.heldByRecords || o.isBeyondCopy() && !topic.Ended()
 		copiedThere, _ := origins.Topic(tp.Topic)
 		o.wasAtSource = slices.Contains(copiedThere.Groups, name)
@@ -164,10 +164,12 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 // offsetPair is a group's offset in one partition, in both clusters.
 type offsetPair struct {
 	at    groupPartition
+	share bool
 	topic private.MirrorTopic
 
 	atSource      mirror.Fact[mirror.Position]
 	source, first int64 // the source's offset now, and in the first look
+	readsAtSource bool  // the group has offsets in the topic at the source
 	sourceBusy    bool  // the group has members at the source
 	wasAtSource   bool  // the source has once copied the group's offsets from here
 
@@ -188,11 +190,14 @@ func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOf
 // judge returns the finding about the pair, or the zero value if there is none.
 func (o offsetPair) judge() private.MirrorFinding {
 	here := o.local.Offset
+	source := mirror.SourceOffset{Position: mirror.Position{Offset: o.source}}
 	switch {
 	case !o.local.Exists && o.topic.Ended():
 		return o.finding(private.FindingChanged, "")
 	case !o.local.Exists:
 		return o.finding(private.FindingDiffers, "")
+	case o.readsAtSource && o.writerKnown && !o.inUse && !o.topic.Ended() && mirror.Skips(source, o.local):
+		return o.finding(private.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
 	case !o.atSource.IsPresent():
 		return o.judgeLeftOver()
 	case min(o.first, o.source) <= here && here <= max(o.first, o.source):
@@ -203,9 +208,6 @@ func (o offsetPair) judge() private.MirrorFinding {
 		return o.judgeEnded()
 	case !o.writerKnown && here > o.source:
 		return o.finding(private.FindingUnknown, unknownWriter)
-	}
-	source := mirror.SourceOffset{Position: mirror.Position{Offset: o.source}}
-	switch {
 	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.LeftBehind(source, o.local):
 		return o.finding(private.FindingIntended, ", where it is in use")
 	case here < o.source && (o.sourceBusy || o.first != o.source || o.isBeyondCopy()):

@@ -45,9 +45,9 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 		{"at the end of the copy", running, []int64{120}, byMirror(100), private.FindingIntended},
 		{"waiting for records", running, []int64{120}, byMirror(80), private.FindingIncomplete},
 		{"this cluster's own", running, []int64{none}, byClient(5, 2000), private.FindingIntended},
-		{"moved here", running, []int64{3}, byClient(5, 2000), private.FindingIntended},
+		{"tested here", running, []int64{3}, byClient(5, 2000), private.FindingDiffers},
 		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), private.FindingDiffers},
-		{"moved here after the adoption", adopted, []int64{3}, byClient(5, 2000), private.FindingIntended},
+		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), private.FindingDiffers},
 		{"an earlier release", running, []int64{none}, oldBroker, private.FindingUnknown},
 		{"read on after the cut-over", cutOver, []int64{3}, byClient(5, 2000), ""},
 		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), private.FindingChanged},
@@ -65,6 +65,7 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 		for _, offset := range c.source {
 			source := remote.NewGroup("g", false)
 			if offset != none {
+				source.Topics = map[string]bool{"t": true}
 				at := mirror.Position{Offset: offset}
 				source.Offsets[group.TopicPartition(tp)] = mirror.SourceOffset{Position: at}
 			}
