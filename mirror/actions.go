@@ -282,8 +282,8 @@ func (t Target) ownsLocalTopic(mt *metadata.MirrorTopic) bool {
 }
 
 // Delete removes a mirror whose copies have all ended. The topics, ACLs and quotas that it has
-// created stay.
-func (t Target) Delete() (Action, error) {
+// created stay. lifted are the topics that the source shows as no longer frozen.
+func (t Target) Delete(lifted ...string) (Action, error) {
 	if !t.Whole {
 		return Action{}, badRequest("a mirror is deleted as a whole")
 	}
@@ -300,9 +300,9 @@ func (t Target) Delete() (Action, error) {
 				metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy})
 			a.note(mt.Name, "topic %s takes writes again", mt.Name)
 		}
-		if mt.Frozen && mt.ThawTo == "" {
+		if frozen := mt.Frozen && !slices.Contains(lifted, mt.Name); frozen && mt.ThawTo == "" {
 			a.note(mt.Name, "topic %s stays frozen at the source until you delete its %s", mt.Name, MaxMessageBytes)
-		} else if mt.Frozen {
+		} else if frozen {
 			a.note(mt.Name, "topic %s stays frozen at the source until you set %s=%s", mt.Name, MaxMessageBytes, mt.ThawTo)
 		}
 	}

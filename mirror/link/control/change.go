@@ -50,7 +50,7 @@ func (s *Service) Change(ctx context.Context, q private.ChangeMirrorRequest) (pr
 	case private.MirrorRecover:
 		return s.recoverFailed(ctx, q, whole)
 	case private.MirrorDelete:
-		return s.decideAndPropose(ctx, q, mirror.Target.Delete)
+		return s.delete(ctx, q, whole.Mirror)
 	}
 	return private.MirrorChanged{}, badRequest("a mirror has no action %q", q.Action)
 }
@@ -74,6 +74,17 @@ func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRe
 		s.o.Logger.Info("a mirror was changed", "mirror", q.Name, "action", q.Action, "topics", len(a.Answer.Topics))
 	}
 	return a.Answer, nil
+}
+
+// delete deletes a mirror. It asks the source only in order not to warn of a freeze that is over.
+func (s *Service) delete(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
+) (private.MirrorChanged, error) {
+	var lifted []string
+	if source, err := connect(s.o.Config.Key, m.MirrorHead); err == nil {
+		lifted = mirror.Names(source.liftedFreezes(ctx, m))
+		source.client.Close()
+	}
+	return s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) { return t.Delete(lifted...) })
 }
 
 // alter changes a mirror's settings. It refuses new connection settings with which the source

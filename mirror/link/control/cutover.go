@@ -315,17 +315,16 @@ func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metad
 }
 
 // recordThaw stores in the metadata that the topics are no longer frozen.
-func (c *cutovers) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic) {
-	names := mirror.Names(thawed)
-	err := c.s.proposeChange(ctx, c.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
-		topics := slices.DeleteFunc(mirror.ToThaw(t.Mirror), func(mt *metadata.MirrorTopic) bool {
-			return !slices.Contains(names, mt.Name)
+func (p *poller) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic) {
+	err := p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+		topics := slices.DeleteFunc(slices.Collect(t.Mirror.Topics()), func(mt *metadata.MirrorTopic) bool {
+			return !slices.Contains(thawed, mt) // an entry that has changed since may be frozen again
 		})
 		return mirror.Edit(v.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 			mt.Frozen, mt.ThawTo = false, ""
 		}), nil
 	})
 	if err == nil {
-		c.log.Info("the freeze at the source has been lifted", "topics", len(names))
+		p.log.Info("the freeze at the source has been lifted", "topics", len(thawed))
 	}
 }

@@ -129,3 +129,21 @@ func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
 		t.Errorf("the mirror has %d topics, and says %+v", len(r.Target().Topics), notes)
 	}
 }
+
+func TestFreezeThatWasLiftedAtTheSourceIsNotReported(t *testing.T) {
+	r := newRig(t).mirror()
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true})
+	r.awaitState(private.Stopped)
+	r.stop()
+	warns := func() bool {
+		planned := r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete, DryRun: true})
+		return mentions(planned.Notes, "frozen")
+	}
+	if !warns() {
+		t.Error("the deletion does not name the freeze")
+	}
+	r.source.With(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = "5000" })
+	testkit.Eventually(t, "the deletion to name no freeze", func() bool { return !warns() })
+	r.start()
+	testkit.Eventually(t, "the status to name no freeze", func() bool { return !r.status().Topics[0].Frozen })
+}

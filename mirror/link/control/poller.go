@@ -180,6 +180,9 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
 		p.countLateRecords(ctx, m, watched)
+		if lifted := p.source.liftedFreezes(ctx, m); len(lifted) > 0 {
+			p.recordThaw(ctx, lifted)
+		}
 	}
 }
 

@@ -55,6 +55,25 @@ func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadat
 	return cmp.Or(s.setMaxMessageBytes(ctx, limits, false), err)
 }
 
+// liftedFreezes returns the stopped topics that a cut-over has frozen, and that the source shows as
+// taking writes again. A return lifts a freeze, and so can an operator.
+func (s *source) liftedFreezes(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
+	frozen := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
+		return !mt.Frozen || mt.State != metadata.MirrorStopped
+	})
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	if len(frozen) == 0 || s.checkAnswer(remote.ClusterID(ctx, s.client)) != nil {
+		return nil
+	}
+	// After an error, all are unknown.
+	read, _ := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, mirror.Names(frozen),
+		mirror.MaxMessageBytes)
+	return slices.DeleteFunc(frozen, func(mt *metadata.MirrorTopic) bool {
+		return !read[mt.Name].IsPresent() || read[mt.Name].Value()[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
+	})
+}
+
 // setMaxMessageBytes changes max.message.bytes at the source. With validateOnly it changes nothing,
 // and only finds out whether the change would be allowed.
 func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
