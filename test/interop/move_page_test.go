@@ -36,6 +36,7 @@ func TestMovePage(t *testing.T) {
 			"--set", "group.initial.rebalance.delay.ms=0"),
 	}
 	p.local = strings.NewReplacer("kafka1:9092", p.plain, "localhost:9092", p.plain, "k1:9092", p.karst.Addr,
+		"kafka2:9092", p.plain,
 		"/var/lib/kafka/data", p.dir, "/var/lib/karst", filepath.Join(p.home, "karst"), "server.properties", p.config)
 	p.useKafka()
 	page, err := os.ReadFile("../../docs/migration.md")

@@ -25,6 +25,8 @@ func (s *site) followMirrorPage(page, until string, before func(block string)) {
 	b, err := os.ReadFile("../../docs/" + page)
 	s.check(err)
 	text, _, _ := strings.Cut(string(b), "\n## "+until+"\n")
+	// Each cluster has only one broker here.
+	text = strings.NewReplacer(",k2:", ",k1:", ",kafka2:", ",kafka1:", ",standby2:", ",standby1:").Replace(text)
 	blocks := regexp.MustCompile("(?s)(```sh|```properties|<!-- staging:)[^\n]*\n(.*?)(?:```|-->)")
 	for _, m := range blocks.FindAllStringSubmatch(text, -1) {
 		before(m[2])
