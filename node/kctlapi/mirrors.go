@@ -60,16 +60,16 @@ func (h *Handlers) mirrorOrigins(ctx context.Context, c *protocol.Call, q privat
 		return private.Origins{Failure: broker.PrivateFailure(err)}
 	}
 	origins, who := mirror.OriginsFor(h.o.Quorum.Image(), q), h.o.Guard.Caller(c)
-	origins.Topics = slices.DeleteFunc(origins.Topics, func(t private.OriginTopic) bool {
-		return !who.Sees(acl.Topic, t.Name)
-	})
+	isHidden := func(t private.OriginTopic) bool { return !who.Sees(acl.Topic, t.Name) }
+	if slices.ContainsFunc(origins.Topics, isHidden) { // the filters may name such a topic
+		origins.Topics, origins.Filters = slices.DeleteFunc(origins.Topics, isHidden), nil
+	}
 	for i, t := range origins.Topics {
 		origins.Topics[i].Groups = slices.DeleteFunc(slices.Clone(t.Groups), func(group string) bool {
 			return !who.Sees(acl.Group, group)
 		})
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
-		origins.Filters = nil
 		origins.Rules = slices.DeleteFunc(origins.Rules, func(r mirror.OriginRule) bool {
 			_, isQuota := r.Record.(metadata.Quota)
 			return isQuota
