@@ -79,7 +79,7 @@ type GroupQuery struct {
 	// Known has the groups that earlier reads have found, or that have copied offsets here. They
 	// are read even if no broker lists them, as happens while their coordinator moves.
 	Known map[string]*Group
-	// Stable makes the read fail for offsets that an open transaction is about to replace (KIP-447).
+	// Stable makes the read fail for offsets that an open transaction will replace (KIP-447).
 	Stable bool
 
 	filter           mirror.Filter
@@ -176,8 +176,8 @@ func ListGroups(ctx context.Context, source *kgo.Client) (listed map[string]*Gro
 				}
 			}
 		}
-		// Early Kafka releases refuse the list to a user who may not describe the cluster. That is no
-		// error here, because HidesGroups reports the missing permission.
+		// Early Kafka releases refuse the list to a user who may not describe the cluster. That is
+		// no error here, because HidesGroups reports the missing permission.
 		if err != nil && failure == nil && !errors.Is(err, kerr.ClusterAuthorizationFailed) {
 			failure = err
 		}

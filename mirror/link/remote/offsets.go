@@ -123,8 +123,8 @@ func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 		}
 		g.fail(f.Err)
 		f.Fetched.Each(func(o kadm.OffsetResponse) {
-			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata},
-				o.Err)
+			at := mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata}
+			q.addOffset(g, o.Topic, o.Partition, at, o.Err)
 		})
 	}
 }

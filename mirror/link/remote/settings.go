@@ -18,8 +18,8 @@ import (
 type Values = map[string]mirror.SourceSetting
 
 const (
-	// TopicsPerRequest keeps requests short: Kafka can take tens of milliseconds for all settings of
-	// one topic.
+	// TopicsPerRequest keeps requests short: Kafka can take tens of milliseconds for all settings
+	// of one topic.
 	TopicsPerRequest = 25
 	// groupsPerRequest bounds an answer, which has all defaults for each group.
 	groupsPerRequest = 500

@@ -27,8 +27,8 @@ func (j Job) lookAtGroupSettings(ctx context.Context) (found []finding, _ error)
 	if err != nil {
 		return nil, err
 	}
-	// Without the local list, the groups of both clusters are asked for. Only a note about an unused
-	// group is lost then.
+	// Without the local list, the groups of both clusters are asked for. Only a note about an
+	// unused group is lost then.
 	var local []string
 	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		listed := remote.ConfiguredGroups(ctx, j.Local.Kafka)
