@@ -34,7 +34,7 @@ const (
 	CarryRecords
 )
 
-var carryWords = [...]string{"", "never", "store", "site", "choice", "own", "keep", "records"}
+var carryWords = [...]string{"", "never", "object store", "site", "choice", "own", "keep", "records"}
 
 // CarryOf returns how a setting travels. An unknown one counts as CarryOwn, so that the cluster
 // which gets it either takes it or says why not.
@@ -76,7 +76,7 @@ func (o Option) Weaker(here, there string) (harm string) {
 func (o *Option) parseCarry(carry, weaker string) error {
 	o.carry, o.weaker = Carry(slices.Index(carryWords[:], carry)), weaker
 	if o.carry < CarryNever || o.carry.WithDefault() && o.Scope != ScopeTopic {
-		return fmt.Errorf("carry is %q; write one of %v, and the last two only for topics", carry, carryWords[1:])
+		return fmt.Errorf("carry is %q; write one of %q, and the last two only for topics", carry, carryWords[1:])
 	}
 	when, harm, _ := strings.Cut(weaker, ": ")
 	if weaker != "" && (harm == "" || when != "lower" && when != "higher" && o.Check(when) != nil) {
