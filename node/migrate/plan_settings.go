@@ -12,11 +12,6 @@ import (
 	"github.com/karstlog/karst/node/kraft"
 )
 
-// policySettings are the settings of a topic that decide which records are removed, and when.
-var policySettings = []string{
-	"cleanup.policy", "retention.ms", "retention.bytes", "min.compaction.lag.ms", "delete.retention.ms",
-}
-
 var allBrokers = metadata.Resource{Type: metadata.ResourceBroker}
 
 func topicResource(name string) metadata.Resource {
@@ -48,7 +43,8 @@ func (p *Plan) planDefaults() error {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		o, ok := config.Lookup(config.ScopeBroker, name)
 		if !ok || o.Update != config.ClusterWide || o.Treatment != config.Honour || o.Sensitive ||
-			strings.HasPrefix(name, "listener.") || strings.HasPrefix(name, "karst.") || isThrottle(name) {
+			strings.HasPrefix(name, "listener.") || strings.HasPrefix(name, "karst.") ||
+			!config.CarryOf(config.ScopeBroker, name).Restored(true) {
 			skipped = append(skipped, name) // only the name: the value may be a secret
 			delete(values, name)
 		}
@@ -57,12 +53,6 @@ func (p *Plan) planDefaults() error {
 		p.note("these run-time settings of Kafka's brokers are not imported: %s", joinNames(skipped))
 	}
 	return p.planSettings(allBrokers, values)
-}
-
-// isThrottle reports whether a setting throttles a partition reassignment. Reassignments are not
-// imported.
-func isThrottle(name string) bool {
-	return strings.Contains(name, ".throttled.") || name == "replica.alter.log.dirs.io.max.bytes.per.second"
 }
 
 // planGroups adds the settings of groups and of client metrics subscriptions to the plan.
@@ -98,9 +88,13 @@ func (p *Plan) planSettings(r metadata.Resource, values map[string]string) error
 
 // validSettings takes all settings of a resource if they are valid together, and otherwise as many as it can.
 func (p *Plan) validSettings(view controller.View, r metadata.Resource, values map[string]string) map[string]string {
+	scope := config.ScopeGroup // planDefaults has chosen among those of brokers
+	if r.Type == metadata.ResourceTopic {
+		scope = config.ScopeTopic
+	}
 	var all, valid []controller.ConfigOp
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if !isThrottle(name) {
+		if config.CarryOf(scope, name).Restored(true) {
 			all = append(all, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: new(values[name])})
 		}
 	}
@@ -136,10 +130,9 @@ func policyKnown(l config.Layers, compacts bool) bool {
 // samePolicy reports whether two sets of settings have the same cleanup and retention, and so
 // remove the same records.
 func samePolicy(a, b config.Layers) bool {
-	return !slices.ContainsFunc(policySettings, func(name string) bool {
-		x, _ := a.TopicValue(name)
-		y, _ := b.TopicValue(name)
-		return x.Value != y.Value
+	return !slices.ContainsFunc(config.Options(config.ScopeTopic), func(o config.Option) bool {
+		had, _ := a.TopicValue(o.Name)
+		return config.CarryOf(o.Scope, o.Name) == config.CarryRecords && !b.TopicHas(o.Name, had.Value)
 	})
 }
 
