@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"path/filepath"
 	"slices"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -27,6 +30,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	for _, t := range h.o.Set.Problems() {
 		a.Logs = append(a.Logs, describeProblem(t))
 	}
+	a.Raised = raisedLimits(h.o.Cluster.View().Image)
 	if h.o.UnknownPolicy != nil {
 		a.UnknownPolicy = h.o.UnknownPolicy()
 	}
@@ -113,4 +117,21 @@ func describeBlockage(h *commitlog.Blockage) string {
 		return "compaction fails: " + h.Err.Error()
 	}
 	return string(h.Reason)
+}
+
+// raisedLimits lists the settings that restores have raised, for the first topics that have any.
+func raisedLimits(im *metadata.Image) (raised []private.RaisedLimit) {
+	for t := range im.Topics() {
+		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		for _, name := range slices.Sorted(maps.Keys(own)) {
+			if s := config.ParseStored(own[name]); s.As == config.Raised && !metadata.CopyOf(t).Foreign() {
+				limit := private.RaisedLimit{Topic: t.Name, Name: name, Value: s.Value, Before: s.Before}
+				raised = append(raised, limit)
+			}
+		}
+		if len(raised) >= maxProblems {
+			break
+		}
+	}
+	return raised
 }

@@ -34,6 +34,9 @@ func hideLogs(a *private.Logs, who caller) {
 			a.Losses[i] = private.LostRecords{Topic: private.Hidden}
 		}
 	}
+	a.Raised = slices.DeleteFunc(a.Raised, func(r private.RaisedLimit) bool {
+		return !who.May(acl.DescribeConfigs, acl.Topic, r.Topic) || !who.Sees(acl.Topic, r.Topic)
+	})
 	a.UnknownPolicy = slices.Clone(a.UnknownPolicy)
 	for i, p := range a.UnknownPolicy {
 		if !who.Sees(acl.Topic, p.Topic) {

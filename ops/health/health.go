@@ -102,6 +102,7 @@ func Checks() []Check {
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, logsHeld, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
+		{"retention-raised", "topics that still have the extra retention of a restore", Logs, raisedRetention, nil},
 		{"setting-outdated", "values that keep the meaning which an earlier release gave them", Logs, outdated, nil},
 		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
 		{"under-min-isr", "partitions that refuse acks=all", Topics, underMinISR, nil},

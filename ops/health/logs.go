@@ -202,6 +202,31 @@ func unknownPolicies(s *Snapshot) (out []Finding) {
 	return out
 }
 
+func raisedRetention(s *Snapshot) (out []Finding) {
+	values, flags := map[string][]string{}, map[string]string{} // by topic
+	for _, a := range s.Logs {
+		for _, r := range a.Raised {
+			value, flag := r.Name+"="+r.Value, " --unset "+r.Name
+			if r.Before != "" {
+				flag = " -c " + r.Name + "=" + r.Before
+			}
+			if !slices.Contains(values[r.Topic], value) { // every broker repeats them
+				values[r.Topic], flags[r.Topic] = append(values[r.Topic], value), flags[r.Topic]+flag
+			}
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(values)) {
+		out = append(out, Finding{
+			Severity: Info, Subject: topic, Topic: topic,
+			Evidence: "a restore has set " + strings.Join(values[topic], " and ") +
+				", so it keeps records for longer than it did",
+			Fix: "when its oldest records may expire: " +
+				commandOn("`kctl topic alter %s"+flags[topic]+" --yes`", topic),
+		})
+	}
+	return out
+}
+
 func outdated(s *Snapshot) (out []Finding) {
 	seen := map[private.Setting]bool{} // every broker repeats those of topics and of the cluster
 	for _, a := range s.Logs {

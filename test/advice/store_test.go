@@ -42,6 +42,22 @@ func (s site) hide(store, suffix string) (mend func()) {
 	}
 }
 
+func TestRetentionOfARestoreIsSetBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s.kctl("topic create plain")
+	s.kctl("topic create own -c retention.ms=1h")
+	s.write("own", "a b")
+	s.await("backup create", "complete")
+	for _, topic := range []string{"plain", "own"} {
+		s.kctl("backup restore --topic " + topic + " --as " + topic + "2")
+		s.FollowAdvice("retention-raised")
+		got := strings.ReplaceAll(s.kctl("config get topic "+topic+"2 retention.ms -o json"), topic+"2", topic)
+		s.demandText(got, s.kctl("config get topic "+topic+" retention.ms -o json"))
+	}
+	s.awaitRecords("own2", "a b")
+}
+
 func TestBackupsAreMadeAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()

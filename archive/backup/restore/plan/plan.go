@@ -74,6 +74,7 @@ type planner struct {
 	laterTopics map[uuid.UUID]int // see countLaterPartitions
 	// fewerReplicas counts the topics that had more replicas than this cluster has brokers.
 	fewerReplicas int
+	weaker        []string // the settings that warnOfWeakerDefaults has named
 }
 
 // Make plans a restore. The request must have passed Check. If it names a topic, in.Source must
@@ -323,6 +324,7 @@ func (p *planner) topic(t Topic, name string) error {
 	if p.Request.TakeOver && create.ID == t.ID {
 		adopted = p.adoptedPointers(t, settings.Archive)
 	}
+	p.warnOfWeakerDefaults(t, create.Configs)
 	p.widenRetention(t, create, settings, adopted)
 	for i, pointer := range adopted {
 		part := p.Source.Part(t.ID, int32(i))

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
@@ -86,10 +87,11 @@ func TestRestoredTopicLosesNothingOnArrival(t *testing.T) {
 			own[retentionMs] = c.own
 		}
 		point := pointWith(t, 0, 10, own)
-		point.Defaults = map[string]string{retentionMs: c.brokers, "cleanup.policy": "compact"}
+		point.Defaults = map[string]string{retentionMs: c.brokers, "cleanup.policy": "compact,delete"}
 		im, _ := restored(t, Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}})
 		got := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"})
-		if got[retentionMs] != c.want || got["cleanup.policy"] != "compact" {
+		if l := (config.Layers{Topic: got}); !l.TopicHas(retentionMs, c.want) ||
+			!l.TopicHas("cleanup.policy", "compact,delete") {
 			t.Errorf("retention.ms of the topic %q and of its brokers %q: restored with %v", c.own, c.brokers, got)
 		}
 		if topic, _ := im.Topic("orders"); !topic.Partitions[0].Copying.Hold || topic.ID == ordersID {

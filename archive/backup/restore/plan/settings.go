@@ -4,6 +4,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,42 +14,62 @@ import (
 
 const retentionMs = "retention.ms"
 
-// inherited lists the settings that a restored topic keeps even if they were only defaults of the
-// old brokers. This cluster may have other defaults: its retention of seven days, for example,
-// would delete records that the old cluster kept for ever.
-var inherited = []string{
-	"cleanup.policy", retentionMs, "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms",
-	"max.message.bytes", "message.timestamp.type",
-}
-
-// needsStore reports whether a setting is one that a cluster without an object store refuses.
-func needsStore(name string) bool { return name == "remote.storage.enable" || name == "karst.backup" }
-
 // restoredSettings returns the settings for the restored topic. The parameter here has this
-// cluster's defaults. ageMillis is the backup's age, which is added to retention.ms so that no
+// cluster's defaults: its retention of seven days, for example, would delete records that the old
+// brokers kept for ever. ageMillis is the backup's age, which is added to retention.ms so that no
 // record expires on arrival.
 func (t Topic) restoredSettings(here config.Layers, hasStore bool, ageMillis int64) map[string]string {
 	set := map[string]string{}
-	maps.Copy(set, t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}))
-	maps.DeleteFunc(set, func(name, _ string) bool { // a throttle names the old cluster's brokers
-		return strings.HasSuffix(name, ".throttled.replicas") || !hasStore && needsStore(name)
-	})
-	if metadata.IsOwn(t.Name) {
-		return set
-	}
-	for _, name := range inherited {
-		was, known := t.In.Defaults[name]
-		now, _ := here.TopicValue(name)
-		if _, own := set[name]; !own && known && was != now.Value {
-			set[name] = was
+	for name, was := range t.In.Defaults {
+		if config.CarryOf(config.ScopeTopic, name).WithDefault() && !metadata.IsOwn(t.Name) {
+			set[name] = config.Stored{Value: was, As: config.Inherited}.Text()
 		}
 	}
-	here.Topic = set
-	retention, _ := here.TopicValue(retentionMs)
-	if ms, err := strconv.ParseInt(retention.Value, 10, 64); err == nil && ms >= 0 {
-		set[retentionMs] = strconv.FormatInt(ms+min(ageMillis, math.MaxInt64-ms), 10)
+	for name, own := range t.In.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name}) {
+		if config.CarryOf(config.ScopeTopic, name).Restored(hasStore) {
+			set[name] = own
+		}
 	}
-	return set
+	here.Topic = here.WithoutIdleDefaults(set)
+	policy, _ := here.TopicValue("cleanup.policy")
+	retention, _ := here.TopicValue(retentionMs)
+	expires := strings.Contains(policy.Value, "delete") && !metadata.IsOwn(t.Name)
+	if ms, err := strconv.ParseInt(retention.Value, 10, 64); err == nil && ms >= 0 && expires {
+		raiseLimit(here.Topic, retentionMs, ms+min(ageMillis, math.MaxInt64-ms))
+	}
+	return here.Topic
+}
+
+// raiseLimit stores a higher limit of retention, with the value to go back to. Going back deletes
+// records, so it is left to the user, whom a finding reminds.
+func raiseLimit(set map[string]string, name string, to int64) {
+	old := config.ParseStored(set[name])
+	raised := config.Stored{Value: strconv.FormatInt(to, 10), As: config.Raised, Before: old.Before}
+	if old.As != config.Raised {
+		option, _ := config.Lookup(config.ScopeTopic, name)
+		raised.Before, _ = option.Canonical(old.Value) // "" if the topic has none
+	}
+	if raised.Value != old.Value {
+		set[name] = raised.Text()
+	}
+}
+
+// warnOfWeakerDefaults names each default of this cluster with which a restored topic promises less
+// than it did. Such settings are the operator's choice, so the restore does not override them.
+func (p *planner) warnOfWeakerDefaults(t Topic, configs map[string]string) {
+	layers := p.View.Layers()
+	layers.Topic = configs
+	for _, name := range slices.Sorted(maps.Keys(t.In.Defaults)) {
+		here, known := layers.TopicValue(name)
+		if !known || here.Source == config.SourceTopic || slices.Contains(p.weaker, name) {
+			continue
+		}
+		if harm := here.Option.Weaker(here.Value, t.In.Defaults[name]); harm != "" {
+			p.weaker = append(p.weaker, name)
+			p.warnf("", "The old brokers had the default %s=%s. Here it is %s, so %s. To keep the old value, set it "+
+				"on the restored topics or on the brokers.", name, t.In.Defaults[name], here.Value, harm)
+		}
+	}
 }
 
 // widenRetention makes room for the records that a topic gets beyond the backup whose settings it
@@ -72,14 +93,14 @@ func (p *planner) widenRetention(t Topic, c metadata.CreateTopic, s config.Topic
 		}
 	}
 	raise := func(name string, to int64) {
-		c.Configs[name] = strconv.FormatInt(to, 10)
+		raiseLimit(c.Configs, name, to)
 		p.warnf(c.Name, "%s gets a higher %s until you set it back: with the records from after the backup, the "+
 			"backup's value would delete some on arrival.", c.Name, name)
 	}
 	if limit := s.Retention.Bytes; limit >= 0 && bytes > limit {
 		raise("retention.bytes", limit+bytes)
 		if s.Archive.Tiered { // the limit of the disks must not rise with it
-			c.Configs["local.retention.bytes"] = strconv.FormatInt(s.Archive.LocalBytes, 10)
+			raiseLimit(c.Configs, "local.retention.bytes", s.Archive.LocalBytes)
 		}
 	}
 	if limit := s.Retention.Age.Milliseconds(); s.Retention.Age >= 0 && ageMillis > limit {
@@ -126,10 +147,13 @@ func clusterSettings(from, here *metadata.Image, hasStore bool) (cs []metadata.C
 		if r.Type == metadata.ResourceTopic || r.Type == metadata.ResourceBroker && noID == nil {
 			continue
 		}
-		set := maps.Clone(from.Configs(r))
+		set, scope := maps.Clone(from.Configs(r)), config.ScopeBroker
+		if r.Type == metadata.ResourceGroup {
+			scope = config.ScopeGroup
+		}
 		maps.DeleteFunc(set, func(name, _ string) bool {
 			_, have := here.Configs(r)[name]
-			return have || name == metadata.LevelSetting || !hasStore && needsStore(name)
+			return have || name == metadata.LevelSetting || !config.CarryOf(scope, name).Restored(hasStore)
 		})
 		if len(set) > 0 {
 			cs = append(cs, metadata.SetConfigs{Resource: r, Set: set})

@@ -1,0 +1,42 @@
+package plan
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
+	point := pointWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
+	point.Defaults = map[string]string{
+		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
+	}
+	im, p := restored(t, Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}})
+	got := maps.Clone(im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"}))
+	delete(got, "karst.backup")
+	deadline := config.Stored{Value: "86400000", As: config.Inherited}.Text()
+	if !maps.Equal(got, map[string]string{"cleanup.policy": "compact", "max.compaction.lag.ms": deadline}) {
+		t.Errorf("restored with %q", got)
+	}
+	if !slices.ContainsFunc(p.Begin.Restore.Notes, func(n metadata.RestoreNote) bool {
+		return strings.Contains(n.Text, "karst.durability=fsync")
+	}) {
+		t.Errorf("the warnings are %v", p.Begin.Restore.Notes)
+	}
+}
+
+func TestSecondRestoreStillKnowsTheUsersRetention(t *testing.T) {
+	for before, set := range map[string]map[string]string{"": {}, "5": {retentionMs: "5"}} {
+		raiseLimit(set, retentionMs, 60)
+		raiseLimit(set, retentionMs, 70)
+		want := config.Stored{Value: "70", As: config.Raised, Before: before}
+		if got := config.ParseStored(set[retentionMs]); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+}
