@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -22,6 +23,9 @@ type Target struct {
 	Mirror *metadata.Mirror
 	Topics []*metadata.MirrorTopic
 	Whole  bool // the request named no topics, so it is about the whole mirror
+	// Defaults are the settings of this cluster's brokers. If they are nil, the end of a copy keeps
+	// all inherited values.
+	Defaults *config.Layers
 
 	settings Settings // the mirror's filters; only TargetOf sets them
 }
@@ -217,6 +221,9 @@ func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.Cuto
 		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
 		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
 	})
+	if deletions == metadata.DeleteNothing {
+		t.noteKeptSettings(&a, topics)
+	}
 	if t.Whole && len(topics) > 0 {
 		a.Change = withState(a.Change, t.Mirror, metadata.MirrorStopping)
 	} else if t.Whole {
@@ -241,6 +248,8 @@ func (t Target) Failover(now time.Time, progress Progresses) Action {
 	for i, mt := range a.Change.Put {
 		a.Change.Put[i].Partitions = t.failoverEnds(mt.Name, progress)
 	}
+	a.Change = t.withEndOfSettings(a.Change, false)
+	t.noteKeptSettings(&a, t.topicsNotEnded())
 	a.Answer.Topics = Names(t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		return mt.State <= metadata.MirrorStopped
 	}))

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -42,12 +41,9 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	if len(s.Starts) < len(t.Partitions) {
 		return errors.New("the source does not report where its logs start; try again")
 	}
-	local := d.topicLayers(t.Name)
-	want, _ := wantedSettings(s.Settings, d.Settings.Properties, local)
-	mt.Adopted = metadata.Adoption{
-		Starts: s.Starts[:len(t.Partitions)], Declined: declinedSettings(want, local), Forks: d.forks(s, t),
-	}
-	d.follow(s, d.beginCopy(mt, t, s.highestLeaderEpoch()), t)
+	mt.Adopted = metadata.Adoption{Starts: s.Starts[:len(t.Partitions)], Forks: d.forks(s, t)}
+	d.followSettings(s, &mt, d.adoptionOf(t))
+	d.followPartitions(s, d.beginCopy(mt, t, s.highestLeaderEpoch()), t)
 	return nil
 }
 
@@ -118,54 +114,6 @@ func (d *differ) adoptAsFailed(mt metadata.MirrorTopic, t *metadata.Topic, reaso
 	d.Skipped = append(d.Skipped, private.MirrorNote{Topic: t.Name, Text: fmt.Sprintf(
 		"topic %s is read-only and FAILED here, because %s", t.Name, reason)})
 	return nil
-}
-
-// declinedSettings returns the source's retention limits that could delete records which the topic
-// keeps now.
-func declinedSettings(want map[string]string, local config.Layers) (declined []metadata.PendingSetting) {
-	for _, name := range []string{retentionBytes, retentionMs} {
-		value, ok := want[name]
-		if ok && (deletesMore(name, value, local) || gainsRetention(want, local) && isRetentionLimit(name, value)) {
-			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
-		}
-	}
-	return declined
-}
-
-// gainsRetention reports whether the wanted cleanup policy has a retention and the local one has
-// none.
-func gainsRetention(want map[string]string, local config.Layers) bool {
-	have, _ := local.TopicValue(cleanupPolicy)
-	return hasRetention(want[cleanupPolicy]) && !hasRetention(have.Value)
-}
-
-// removeDeclined removes from want the limits that were declined at the adoption, and returns those
-// that stay declined. A limit follows the source again once the source lowers it, or raises it to
-// the local one.
-func removeDeclined(want map[string]string, local config.Layers, declined []metadata.PendingSetting,
-) (still []metadata.PendingSetting) {
-	for _, now := range declinedSettings(want, local) {
-		if !slices.ContainsFunc(declined, func(then metadata.PendingSetting) bool {
-			return then.Name == now.Name && canonicalLimit(now.Name, now.Value) >= canonicalLimit(then.Name, then.Value)
-		}) {
-			continue
-		}
-		still = append(still, now)
-		delete(want, now.Name)
-		if gainsRetention(want, local) {
-			want[now.Name] = keepAll[now.Name] // the local limit has had no effect, and must not get one
-		}
-	}
-	return still
-}
-
-func declinedNotes(t *metadata.MirrorTopic) (notes []private.MirrorNote) {
-	for _, s := range t.Adopted.Declined {
-		notes = append(notes, private.MirrorNote{Topic: t.Name, Text: fmt.Sprintf(
-			"topic %s: %s=%s is not copied: the topic keeps the longer retention that it had here",
-			t.Name, s.Name, s.Value)})
-	}
-	return notes
 }
 
 // Unchecked lists the adopted topics whose logs have yet to be compared with the source's.

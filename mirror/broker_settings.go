@@ -3,6 +3,7 @@ package mirror
 import (
 	"cmp"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -15,33 +16,51 @@ import (
 // are harmless, and a list of them all would hide the few that are not. So the preview names only
 // those with which this cluster keeps less than the source, or refuses what the source takes.
 
-// lowerLimits has the settings of brokers that do harm if they are lower here, with that harm.
-var lowerLimits = []struct{ name, harm string }{
-	{"offsets.retention.minutes", "groups without members lose their offsets sooner"},
-	{"offset.metadata.max.bytes", "commits with longer metadata are refused"},
-	{"transaction.max.timeout.ms", "producers with a longer transaction timeout cannot start"},
-	{"transactional.id.expiration.ms", "idle transactional producers lose their ids sooner"},
-	{"producer.id.expiration.ms", "the retries of idle producers are no longer recognised after a shorter time"},
-	{"default.replication.factor", "the copies have fewer replicas"},
-	{"min.insync.replicas", "records are acknowledged by fewer replicas"},
+// weakerCopies has the names of the copies that promise clients less than their sources, by a text
+// about the setting. One default can cause that for thousands, so they share a note.
+type weakerCopies map[string][]string
+
+func (w weakerCopies) add(s *SourceTopic, names Filter, local config.Layers) {
+	for name, there := range s.Settings {
+		here, known := local.TopicValue(name)
+		if !known || here.Value == there.Value || !names.Match(name) {
+			continue
+		}
+		if harm := here.Option.Weaker(here.Value, there.Value); harm != "" {
+			text := weakerText(name, here.Value, there.Value, harm)
+			w[text] = append(w[text], s.Name)
+		}
+	}
+}
+
+func (w weakerCopies) notes() (notes []private.MirrorNote) {
+	for _, text := range slices.Sorted(maps.Keys(w)) {
+		first, have := w[text][0], " has "
+		if more := len(w[text]) - 1; more > 0 {
+			have = fmt.Sprintf(" and %d more have ", more)
+		}
+		notes = append(notes,
+			private.MirrorNote{Kind: private.NoteWarning, Topic: first, Text: "topic " + first + have + text})
+	}
+	return notes
+}
+
+func weakerText(name, here, there, harm string) string {
+	return fmt.Sprintf("%s=%s here and %s at the source, so %s here", name, here, there, harm)
 }
 
 // RiskyBrokerSettings returns a warning for each setting of this cluster's brokers that can lose
 // something which the source's value keeps.
 func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (notes []private.MirrorNote) {
 	warn := func(name, here, there, harm string) {
-		notes = append(notes, private.MirrorNote{Kind: private.NoteWarning, Text: fmt.Sprintf(
-			"the brokers have %s=%s here and %s at the source, so %s here", name, here, there, harm)})
+		text := "the brokers have " + weakerText(name, here, there, harm)
+		notes = append(notes, private.MirrorNote{Kind: private.NoteWarning, Text: text})
 	}
-	for _, s := range lowerLimits {
-		there, err := strconv.ParseInt(source[s.name].Value, 10, 64)
-		if here := local.BrokerInt(s.name); err == nil && here < there {
-			warn(s.name, strconv.FormatInt(here, 10), source[s.name].Value, s.harm)
+	for _, o := range config.Options(config.ScopeBroker) {
+		here, _ := local.BrokerValue(o.Name)
+		if harm := o.Weaker(here.Value, source[o.Name].Value); harm != "" {
+			warn(o.Name, here.Value, source[o.Name].Value, harm)
 		}
-	}
-	const unclean = "unclean.leader.election.enable"
-	if source[unclean].Value == "false" && local.BrokerBool(unclean) {
-		warn(unclean, "true", "false", "an election can lose acknowledged records")
 	}
 	for _, s := range []struct{ name, ofTopic, there string }{
 		{"log.cleanup.policy", cleanupPolicy, source["log.cleanup.policy"].Value},

@@ -42,31 +42,21 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 	if !known || !exists || topic.ID != mt.ID {
 		return []private.MirrorFinding{private.FindingIncomplete.Finding("not compared: the topic has no copy")}
 	}
-	source := SourceTopic{Name: t.Name, Settings: t.Settings}
-	due, pending, skipped := p.plannedSettings(&source, *mt, topic)
-	for _, note := range skipped {
-		found = append(found, private.FindingIntended.Finding("%s", note.Text))
+	source := withTimestampLimits(t.Settings)
+	plan, local := p.planSettings(source, mt, nil), p.topicLayers(t.Name)
+	for _, reason := range plan.skipped {
+		found = append(found, private.FindingIntended.Finding("topic %s: %s", t.Name, reason))
 	}
-	want := map[string]string{}
-	for name, s := range withTimestampLimits(source.Settings) {
-		value, err := localValue(name, s.Value)
-		frozen := name == MaxMessageBytes && value == FrozenBytes
-		if err == nil && !frozen && (s.Own || slices.Contains(alwaysCopied, name)) {
-			want[name] = value
-		}
-	}
-	maps.Copy(want, pending)
-	maps.Copy(want, due)
-	local := (&differ{Poll: p}).topicLayers(t.Name)
-	for _, name := range slices.Sorted(maps.Keys(want)) {
-		have, _ := local.TopicValue(name)
-		option, _ := config.Lookup(config.ScopeTopic, name)
-		if value, _ := option.Canonical(want[name]); value == have.Value { // localValue has validated it
+	for _, name := range slices.Sorted(maps.Keys(source)) {
+		s := source[name]
+		have, known := local.TopicValue(name)
+		if !known || isFreeze(name, s.Value) || local.TopicHas(name, s.Value) {
 			continue
 		}
-		_, isDue := due[name]
-		_, isPending := pending[name]
-		unequal := fmt.Sprintf("%s is %s at the source and %s here", name, want[name], cmp.Or(have.Value, "not set"))
+		_, isPending := findSetting(plan.pending, name)
+		isDue := !plan.after.TopicHas(name, have.Value)
+		carry, harm := config.CarryOf(config.ScopeTopic, name), have.Option.Weaker(have.Value, s.Value)
+		unequal := fmt.Sprintf("%s is %s at the source and %s here", name, s.Value, cmp.Or(have.Value, "not set"))
 		switch {
 		case mt.State.Ended() && (isDue || isPending):
 			found = append(found, private.FindingChanged.Finding("%s", unequal))
@@ -74,33 +64,13 @@ func (p Poll) compareSettings(t private.SourceSettings) (found []private.MirrorF
 			found = append(found, private.FindingDiffers.Finding("%s", unequal))
 		case isPending:
 			found = append(found, private.FindingIntended.Finding("%s, until the delay for deletions has passed", unequal))
-		default:
+		case harm != "":
+			found = append(found, private.FindingIntended.Finding("%s, so %s here", unequal, harm))
+		case s.Own || carry.WithDefault() || carry.Mirrored() && have.Source == config.SourceTopic:
 			found = append(found, private.FindingIntended.Finding("%s, and the mirror leaves it so", unequal))
 		}
 	}
 	return found
-}
-
-// plannedSettings returns the settings that a poll would give a topic now and after the delete
-// delay, if the topic were being copied.
-func (p Poll) plannedSettings(source *SourceTopic, mt metadata.MirrorTopic, topic *metadata.Topic,
-) (due, pending map[string]string, skipped []private.MirrorNote) {
-	d := differ{Poll: p}
-	mt.State = metadata.MirrorMirroring
-	d.follow(source, mt, topic)
-	due, pending = map[string]string{}, map[string]string{}
-	for _, c := range d.Change.With {
-		if set, ok := c.(metadata.SetConfigs); ok {
-			maps.Copy(due, set.Set)
-		}
-	}
-	for _, changed := range d.Change.Put {
-		mt = changed
-	}
-	for _, s := range mt.Pending {
-		pending[s.Name] = s.Value
-	}
-	return due, pending, d.Skipped
 }
 
 func (p Poll) compareGroupSettings(g private.SourceGroupSettings) (found []private.MirrorFinding) {

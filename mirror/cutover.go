@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -205,7 +206,7 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	return Edit(t.Image, t.Mirror, unrecorded, func(mt *metadata.MirrorTopic) {
 		mt.Frozen, mt.ThawTo = true, own[mt.Name]
 		if mt.ThawTo == FrozenBytes { // an earlier mirror left the topic frozen, so use the copy's value
-			mt.ThawTo = t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]
+			mt.ThawTo = config.ParseStored(t.Image.Configs(topicResource(mt.Name))[MaxMessageBytes]).Value
 		}
 	})
 }
@@ -214,16 +215,7 @@ func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 // applies the settings that were waiting for the delete delay, because the copy is to be like the
 // source as it is now, unless the user keeps the records.
 func (t Target) Stop(now time.Time, ends map[string][]SourceEnd) metadata.AlterMirror {
-	c := t.endCopy(t.Topics, now, ends)
-	for _, mt := range t.Topics {
-		set := map[string]string{}
-		for _, p := range mt.Pending {
-			set[p.Name] = p.Value
-		}
-		if len(set) > 0 && !t.isDeletedLocally(mt) && mt.Deletions != metadata.DeleteNothing {
-			c.With = append(c.With, metadata.SetConfigs{Resource: topicResource(mt.Name), Set: set})
-		}
-	}
+	c := t.withEndOfSettings(t.endCopy(t.Topics, now, ends), true)
 	if t.Whole {
 		c = withState(c, t.Mirror, metadata.MirrorStopped)
 	}

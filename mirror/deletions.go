@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -35,7 +36,8 @@ func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (a
 			pending = mt.Pending
 		}
 		for _, p := range pending {
-			all = append(all, private.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: p.Value, Partition: -1})
+			value := config.ParseStored(p.Value).Value
+			all = append(all, private.MirrorDeletion{Topic: mt.Name, Setting: p.Name, Value: value, Partition: -1})
 		}
 		for i := range local.Partitions {
 			if p := progress[PartitionName{mt.Name, int32(i)}]; p.Unexpired > 0 {
@@ -65,7 +67,8 @@ func (t Target) StartNotes(progress Progresses) (notes []private.MirrorNote) {
 			case !p.Known || p.Epoch == 0:
 			case p.Start < p.SourceStart && p.PendingStart == 0 && mt.Adopted.Millis != 0:
 				text = fmt.Sprintf("keeps its offsets from %d up to %d, which the source has deleted", p.Start, p.SourceStart)
-			case p.Start > p.SourceStart && p.Lacking == 0 && !t.settings.FollowsStart():
+			case p.Start > p.SourceStart && p.Lacking == 0 &&
+				(!t.settings.FollowsStart() || len(mt.Adopted.Declined) > 0):
 				text = fmt.Sprintf("lacks the source's offsets from %d up to %d, which the retention here has deleted",
 					p.SourceStart, p.Start)
 			}

@@ -107,7 +107,7 @@ func (s Settings) Selects(topic string) bool {
 
 // Differences returns the change that makes the mirror's topics like the source's.
 func (p Poll) Differences() Differences {
-	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest}
+	d := differ{Poll: p, partitionsLeft: controller.MaxPartitionsPerRequest, weaker: weakerCopies{}}
 	d.Change, d.own = p.Mirror.Alter(), OriginsOf(p.View.Image, p.Mirror.SourceID)
 	for i := range p.Source {
 		s := &p.Source[i]
@@ -132,6 +132,7 @@ func (p Poll) Differences() Differences {
 		d.warnOfRestoredTopics()
 	}
 	d.forgetDeleted()
+	d.Skipped = append(d.Skipped, d.weaker.notes()...)
 	slices.Sort(d.Adopted)
 	return d.Differences
 }
@@ -142,6 +143,7 @@ type differ struct {
 	Differences
 	partitionsLeft int     // how many more partitions the change may create
 	own            Origins // what this cluster has copied from the source
+	weaker         weakerCopies
 }
 
 // addTopicCopy creates the copy of a topic, or adopts the local topic of that name. If the mirror
@@ -172,7 +174,7 @@ func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) err
 	}
 	chosen, local := d.Replaced[s.Name], d.View.Layers()
 	local.Topic = firstSettings(chosen.Settings)
-	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
+	want, skipped := wantedSettings(s.Settings, d.Settings, local)
 	maps.Copy(local.Topic, want)
 	topic := controller.NewTopic{
 		Name: s.Name, ReplicationFactor: cmp.Or(chosen.Replicas, controller.Default),
@@ -185,7 +187,9 @@ func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) err
 	if err != nil {
 		return err
 	}
-	d.noteSkippedSettings(s.Name, skipped)
+	maps.Copy(create.Configs, local.Topic) // with their marks
+	local.Topic = create.Configs
+	d.noteSettings(s, local, skipped)
 	if !d.reservePartitions(len(create.Partitions)) {
 		return nil
 	}
@@ -220,36 +224,30 @@ func (d *differ) follow(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Top
 		d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: s.Problem})
 		return
 	}
+	d.followPartitions(s, mt, t)
+	if s.Settings != nil && d.followSettings(s, &mt, nil) {
+		d.Change.Put = append(d.Change.Put, mt)
+	}
+}
+
+func (d *differ) followPartitions(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topic) {
 	if err := d.addPartitions(s, &mt, t); err != nil {
 		d.Refused = append(d.Refused, private.MirrorNote{Topic: s.Name, Text: err.Error()})
 	}
-	if s.Settings == nil {
-		return
-	}
-	local := d.topicLayers(t.Name)
-	want, skipped := wantedSettings(s.Settings, d.Settings.Properties, local)
-	d.noteSkippedSettings(s.Name, skipped)
-	declined := removeDeclined(want, local, mt.Adopted.Declined)
-	set, pending := dueSettings(want, local, mt.Pending, d.Now, d.Delay)
-	if len(set) > 0 {
-		d.Change.With = append(d.Change.With, metadata.SetConfigs{Resource: topicResource(t.Name), Set: set})
-	}
-	if !slices.Equal(pending, mt.Pending) || !slices.Equal(declined, mt.Adopted.Declined) {
-		mt.Pending, mt.Adopted.Declined = pending, declined
-		d.Change.Put = append(d.Change.Put, mt)
-	}
-	d.Skipped = append(d.Skipped, declinedNotes(&mt)...)
+}
+
+// followSettings carries out planSettings, and reports whether that has changed mt.
+func (d *differ) followSettings(s *SourceTopic, mt *metadata.MirrorTopic, a *adoption) (changed bool) {
+	plan := d.planSettings(s.Settings, mt, a)
+	d.noteSettings(s, plan.after, plan.skipped)
+	d.Change.With = append(d.Change.With, settingsChange(d.View.Image, s.Name, plan.after.Topic)...)
+	changed = !slices.Equal(plan.pending, mt.Pending) || !slices.Equal(plan.declined, mt.Adopted.Declined)
+	mt.Pending, mt.Adopted.Declined = plan.pending, plan.declined
+	return changed
 }
 
 func topicResource(name string) metadata.Resource {
 	return metadata.Resource{Type: metadata.ResourceTopic, Name: name}
-}
-
-// topicLayers returns the settings that apply to a local topic.
-func (d *differ) topicLayers(name string) config.Layers {
-	local := d.View.Layers()
-	local.Topic = d.View.Image.Configs(topicResource(name))
-	return local
 }
 
 func (d *differ) addPartitions(s *SourceTopic, mt *metadata.MirrorTopic, t *metadata.Topic) error {
@@ -277,10 +275,12 @@ func (d *differ) reservePartitions(partitions int) bool {
 	return true
 }
 
-func (d *differ) noteSkippedSettings(topic string, reasons []string) {
-	for _, reason := range reasons {
-		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: topic, Text: "topic " + topic + ": " + reason})
+// noteSettings reports the source's values that a copy does not get. local is what it has instead.
+func (d *differ) noteSettings(s *SourceTopic, local config.Layers, skipped []string) {
+	for _, reason := range skipped {
+		d.Skipped = append(d.Skipped, private.MirrorNote{Topic: s.Name, Text: "topic " + s.Name + ": " + reason})
 	}
+	d.weaker.add(s, d.Settings.Properties, local)
 }
 
 // Replaces reports whether the source's topic was deleted and created again since t was copied from

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -105,7 +106,7 @@ func (c *controlled) wantSettings(topic string, pairs ...string) {
 	c.t.Helper()
 	own := c.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
 	for _, pair := range pairs {
-		if name, value, _ := strings.Cut(pair, "="); own[name] != value {
+		if name, value, _ := strings.Cut(pair, "="); config.ParseStored(own[name]).Value != value {
 			c.t.Errorf("%s has %s=%s, want %q", topic, name, own[name], value)
 		}
 	}
@@ -128,7 +129,8 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 			"*message.timestamp.difference.max.ms=60000", "max.message.bytes=78", "karst.backup=false"),
 		sourceTopic("b", 1, "retention.ms=soon", "max.compaction.lag.ms=5", "min.compaction.lag.ms=6"))
 	wantNotes(t, c.poll().Skipped, "message.format.version=0.10.0 is not copied: there is no such setting",
-		"tiering is local", "segment.bytes=100 is not copied", "retention.ms=soon", "min.compaction.lag.ms=6")
+		"tiering is local", "segment.bytes=100 is not copied", "retention.ms=soon", "min.compaction.lag.ms=6",
+		"topic a has flush.ms=9223372036854775807 here and 7", "min.insync.replicas=1 here and 3")
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=5000", "cleanup.policy=compact", "flush.ms=",
 		"flush.messages=9", "min.insync.replicas=", "local.retention.ms=", "message.timestamp.after.max.ms=60000",
 		"message.timestamp.before.max.ms=60000", "max.message.bytes=", "karst.backup=")
@@ -136,7 +138,7 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 
 	c.source[0].Settings["flush.messages"] = SourceSetting{Value: "1000"} // the topic's own value was removed
 	c.poll()
-	c.wantSettings("a", "flush.messages=1000")
+	c.wantSettings("a", "flush.messages=")
 }
 
 func TestUnreadSettingsChangeNothing(t *testing.T) {

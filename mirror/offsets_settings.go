@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 )
 
 // The settings of a group decide which records it is given, so they are copied with its offsets.
@@ -45,7 +46,9 @@ func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, sk
 				fmt.Sprintf("is in use here and keeps %s=%s; the source has %s", name, have, value))
 		}
 	}
-	all := slices.Concat(removals, sets)
+	all := slices.DeleteFunc(slices.Concat(removals, sets), func(op controller.ConfigOp) bool {
+		return !config.CarryOf(config.ScopeGroup, op.Name).Mirrored()
+	})
 	if len(all) == 0 {
 		return change, skipped
 	}

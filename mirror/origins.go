@@ -42,16 +42,16 @@ func KeepsOrigins(im *metadata.Image) bool { return im.Security().InUse(metadata
 // OriginsOf returns what the cluster's mirrors, deleted ones included, have copied from a source.
 func OriginsOf(im *metadata.Image, sourceID string) Origins {
 	o, topics := Origins{Known: true}, map[string]private.OriginTopic{}
+	past := metadata.MirrorsOf(im).Past(sourceID)
 	addTopic := func(t *metadata.MirrorTopic) {
 		_, exists := im.TopicByID(t.ID)
 		if !topics[t.Name].Running {
 			topics[t.Name] = private.OriginTopic{
 				Name: t.Name, ID: t.ID.String(), SourceID: t.SourceID.String(), Running: !t.State.Ended(),
-				Deleted: !exists, Groups: t.Groups, Ends: copiedTo(t),
+				Deleted: !exists, Groups: t.Groups, Ends: copiedTo(t), Settings: endedSettings(im, past, t),
 			}
 		}
 	}
-	past := metadata.MirrorsOf(im).Past(sourceID)
 	for i := range past.Topics {
 		addTopic(&past.Topics[i])
 	}
@@ -156,12 +156,17 @@ func (t Target) pastAfterDeletion() *metadata.MirrorPast {
 	})
 	for mt := range t.Mirror.Topics() {
 		if mt.State.Ended() { // otherwise the copy was given up, and no client has used it
-			past.Topics = append(past.Topics, metadata.MirrorTopic{
-				Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
-				Ends: mt.Ends, Partitions: mt.Partitions, EndedMillis: mt.EndedMillis,
-			})
+			noted := notedSettings(metadata.MirrorsOf(t.Image).Past(past.SourceID), mt)
+			past.Topics = append(past.Topics, pastTopic(mt, noted))
 		}
 	}
 	slices.SortFunc(past.Topics, func(a, b metadata.MirrorTopic) int { return strings.Compare(a.Name, b.Name) })
 	return &past
+}
+
+func pastTopic(mt *metadata.MirrorTopic, settings []metadata.PendingSetting) metadata.MirrorTopic {
+	return metadata.MirrorTopic{
+		Name: mt.Name, ID: mt.ID, SourceID: mt.SourceID, State: metadata.MirrorStopped, Groups: mt.Groups,
+		Ends: mt.Ends, Partitions: mt.Partitions, EndedMillis: mt.EndedMillis, Pending: settings,
+	}
 }

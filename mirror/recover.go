@@ -128,7 +128,7 @@ func (t Target) rewind(local *metadata.Topic, loss private.MirrorLoss, r Recover
 func (t Target) LocalChoices(local *metadata.Topic) LocalChoices {
 	settings := maps.Clone(t.Image.Configs(topicResource(local.Name)))
 	maps.DeleteFunc(settings, func(name, _ string) bool {
-		return t.settings.Properties.Match(name) && !isOperationalSetting(name) && !isTieringSetting(name)
+		return t.settings.copiesSetting(name)
 	})
 	return LocalChoices{Replicas: int16(len(local.Partitions[0].Replicas)), Settings: settings}
 }

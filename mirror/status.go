@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -247,7 +248,8 @@ func timeLeft(lag private.MirrorLag) int64 {
 func pendingDeletions(mt *metadata.MirrorTopic, g Gathered, delay time.Duration) (pending []private.MirrorPending) {
 	for _, p := range mt.Pending {
 		pending = append(pending, private.MirrorPending{
-			Setting: p.Name, Value: p.Value, Partition: -1, DueAtMs: p.SeenMillis + delay.Milliseconds(),
+			Setting: p.Name, Value: config.ParseStored(p.Value).Value, Partition: -1,
+			DueAtMs: p.SeenMillis + delay.Milliseconds(),
 		})
 	}
 	for _, p := range mt.Partitions {

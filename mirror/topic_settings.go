@@ -21,6 +21,10 @@ import (
 // value that would delete more records than the present one is applied only after
 // karst.mirror.delete.delay.ms, so that one mistake at the source does not empty the copy too. A
 // value that is not valid here is skipped and reported, and does not stop the copy.
+//
+// config.CarryOf says which settings travel. Each value is stored with its config.Setter, so that
+// the end of the copy and a return can tell what users have chosen. The maps of settings in this
+// package hold such stored texts.
 
 const (
 	// A cut-over freezes a topic at the source by setting MaxMessageBytes to FrozenBytes. Only
@@ -39,22 +43,23 @@ const (
 	timestampBefore = "message.timestamp.before.max.ms"
 )
 
-// alwaysCopied lists the settings that are copied even if their values are defaults of the source's
-// brokers. Any other setting is copied only if it is set on the topic in one of the two clusters.
-var alwaysCopied = []string{
-	cleanupPolicy, retentionMs, retentionBytes, "delete.retention.ms", "min.compaction.lag.ms",
-	"max.compaction.lag.ms", "min.cleanable.dirty.ratio", "message.timestamp.type", timestampAfter,
-	timestampBefore, MaxMessageBytes, "segment.bytes", "segment.ms", "compression.type",
-}
-
 // keepAll has the values with which a topic keeps all its records. A copy gets them if the source
 // does not report one of these settings, or reports a value that is not valid here.
 var keepAll = map[string]string{cleanupPolicy: "delete", retentionMs: "-1", retentionBytes: "-1"}
 
+func guard(name string) string { return storedAs(config.Guard, keepAll[name]) }
+
+// storedAs returns a value, which may be a stored text, with the mark of a setter.
+func storedAs(as config.Setter, value string) string {
+	return config.Stored{Value: config.ParseStored(value).Value, As: as}.Text()
+}
+
+func isFreeze(name, value string) bool { return name == MaxMessageBytes && value == FrozenBytes }
+
 // firstSettings returns the settings with which a new copy begins, before the source's are added.
 // With them it has no retention limit if the source's retention is excluded from copying.
 func firstSettings(chosen map[string]string) map[string]string {
-	settings := map[string]string{retentionMs: keepAll[retentionMs], retentionBytes: keepAll[retentionBytes]}
+	settings := map[string]string{retentionMs: guard(retentionMs), retentionBytes: guard(retentionBytes)}
 	maps.Copy(settings, chosen)
 	return settings
 }
@@ -62,33 +67,97 @@ func firstSettings(chosen map[string]string) map[string]string {
 // SourceSetting is the value that is in effect for a topic's setting at the source.
 type SourceSetting = private.SourceSetting
 
-// isOperationalSetting reports whether a setting is about how a cluster operates the topic, such as
-// its replication or backup, and not about the records. Such settings are never copied.
-func isOperationalSetting(name string) bool {
-	return name == "min.insync.replicas" || name == "unclean.leader.election.enable" ||
-		name == "karst.backup" || name == config.RegistryOwner || strings.HasSuffix(name, ".throttled.replicas")
+// setterOf returns how a copy stores a value of its source.
+func setterOf(s SourceSetting) config.Setter {
+	switch as := config.Setter(s.As); {
+	case as == config.Guard:
+		return as
+	case s.Own && as.Chosen():
+		return config.Copied
+	}
+	return config.Inherited
 }
 
-func isTieringSetting(name string) bool {
-	return strings.HasPrefix(name, "remote.") || strings.HasPrefix(name, "local.retention.")
+func (s Settings) copiesSetting(name string) bool {
+	return s.Properties.Match(name) && config.CarryOf(config.ScopeTopic, name).Mirrored()
 }
 
-// wantedSettings returns the settings that the copy should have, and a reason for each of the
+// Overwrites reports whether the mirror undoes a change that somebody makes to the named setting
+// of a copy, whatever the source has.
+func (s Settings) Overwrites(name string) bool {
+	return s.copiesSetting(name) && config.CarryOf(config.ScopeTopic, name) != config.CarryChoice
+}
+
+// settingsPlan is what a poll makes of the settings of an existing copy.
+type settingsPlan struct {
+	after             config.Layers
+	pending, declined []metadata.PendingSetting
+	skipped           []string // why values of the source are not copied
+}
+
+// planSettings compares a copy's settings with the source's. a is nil unless the topic is adopted
+// now.
+func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorTopic, a *adoption) settingsPlan {
+	local := p.topicLayers(mt.Name)
+	if a != nil {
+		a.unset(source, p.Settings, local)
+	}
+	want, skipped := wantedSettings(source, p.Settings, local)
+	plan := settingsPlan{after: local, declined: decline(want, source, local, mt.Adopted.Declined, a)}
+	plan.after.Topic, plan.pending = dueSettings(want, local, mt.Pending, p.Now, p.Delay)
+	plan.skipped = append(skipped, declinedReasons(plan.declined, plan.after)...)
+	return plan
+}
+
+// topicLayers returns the settings that apply to a local topic. The caller may change its Topic.
+func (p Poll) topicLayers(name string) config.Layers {
+	local := p.View.Layers()
+	local.Topic = storedSettings(p.View.Image, name)
+	return local
+}
+
+// storedSettings returns a topic's settings in a new map.
+func storedSettings(im *metadata.Image, topic string) map[string]string {
+	return maps.Collect(maps.All(im.Configs(topicResource(topic))))
+}
+
+// settingsChange returns the command that gives a topic these settings, unless it has them.
+func settingsChange(im *metadata.Image, topic string, after map[string]string) []metadata.Command {
+	r := topicResource(topic)
+	if maps.Equal(im.Configs(r), after) {
+		return nil
+	}
+	c := metadata.SetConfigs{Resource: r, Set: maps.Clone(after)}
+	for _, name := range slices.Sorted(maps.Keys(im.Configs(r))) {
+		if value, stays := after[name]; !stays {
+			c.Delete = append(c.Delete, name)
+		} else if value == im.Configs(r)[name] {
+			delete(c.Set, name)
+		}
+	}
+	return []metadata.Command{c}
+}
+
+// wantedSettings returns the values that the copy should have, and a reason for each of the
 // source's settings that is skipped. local.Topic has the settings that are set on the copy now.
-func wantedSettings(source map[string]SourceSetting, names Filter, local config.Layers,
+func wantedSettings(source map[string]SourceSetting, mirror Settings, local config.Layers,
 ) (want map[string]string, skipped []string) {
 	want = map[string]string{}
-	maps.Copy(want, keepAll)
-	maps.DeleteFunc(want, func(name, _ string) bool { return !names.Match(name) })
+	for name, value := range keepAll {
+		if mirror.copiesSetting(name) {
+			want[name] = storedAs(config.Inherited, value)
+		}
+	}
 	source = withTimestampLimits(source)
 	for _, name := range slices.Sorted(maps.Keys(source)) {
-		s := source[name]
-		_, setHere := local.Topic[name]
-		setHere = setHere && !strings.HasPrefix(name, "karst.")
-		if !names.Match(name) || isOperationalSetting(name) || !s.Own && !setHere && !slices.Contains(alwaysCopied, name) {
-			continue
+		s, carry := source[name], config.CarryOf(config.ScopeTopic, name)
+		if carry == config.CarryStore && s.Own && mirror.Properties.Match(name) && !local.TopicHas(name, s.Value) {
+			skipped = append(skipped,
+				fmt.Sprintf("%s=%s is not copied: tiering is local to each cluster, as are backups", name, s.Value))
 		}
-		if name == MaxMessageBytes && s.Value == FrozenBytes {
+		own, setHere := local.Topic[name]
+		setHere = setHere && (carry != config.CarryChoice || config.ParseStored(own).As != config.ByUser)
+		if !mirror.copiesSetting(name) || isFreeze(name, s.Value) || !s.Own && !setHere && !carry.WithDefault() {
 			continue
 		}
 		value, err := localValue(name, s.Value)
@@ -96,7 +165,7 @@ func wantedSettings(source map[string]SourceSetting, names Filter, local config.
 			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: %v", name, s.Value, err))
 			continue
 		}
-		want[name] = value
+		want[name] = storedAs(setterOf(s), value)
 	}
 	skipped = append(skipped, liftIneffectiveLimits(want, source, local)...)
 	return want, append(skipped, dropConflicts(want, local)...)
@@ -117,14 +186,22 @@ func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetti
 	}
 	for _, name := range []string{retentionBytes, retentionMs} {
 		if value, ok := want[name]; ok && isRetentionLimit(name, value) {
-			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: it deletes nothing at the source", name, value))
-			want[name] = keepAll[name]
+			skipped = append(skipped,
+				fmt.Sprintf("%s=%s is not copied: it deletes nothing at the source", name, source[name].Value))
+			want[name] = guard(name)
 		}
 	}
 	return skipped
 }
 
 func hasRetention(policy string) bool { return slices.Contains(policies(policy), "delete") }
+
+// gainsRetention reports whether the wanted cleanup policy has a retention and the local one has
+// none.
+func gainsRetention(want map[string]string, local config.Layers) bool {
+	have, _ := local.TopicValue(cleanupPolicy)
+	return hasRetention(want[cleanupPolicy]) && !hasRetention(have.Value)
+}
 
 // isRetentionLimit reports whether a setting makes retention delete records.
 func isRetentionLimit(name, value string) bool {
@@ -158,10 +235,7 @@ func withTimestampLimits(source map[string]SourceSetting) map[string]SourceSetti
 // localValue returns a value of the source as this cluster writes it, or why it cannot be copied.
 func localValue(name, value string) (string, error) {
 	o, ok := config.Lookup(config.ScopeTopic, name)
-	switch {
-	case isTieringSetting(name):
-		return "", errors.New("tiering is local to each cluster, so its settings are not copied")
-	case !ok || o.Treatment == config.Hidden:
+	if !ok || o.Treatment == config.Hidden {
 		return "", errors.New("there is no such setting for topics in this cluster")
 	}
 	return o.Spelling(value)
@@ -183,7 +257,8 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 		if _, policy := keepAll[name]; policy {
 			set = tried
 		} else if err := config.CheckTopic(local, tried); err != nil {
-			skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: %v", name, want[name], err))
+			skipped = append(skipped,
+				fmt.Sprintf("%s=%s is not copied: %v", name, strings.TrimSpace(want[name]), err))
 			delete(want, name)
 		} else {
 			set = tried
@@ -192,7 +267,7 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 	return skipped
 }
 
-// dueSettings divides the wanted values that differ here into those to set now and those that wait
+// dueSettings returns the settings that the copy gets now, and the wanted values that wait
 // for the delete delay. The delay of a value runs from when it was first seen, as long as the
 // source keeps that value.
 //
@@ -202,37 +277,58 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 // policy without it applies at once. If that brings a retention, the limits wait for the delay.
 func dueSettings(want map[string]string, local config.Layers, before []metadata.PendingSetting,
 	now time.Time, delay time.Duration,
-) (set map[string]string, pending []metadata.PendingSetting) {
-	set = map[string]string{}
+) (after map[string]string, pending []metadata.PendingSetting) {
+	after = maps.Clone(local.Topic)
 	suspendLimits := false
 	limitsAreNew := gainsRetention(want, local) && !deletesMore(cleanupPolicy, want[cleanupPolicy], local)
 	for _, name := range slices.Sorted(maps.Keys(want)) { // cleanup.policy sorts before retention.*
-		value := want[name]
-		own, ok := local.Topic[name]
-		lifted := (suspendLimits || limitsAreNew && delay > 0) && isRetentionLimit(name, value)
-		if lifted && own != keepAll[name] {
-			set[name] = keepAll[name]
-		}
-		if ok && own == value && !lifted {
-			continue
-		}
-		p := metadata.PendingSetting{Name: name, Value: value, SeenMillis: now.UnixMilli()}
-		for _, old := range before {
-			if old.Name == name && old.Value == value {
-				p = old
-			}
-		}
-		if lifted || deletesMore(name, value, local) && delay > 0 && now.Sub(time.UnixMilli(p.SeenMillis)) < delay {
+		text, set := local.Topic[name]
+		own, value := config.ParseStored(text), config.ParseStored(want[name])
+		notTheMirrors := set && (own.As == config.ByUser || own.As == config.Raised)
+		p := pendingSetting(name, value, before, now)
+		switch {
+		case (suspendLimits || limitsAreNew && delay > 0) && isRetentionLimit(name, value.Value):
+			after[name], pending = guard(name), append(pending, p)
+		case deletesMore(name, value.Value, local) && delay > 0 && now.Sub(time.UnixMilli(p.SeenMillis)) < delay:
 			pending = append(pending, p)
-			if name == cleanupPolicy {
-				have, _ := local.TopicValue(name)
-				suspendLimits = hasRetention(have.Value) && !hasRetention(value)
+			have, _ := local.TopicValue(name)
+			if !notTheMirrors {
+				after[name] = storedAs(config.Guard, have.Value)
 			}
-		} else {
-			set[name] = value
+			if name == cleanupPolicy {
+				suspendLimits = hasRetention(have.Value) && !hasRetention(value.Value)
+			}
+		case notTheMirrors && !value.As.Chosen() && own.Value == value.Value: // it stays the topic's own
+		case !value.As.Chosen() && !config.CarryOf(config.ScopeTopic, name).WithDefault():
+			delete(after, name)
+		default:
+			after[name] = want[name]
 		}
 	}
-	return set, pending
+	return after, pending
+}
+
+// pendingSetting returns the entry for a value that waits. A user's value has no mark there, so
+// that a controller of cluster level 4 recognises it, and does not begin its delay again.
+func pendingSetting(name string, value config.Stored, before []metadata.PendingSetting, now time.Time,
+) metadata.PendingSetting {
+	p := metadata.PendingSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}
+	if !value.As.Chosen() {
+		p.Value = value.Text()
+	}
+	if old, ok := findSetting(before, name); ok && config.ParseStored(old.Value).Value == value.Value {
+		p.SeenMillis = old.SeenMillis
+	}
+	return p
+}
+
+func findSetting(settings []metadata.PendingSetting, name string) (metadata.PendingSetting, bool) {
+	for _, s := range settings {
+		if s.Name == name {
+			return s, true
+		}
+	}
+	return metadata.PendingSetting{}, false
 }
 
 // deletesMore reports whether a new value may delete records that the local one keeps: it is a

@@ -57,9 +57,9 @@ const (
 type MirrorPast struct {
 	SourceID string
 	Made     []Record // as in MirrorHead
-	// Topics is sorted by name, with only the fields that a return needs. If
-	// EndedMillis is set too, Pending has the settings that the copy had at that time. Such an entry
-	// is there from the end of the copy on.
+	// Topics is sorted by name, with only Name, ID, SourceID, State, Groups, Ends, Partitions and
+	// EndedMillis. Pending may hold the settings that the copy had at its end. Such an entry is there
+	// from that time on.
 	Topics []MirrorTopic
 }
 

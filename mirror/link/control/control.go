@@ -143,6 +143,7 @@ func (s *Service) proposeChange(ctx context.Context, name string, topics []strin
 		if err != nil {
 			return nil, err
 		}
+		t.Defaults = new(v.Layers())
 		c, err := decide(v, t)
 		if err != nil || c.IsEmpty() {
 			return nil, err

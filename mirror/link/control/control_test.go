@@ -13,6 +13,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/control"
@@ -134,7 +135,8 @@ func (r *rig) wantNothingCreated() {
 }
 
 func (r *rig) setting(name string) string {
-	return r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "t"})[name]
+	stored := r.Quorum.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "t"})
+	return config.ParseStored(stored[name]).Value
 }
 
 func mentions(notes []private.MirrorNote, text string) bool {

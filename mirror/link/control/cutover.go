@@ -193,6 +193,7 @@ func (p *poller) changeCutover(ctx context.Context, t mirror.Target, decide func
 	return p.s.proposeChange(ctx, p.name, nil, func(v controller.View, whole mirror.Target) (metadata.AlterMirror, error) {
 		for _, now := range mirror.Cutovers(v.Image, whole.Mirror) {
 			if deadline(now).Equal(deadline(t)) {
+				now.Defaults = whole.Defaults
 				return decide(now), nil
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/mirror"
 )
 
@@ -33,6 +34,7 @@ func Settings(ctx context.Context, source kmsg.Requestor, kind kmsg.ConfigResour
 	if len(names) == 0 {
 		return read, nil
 	}
+	req.IncludeSynonyms = kind == kmsg.ConfigResourceTypeTopic && len(only) == 0 // for setterOf
 	for _, name := range names {
 		req.Resources = append(req.Resources,
 			kmsg.DescribeConfigsRequestResource{ResourceType: kind, ResourceName: name, ConfigNames: only})
@@ -52,10 +54,19 @@ func settingsOf(configs []kmsg.DescribeConfigsResponseResourceConfig) Values {
 	for _, c := range configs {
 		if c.Value != nil {
 			own := c.Source == kmsg.ConfigSourceDynamicTopicConfig || c.Source == kmsg.ConfigSourceGroupConfig
-			values[c.Name] = mirror.SourceSetting{Value: *c.Value, Own: own}
+			values[c.Name] = mirror.SourceSetting{Value: *c.Value, Own: own, As: setterOf(c)}
 		}
 	}
 	return values
+}
+
+func setterOf(c kmsg.DescribeConfigsResponseResourceConfig) string {
+	for _, s := range c.ConfigSynonyms {
+		if s.Name == config.SetterSynonym && s.Value != nil {
+			return *s.Value
+		}
+	}
+	return ""
 }
 
 // GroupSettings are the settings that the source's groups themselves set.

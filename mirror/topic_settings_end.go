@@ -1,0 +1,106 @@
+package mirror
+
+import (
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// At the end of a copy, the inherited values that equal this cluster's defaults go, so that the
+// topic follows those like any other. Guards stay, since only a user may give up their records. The
+// cluster notes what is left. Only that note tells a return which settings users have changed here
+// since, and which never arrived.
+
+// withEndOfSettings adds that to the change c, which ends the copies of the topics in c.Put. A
+// cut-over also applies the pending settings, unless the user keeps the records.
+func (t Target) withEndOfSettings(c metadata.AlterMirror, cutover bool) metadata.AlterMirror {
+	var noted []metadata.MirrorTopic
+	for _, ended := range c.Put {
+		mt, _ := t.Mirror.Topic(ended.Name)
+		if t.isDeletedLocally(mt) {
+			continue
+		}
+		settings := storedSettings(t.Image, mt.Name)
+		if cutover && mt.Deletions != metadata.DeleteNothing {
+			for _, p := range mt.Pending {
+				settings[p.Name] = p.Value
+			}
+		}
+		if t.Defaults != nil {
+			settings = t.Defaults.WithoutIdleDefaults(settings)
+		}
+		c.With = append(c.With, settingsChange(t.Image, mt.Name, settings)...)
+		note := pastTopic(&ended, []metadata.PendingSetting{{}})
+		for _, name := range slices.Sorted(maps.Keys(settings)) {
+			if config.ParseStored(settings[name]).As != config.Inherited {
+				note.Pending = append(note.Pending, metadata.PendingSetting{Name: name, Value: settings[name]})
+			}
+		}
+		noted = append(noted, note)
+	}
+	if len(noted) > 0 && KeepsOrigins(t.Image) {
+		past := metadata.MirrorsOf(t.Image).Past(t.Mirror.SourceID)
+		noted = append(noted, past.Topics...)
+		slices.SortStableFunc(noted, func(a, b metadata.MirrorTopic) int { return strings.Compare(a.Name, b.Name) })
+		past.Topics = slices.CompactFunc(noted, func(a, b metadata.MirrorTopic) bool { return a.Name == b.Name })
+		c.Past = &past
+	}
+	return c
+}
+
+// notedSettings returns the settings that were noted at the end of a copy, after an empty entry.
+// That tells a topic without settings from an end at cluster level 4, which notes nothing.
+func notedSettings(past metadata.MirrorPast, t *metadata.MirrorTopic) []metadata.PendingSetting {
+	i, found := slices.BinarySearchFunc(past.Topics, t.Name, func(p metadata.MirrorTopic, name string) int {
+		return strings.Compare(p.Name, name)
+	})
+	if !found || past.Topics[i].EndedMillis != t.EndedMillis {
+		return nil
+	}
+	return past.Topics[i].Pending
+}
+
+// endedSettings is notedSettings as the origins report them: without those that a user has set
+// since, even to the same value.
+func endedSettings(im *metadata.Image, past metadata.MirrorPast, t *metadata.MirrorTopic) *private.EndedSettings {
+	settings := notedSettings(past, t)
+	if len(settings) == 0 {
+		return nil
+	}
+	ended := &private.EndedSettings{Stored: map[string]string{}, FailedOver: len(t.Ends) == 0}
+	for _, s := range settings[1:] {
+		if now, set := im.Configs(topicResource(t.Name))[s.Name]; !set || now == s.Value {
+			ended.Stored[s.Name] = s.Value
+		}
+	}
+	return ended
+}
+
+// noteKeptSettings names the settings that topics keep in place of their cancelled pending ones.
+func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
+	for _, mt := range topics {
+		var kept, flags []string
+		for _, p := range mt.Pending {
+			value := config.ParseStored(p.Value)
+			if own, set := storedSettings(t.Image, mt.Name)[p.Name]; set {
+				kept = append(kept, p.Name+"="+config.ParseStored(own).Value)
+			} else {
+				kept = append(kept, "the default of "+p.Name)
+			}
+			if value.As == config.Inherited && t.Defaults != nil && t.Defaults.TopicHas(p.Name, p.Value) {
+				flags = append(flags, "--unset "+p.Name)
+			} else {
+				flags = append(flags, "-c "+p.Name+"="+value.Value)
+			}
+		}
+		if len(kept) > 0 && !t.isDeletedLocally(mt) {
+			a.note(mt.Name, "topic %s keeps %s, because the source's newer settings would delete records; "+
+				"to apply those, run `kctl topic alter %[1]s %[3]s`",
+				mt.Name, strings.Join(kept, " and "), strings.Join(flags, " "))
+		}
+	}
+}
