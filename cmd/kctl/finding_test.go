@@ -30,10 +30,21 @@ func TestGuessesLeadToRealCommands(t *testing.T) {
 		"broker decommission 4": "`kctl cluster decommission`", "broker remove 4": "`kctl cluster remove`",
 		"cluster rebalance": "`kctl partition rebalance`", "restore": "`kctl backup restore`",
 		"topic lst": "did you mean list?", "broker create": "there are list",
+		"topic produce t": "`kctl produce TOPIC`", "-C -t t": "`kctl consume TOPIC`", "topic --list": "topic list?",
+		"topic list --brokers b": "--bootstrap-server?", "--brokers b topic list": "--bootstrap-server?",
+		"topic list --json": "--output json?", "consume t --from-beginning": "--start start?",
+		"topic create t --replicas 3": "--replication-factor?", "produce t -K:": "--parse", "consume t -e": "--exit?",
+		"consume t -o beginning": "--start?", "consume --topic t": "as an argument",
+		"topic list --srot": "--sort?", "topic list --long": "--long of list\n",
 	} {
 		_, stderr, status := execute(t, "", strings.Fields(guess)...)
 		if status != exit.Usage || !strings.Contains(stderr, want) {
 			t.Errorf("kctl %s: status %d, %s", guess, status, stderr)
+		}
+	}
+	for _, g := range cmdline.FlagGuesses {
+		if cmdline.NewNormaliser(testTree(), nil).Find(strings.Fields(g.Own)[0][2:]) == nil {
+			t.Errorf("no command has %s", g.Own)
 		}
 	}
 	for guess, commands := range cmdline.Guesses {

@@ -177,10 +177,15 @@ func (n *Normaliser) readFlag(word string) error {
 	case given:
 	case !TakesValue(f):
 		value = "true"
+	case len(n.Rest) == 0 && name == "e": // as in kcat
+		return exit.Usagef("flag -e needs a value%s", guessFlag(n.Inv.Leaf(), name))
 	case len(n.Rest) == 0:
 		return exit.Usagef("flag %s needs a value", word)
 	default: // whatever the next word is: -s -10 means ten before the end
 		value, n.Rest = n.Rest[0], n.Rest[1:]
+	}
+	if name == "o" && n.Level == nil && n.Find("start") != nil && foreignOffset().MatchString(value) {
+		return exit.Usagef("-o is the format of the output, and not an offset; did you mean --start?")
 	}
 	if n.Level == nil {
 		name = f.Names()[0]
@@ -241,21 +246,6 @@ func leafCommands(tree []*cli.Command) []*cli.Command {
 		out = append(out, leafCommands(c.Subcommands)...)
 	}
 	return out
-}
-
-func unknownFlag(leaf *cli.Command, word string) error {
-	if leaf == nil || len(leaf.Subcommands) > 0 {
-		return exit.Usagef("unknown flag %s", word)
-	}
-	var names []string
-	for _, f := range leaf.Flags {
-		for _, name := range f.Names() {
-			if len(name) > 1 {
-				names = append(names, "--"+name)
-			}
-		}
-	}
-	return exit.Usagef("unknown flag %s of %s%s", word, leaf.Name, exit.DidYouMean(word, names))
 }
 
 func isNumber(word string) bool {

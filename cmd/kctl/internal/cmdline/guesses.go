@@ -21,6 +21,11 @@ var Guesses = map[string][]string{
 	"send": {"produce TOPIC"}, "write": {"produce TOPIC"}, "read": {"consume TOPIC"}, "tail": {"consume TOPIC"},
 	"cat": {"consume TOPIC"}, "setting": {"config get"}, "subject": {"schema list"}, "registry": {"schema list"},
 	"login": {"profile"}, "context": {"profile"}, "purge": {"topic trim"}, "truncate": {"topic trim"},
+	"produce": {"produce TOPIC"}, "consume": {"consume TOPIC"}, "seek": {"group reset GROUP --to start"},
+	"alter-config": {"topic alter"}, "trim-prefix": {"topic trim"}, "offset-delete": {"group delete-offsets"},
+	"info": {"cluster status"}, "metadata": {"cluster status", "topic list"}, "security": {"acl list", "user list"},
+	"maintenance": {"broker drain"}, "-P": {"produce TOPIC"}, "-C": {"consume TOPIC"}, "-L": {"topic list"},
+	"--reset-offsets": {"group reset GROUP --to start"},
 }
 
 // unknownCommand returns the error for a word that is not a subcommand of the command parsed so
