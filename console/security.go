@@ -239,5 +239,8 @@ func setQuota(v *visit) (ops.Change, error) {
 		v.setSuccessMessage("%s of %s was removed.", v.input("quota"), whose)
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
+	if caveat := q.Caveat(); caveat != "" {
+		v.setNeutralMessage("The quota is stored, but %s.", caveat)
+	}
 	return v.ops().QuotaChange(q), nil
 }

@@ -110,6 +110,18 @@ func (c Client) WaitForQuota(ctx context.Context, q Quota) error {
 	})
 }
 
+// Caveat says why a limit will not do what it seems to, or is empty.
+func (q Quota) Caveat() string {
+	user := q.Entity["user"]
+	for _, limit := range q.Values {
+		if limit > 0 && user != nil && strings.HasPrefix(strings.ToLower(*user), "group:") {
+			return "a group cannot have a quota, so this has no effect on the members of " + *user +
+				"; give one to each user, or to the default user"
+		}
+	}
+	return ""
+}
+
 // QuotaChange is AlterQuota with its confirmation.
 func (c Client) QuotaChange(q Quota) Change {
 	return Validated(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },

@@ -79,6 +79,9 @@ func alterQuotas(ctx context.Context, l *admin.Client, e ops.QuotaEntity, set ma
 			return toolError("Cannot parse quota configuration value for %s: it must be a number greater than 0", key)
 		}
 	}
+	if caveat := q.Caveat(); caveat != "" {
+		l.Session.Warn("%s", caveat)
+	}
 	if err := l.AlterQuota(ctx, q, false); err != nil {
 		return err
 	}

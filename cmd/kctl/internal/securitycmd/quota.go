@@ -187,7 +187,11 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	status, err := l.Run(c, l.QuotaChange(ops.Quota{Entity: e, Values: limits}))
+	q := ops.Quota{Entity: e, Values: limits}
+	if caveat := q.Caveat(); caveat != "" {
+		s.Warn("%s", caveat)
+	}
+	status, err := l.Run(c, l.QuotaChange(q))
 	return quotaRows(e, limits, status), err
 }
 
