@@ -143,6 +143,31 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,
 // its key chooses the partition.
 func sendRecord(v *visit, r *kgo.Record) error {
+	byKey := r.Partition < 0
+	if err := writeRecord(v, r); err != nil {
+		return err
+	}
+	var keys recordops.WrittenKeys
+	if byKey {
+		keys.Add(r)
+	}
+	said := fmt.Sprintf("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
+	copies, warning := keys.Check(v.ctx, v.ops())
+	for _, tombstone := range copies {
+		if err := writeRecord(v, tombstone); err != nil {
+			return fmt.Errorf("%s The tombstone for partition %d failed: %w", said, tombstone.Partition, err)
+		}
+		said += fmt.Sprintf(" The tombstone also followed its key to partition %d.", tombstone.Partition)
+	}
+	v.redirect = addressByName("/topic/messages", r.Topic)
+	v.setSuccessMessage("%s", said)
+	if warning != "" {
+		v.setNeutralMessage("%s Warning: %s. Fill in Partition to choose one.", said, warning)
+	}
+	return nil
+}
+
+func writeRecord(v *visit, r *kgo.Record) error {
 	opts := []kgo.Opt{kgo.ProducerBatchMaxBytes(2 * maxFormBytes), kgo.ProducerBatchCompression(kgo.NoCompression())}
 	if r.Partition >= 0 {
 		opts = append(opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
@@ -156,8 +181,6 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	producer.Produce(v.ctx, r, func(_ *kgo.Record, err error) { result <- err })
 	select {
 	case err := <-result:
-		v.redirect = addressByName("/topic/messages", r.Topic)
-		v.setSuccessMessage("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
 		return err
 	case <-v.ctx.Done():
 		return errors.New("the record was not acknowledged in time; it may still be written")

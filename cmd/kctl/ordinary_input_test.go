@@ -2,6 +2,8 @@ package main
 
 import (
 	"crypto/x509"
+	"fmt"
+	"hash/crc32"
 	"net"
 	"strings"
 	"testing"
@@ -69,4 +71,40 @@ func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
 		out, _, _ := execute(t, "", w.argv("consume t -s start --exit -o jsonl")...)
 		return strings.Count(out, "\n") == 3
 	})
+}
+
+func TestATombstoneFindsItsKey(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 6), karsttest.Topic("java", 6))
+	var asKcat strings.Builder
+	for i := range 30 {
+		key := fmt.Sprint("u", i)
+		fmt.Fprintf(&asKcat, "%d:%s:v\n", crc32.ChecksumIEEE([]byte(key))%6, key)
+	}
+	filled, value := ` --parse %p:%k:%v\n --file `+w.file(asKcat.String()), " --file "+w.file("v")
+	w.says("produce java"+filled, 0, "!warning")
+	w.says("produce java -k u1 --tombstone", 0, "1 record", "!warning")
+	w.says("produce t --keep-partitions"+filled, 0, "!warning")
+	testkit.Eventually(t, "a look that is in time", func() bool {
+		_, said, _ := execute(t, "v", "produce", "t", "-k", "u1", "-b", w.addr)
+		return strings.Contains(said, "went to partition 4, but it also has records in partition 2; -p")
+	})
+	w.says("produce t -k u1 -p 0 -X partitioner=consistent"+value, 0, "partitioner has no effect")
+	for _, single := range []string{"-k u1 --tombstone", "--input jsonl --file " + w.file(`{"key":"u1","value":null}`)} {
+		w.says("produce t --print "+single, 0, "3 records", `"partition":0`, `"partition":2`, `"partition":4`, "!warning")
+	}
+	w.says("produce t -k u1 --tombstone -p 1", 0, "1 record")
+	w.says(`produce t --tombstone --parse %k\n --file `+w.file("u1\nu2\n"), 0, "2 records", "tombstones missed")
+}
+
+func TestProduceSaysWhatWasWrittenBeforeAnError(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	large := w.file("a\n\n" + strings.Repeat("x", 2<<20) + "\nb\nc\n")
+	w.says(`produce t --parse %v\n --file `+large, exit.Failed, `record 2 \(line 3\)`, "up to and including record 1\n")
+	w.hasRecords("t", 1)
+}
+
+func TestAQuotaForAGroupWarns(t *testing.T) {
+	w := witnessOfOne(t)
+	w.says("quota set --user Group:staff produce=1MiB/s", 0, "warning.*cannot have a quota")
+	w.says("quota set --user staff produce=1MiB/s", 0, "!warning")
 }

@@ -33,7 +33,7 @@ func TestRecordsAsPeopleSaveThem(t *testing.T) {
 	}
 	w.says("produce t --input csv --file "+w.file("value,timestamp\nv,46376"), 0, "timestamp 46376 is in 1970")
 	w.says("consume t -s @2027 -n 1", 0, "2027 is in 1970")
-	w.says(`produce t --parse %v\n --file `+w.file("v\r\n"), 0, "keeps every byte", "1 record, 2 ?B")
+	w.says(`produce t --parse %v\n --file `+w.file("v\r\n"), 0, "!warning", "1 record, 1 ?B")
 }
 
 func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {

@@ -55,9 +55,7 @@ func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record
 	if len(sample) == 0 {
 		return Place{Why: "all partitions, because no keys show how this topic is partitioned"}
 	}
-	fitting := slices.DeleteFunc(partitioners(), func(hash kgo.PartitionerHasher) bool {
-		return slices.ContainsFunc(sample, func(r *kgo.Record) bool { return hash(r.Key, count) != int(r.Partition) })
-	})
+	fitting := fittingPartitioners(sample, count)
 	if len(fitting) == 0 {
 		return Place{Why: "all partitions, because no usual partitioner explains where this topic's keys are: " +
 			"partitions were added, or producers choose in other ways"}
@@ -78,9 +76,20 @@ func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record
 		return Place{Why: "all partitions, because the key does not fit the schema of this topic's keys"}
 	}
 	p.Partitions = slices.Compact(slices.Sorted(slices.Values(p.Partitions)))
-	numbers := strings.ReplaceAll(strings.Trim(fmt.Sprint(p.Partitions), "[]"), " ", " and ")
-	p.Why = fmt.Sprintf("only partition %s of %d, where this topic's producers put the key", numbers, count)
+	p.Why = fmt.Sprintf("only partition %s of %d, where this topic's producers put the key",
+		joinPartitions(p.Partitions), count)
 	return p
+}
+
+func joinPartitions(numbers []int32) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(numbers), "[]"), " ", " and ")
+}
+
+// fittingPartitioners returns the partitioners that explain where all keys of a sample are.
+func fittingPartitioners(sample []*kgo.Record, count int) []kgo.PartitionerHasher {
+	return slices.DeleteFunc(partitioners(), func(hash kgo.PartitionerHasher) bool {
+		return slices.ContainsFunc(sample, func(r *kgo.Record) bool { return hash(r.Key, count) != int(r.Partition) })
+	})
 }
 
 // partitioners are the defaults of Java (murmur2), of librdkafka (CRC-32), and of Sarama and

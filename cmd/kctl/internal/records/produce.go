@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -52,12 +53,20 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Inputs (--input): lines (each line a value), raw (all of it one value), jsonl (as consume -o jsonl "+
 			"writes), csv (first line names the columns: key, value, partition, timestamp, "+
 			"headers, header.NAME), nul (values ended by a zero byte), fixed:N, len32 (four bytes of length before each value). "+
-			"lines, jsonl and csv are text: CRLF, a byte order mark and UTF-16 are converted. The other inputs and --parse keep every byte.\n\n"+
-			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; verbs as for consume -f.\n\n"+
+			"lines, jsonl and csv are text: CRLF, a byte order mark and UTF-16 are converted. "+
+			"The other inputs keep every byte.\n\n"+
+			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; "+
+			"verbs as for consume -f. "+
+			"A format that ends in \\n reads text. If that is its only \\n, empty lines are skipped, and a line that "+
+			"does not fit is an error. A format with a length (%K, %V), a binary number, a zero byte or another "+
+			"ending keeps every byte.\n\n"+
+			"Without -p, keys are hashed as by Java's producer, with a warning if the topic has them elsewhere. "+
+			"A single tombstone also goes to every partition in which a search of at most 10 s finds its key.\n\n"+
 			"With --value-schema each value is JSON, and is written by a schema of the subject TOPIC-value. "+
 			"Lines of consume --decode -o jsonl name their schemas themselves.\n\n"+
 			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the "+
-			"first error stops it.",
+			"first error ends the input. Records that are under way may still arrive, so it then says which "+
+			"were written.",
 			"echo hello | kctl produce greetings",
 			"kctl produce orders --parse '%k:%v\\n' --file orders.txt -H source=import",
 			"kctl produce load --gen 'size=1KiB keys=1000' --repeat 5000 --rate 10MiB/s -z zstd",
@@ -101,6 +110,8 @@ type produceOptions struct {
 	opts       []kgo.Opt
 	print      bool
 	keep       bool
+	byKey      bool         // the keys are the user's, and choose the partitions
+	lines      lineNumberer // nil if the input has no lines
 	closeInput func() error
 	// reading ends at an interrupt or a refused record, also while the input is quiet.
 	reading     context.Context
@@ -135,6 +146,11 @@ func produce(s *ui.Session, c *cli.Context) error {
 	q.src = repeatingSource(q.src, c.Int("repeat"))
 	if err := checkTargetTopic(l, c, q); err != nil {
 		return err
+	}
+	for _, name := range slices.Sorted(maps.Keys(l.Props.Values)) {
+		if strings.HasPrefix(name, "partitioner") {
+			s.Warn("the property %s has no effect: keys are hashed as in Java; -p chooses a partition", name)
+		}
 	}
 	if s.InTTY && c.String("file") == "" && c.String("gen") == "" && !c.Bool("tombstone") {
 		s.Say("type records, one a line; Ctrl-D ends")
@@ -186,6 +202,7 @@ func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error
 	if c.IsSet("partition") || q.keep {
 		q.opts = append(q.opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
+	q.byKey = !c.IsSet("partition") && !q.keep && !c.IsSet("gen")
 	q.reading, q.stopReading = context.WithCancel(c.Context)
 	if q.src, err = openSource(s, c, &q); err != nil {
 		_ = q.closeInput()
@@ -225,12 +242,14 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	warn := s.WarnAbout(inputName(c))
 	if c.IsSet("parse") {
 		src, err := parseSource(c.String("parse"), in, warn)
+		q.lines, _ = src.(lineNumberer)
 		if err == nil && !c.Bool("tombstone") {
 			src = warningOfTombstones(src, warn)
 		}
 		return src, err
 	}
 	src, err := newSource(c.String("input"), in, warn)
+	q.lines, _ = src.(lineNumberer)
 	if table, ok := src.(*tableSource); ok {
 		table.keysOnly, table.defaultKey = c.Bool("tombstone"), c.IsSet("key")
 	}
@@ -338,7 +357,9 @@ type produceRun struct {
 	mu struct {
 		sync.Mutex
 		produceResult
-		err error
+		account account
+		keys    recordops.WrittenKeys
+		err     error
 	}
 	stop context.CancelFunc // stops reading the input
 }
@@ -355,15 +376,38 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	err := l.Flush()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	done := w.mu.produceResult
-	done.elapsed = l.Session.Now().Sub(begin)
-	switch {
-	case ctx.Err() != nil:
-		return done, ctx.Err()
-	case w.mu.err != nil:
-		return done, w.mu.err
+	w.mu.elapsed = l.Session.Now().Sub(begin)
+	if err = cmp.Or(ctx.Err(), w.mu.err, err); err == nil {
+		err = w.followKeysLocked(ctx, l, q)
+	} else if w.mu.records > 0 || len(w.mu.account.failed) > 0 {
+		l.Session.Say("%s", &w.mu.account)
 	}
-	return done, err
+	return w.mu.produceResult, err
+}
+
+// followKeysLocked warns of keys that the topic has elsewhere, or sends a tombstone there.
+func (w *produceRun) followKeysLocked(ctx context.Context, l *recordio.Producer, q produceOptions) error {
+	copies, warning := w.mu.keys.Check(ctx, l.Ops())
+	if warning != "" {
+		l.Session.Warn("%s; -p chooses a partition", warning)
+	}
+	if len(copies) == 0 {
+		return ctx.Err()
+	}
+	direct, err := l.Derive(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.AllowIdempotentProduceCancellation())
+	if err != nil {
+		return err
+	}
+	defer direct.Close()
+	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
+	defer cancel()
+	return exit.Each(direct.ProduceSync(ctx, copies...), func(sent kgo.ProduceResult) error {
+		if sent.Err == nil {
+			l.Session.Say("the tombstone also followed its key to partition %d", sent.Record.Partition)
+			w.countLocked(l, q, sent.Record)
+		}
+		return exit.About(fmt.Sprint("the tombstone for partition ", sent.Record.Partition), sent.Err)
+	})
 }
 
 // sendRecords reads records and hands them to the client until the source ends or something failed.
@@ -374,6 +418,10 @@ func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w 
 		if errors.Is(err, io.EOF) || ctx.Err() != nil { // the latter may have cut the record short
 			return nil
 		}
+		at := inputPlace{record: n}
+		if q.lines != nil && r != nil { // an error of reading names its line itself
+			at.line = int64(q.lines.Line())
+		}
 		if err == nil {
 			err = q.fill(r)
 		}
@@ -381,12 +429,12 @@ func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w 
 			err = errors.New("has no partition, which --keep-partitions requires")
 		}
 		if err != nil {
-			return exit.About("record "+strconv.FormatInt(n, 10)+" of the input", err)
+			return exit.About(at.String()+" of the input", err)
 		}
 		if err := pace.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
 			return nil
 		}
-		l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, n, r, err) })
+		l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, at, r, err) })
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -402,14 +450,24 @@ func (w *produceRun) fail(err error) {
 	w.stop()
 }
 
-// recordOutcome records the outcome of record n.
-func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, n int64, r *kgo.Record, err error) {
+func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at inputPlace, r *kgo.Record, err error) {
 	if err != nil {
-		w.fail(exit.About("record "+strconv.FormatInt(n, 10), err))
-		return
+		w.fail(exit.About(at.String(), err))
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.mu.account.add(at, err)
+	if err != nil {
+		return
+	}
+	if q.byKey {
+		w.mu.keys.Add(r)
+	}
+	w.countLocked(l, q, r)
+}
+
+// countLocked counts and prints a record that was written.
+func (w *produceRun) countLocked(l *recordio.Producer, q produceOptions, r *kgo.Record) {
 	w.mu.records++
 	w.mu.bytes += int64(len(r.Key) + len(r.Value))
 	if q.print {

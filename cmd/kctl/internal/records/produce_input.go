@@ -72,6 +72,12 @@ func valuesOf(read func() ([]byte, error)) source {
 
 // readDelimited reads up to the delimiter and drops it. Non-empty data after the last delimiter is a record too.
 func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
+	out, err := readThrough(br, delimiter)
+	return bytes.TrimSuffix(out, []byte{delimiter}), err
+}
+
+// readThrough is readDelimited, but keeps the delimiter.
+func readThrough(br *bufio.Reader, delimiter byte) ([]byte, error) {
 	var out []byte
 	for {
 		part, err := br.ReadSlice(delimiter)
@@ -81,10 +87,8 @@ func readDelimited(br *bufio.Reader, delimiter byte) ([]byte, error) {
 		}
 		out = append(out, part...)
 		switch {
-		case err == nil:
-			return out[: len(out)-1 : len(out)-1], nil
 		case errors.Is(err, bufio.ErrBufferFull):
-		case errors.Is(err, io.EOF) && len(out) > 0:
+		case err == nil, errors.Is(err, io.EOF) && len(out) > 0:
 			return out, nil
 		default:
 			return nil, err
@@ -171,6 +175,8 @@ type jsonSource struct {
 	parse   func([]byte) (*kgo.Record, error)
 }
 
+func (s *jsonSource) Line() int { return s.objects.Line() }
+
 func (s *jsonSource) Next() (*kgo.Record, error) {
 	text, err := s.objects.Next()
 	if err != nil {
@@ -189,41 +195,6 @@ func endOrUsage(err error) error {
 		return io.EOF
 	}
 	return exit.Usagef("%s", err)
-}
-
-// parseSource parses the input by a format string of franz-go, which rpk also uses. It accepts
-// kcat's %s for the value too.
-func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
-	plain, special, _ := cutAtExtraVerb(format)
-	if special != nil {
-		return nil, exit.Usagef("--parse cannot use {json} at the end of a verb here; use --input jsonl")
-	}
-	br, checked := bufio.NewReader(r), !strings.HasSuffix(plain, `\n`) || strings.HasSuffix(plain, `\r\n`)
-	rr, err := kgo.NewRecordReader(br, plain)
-	if err != nil {
-		return nil, exit.Usagef("--parse: %s", err)
-	}
-	return sourceFunc(func() (*kgo.Record, error) {
-		if !checked && isWindowsText(br) {
-			warn(`--parse keeps every byte, including this input's byte order mark or carriage returns; save it as plain UTF-8, and end the format with \r\n for CRLF`)
-		}
-		checked = true
-		rec := &kgo.Record{Partition: -1}
-		if err := rr.ReadRecordInto(rec); err != nil {
-			if errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
-				return nil, io.EOF
-			}
-			return nil, exit.Usagef("the input does not match --parse: %s", err)
-		}
-		return rec, nil
-	}), nil
-}
-
-// isWindowsText looks for a byte order mark or CRLF in the input that has arrived so far.
-func isWindowsText(br *bufio.Reader) bool {
-	_, _ = br.Peek(1) // the next read reports an error again
-	head, _ := br.Peek(br.Buffered())
-	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) || bytes.Contains(head, []byte("\r\n"))
 }
 
 // repeatingSource yields every record of a source n times in a row. For a generator it yields n

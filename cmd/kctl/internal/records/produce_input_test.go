@@ -2,11 +2,13 @@ package records
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
@@ -165,5 +167,70 @@ func TestKeysAndValuesAreDecoded(t *testing.T) {
 	}
 	if _, err := decoder("key-enc", "rot13"); err == nil {
 		t.Error("rot13 was accepted")
+	}
+}
+
+// parsed returns the keys and values that a format reads, and then its warnings and its error.
+func parsed(format, in string) (records, said string) {
+	src, err := parseSource(format, strings.NewReader(in), func(f string, a ...any) { said += fmt.Sprintf(f, a...) })
+	var all []*kgo.Record
+	if err == nil {
+		all, err = readSource(src)
+	}
+	for _, r := range all {
+		records += fmt.Sprintf("%s=%s;", r.Key, r.Value)
+	}
+	return records, fmt.Sprint(said, err)
+}
+
+func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
+	for format, clean := range map[string]string{
+		`%k:%v\n`: "a:1\nb:2\n", "%k\t%s\n": "a\t1\nb\t2\n", `%k:%v\r\n`: "a:1\nb:2\n", `%k\n%v\n`: "a\n1\nb\n2\n",
+		`<%k> => <%v{hex}>\x0a`: "<a> => <31>\n<b> => <32>\n", `%k%%V%v,%p\n`: "a%V1,0\nb%V2,0\n",
+		`%k{re#[a-z]{1}#}%v{re#[^\n]+#}\n`: "a1\nb2\n",
+	} {
+		crlf := strings.ReplaceAll(clean, "\n", "\r\n")
+		saved := []string{
+			clean, crlf, "\ufeff" + crlf, strings.TrimSpace(clean), strings.TrimSpace(crlf),
+			"\xff\xfe" + strings.Join(strings.Split(crlf, ""), "\x00") + "\x00",
+		}
+		if strings.Count(clean, "\n") == 2 {
+			saved = append(saved, "\n"+strings.ReplaceAll(clean, "\n", "\n\r\n\n"))
+		}
+		for _, in := range saved {
+			if got, said := parsed(format, in); got != "a=1;b=2;" || !strings.HasSuffix(said, "<nil>") {
+				t.Errorf("%s of %q: %q, %s", format, in, got, said)
+			}
+		}
+	}
+	long := strings.Repeat("x", 200_000)
+	for _, c := range []struct{ format, in, want, said string }{
+		{`%k:%v\n`, "a:1\n\nnone\nb:2\n", "a=1;", "line 3 does not match"},
+		{`%k:%v\n`, "a:1\rb:2\r", "", "line 1 has carriage returns"},
+		{`%k:%v\n`, "a:" + long + "\nb:\r:\n", "a=" + long + ";b=\r:;", "<nil>"},
+		{`%p:%v\n`, "0:1\nx:2\n", "=1;", "line 2 does not match"},
+		{`%k:%v`, "a:1\nb:2\n", "a=1\nb:2\n;", "no ending"},
+		{`%V %v\n`, "4 \n\n\r\r\n", "=\n\n\r\r;", "<nil>"},
+		{`%p{byte}%v\n`, "\xff\xfe\r\n", "=\xfe\r;", "keeps every byte"},
+		{`%v\0`, "\ufeff\r\n\x00", "=\ufeff\r\n;", "<nil>"},
+	} {
+		if got, said := parsed(c.format, c.in); got != c.want || !strings.Contains(said, c.said) {
+			t.Errorf("%s of %.40q: %.40q, %s", c.format, c.in, got, said)
+		}
+	}
+}
+
+func TestAccountNamesWhatWasWritten(t *testing.T) {
+	for outcomes, want := range map[string]string{
+		"++--": "up to and including record 2 (line 4)", "--": "no record was written",
+		"+-+++-+-": "exactly these are: 1, 3-5, 7", "-+??": "are: 2; these records may or may not be written: 3-4",
+	} {
+		var a account
+		for n := int64(len(outcomes)); n > 0; n-- {
+			a.add(inputPlace{n, 2 * n}, map[byte]error{'-': kerr.InvalidRecord, '?': io.EOF}[outcomes[n-1]])
+		}
+		if !strings.HasSuffix(a.String(), want) {
+			t.Errorf("%s: %s", outcomes, &a)
+		}
 	}
 }

@@ -1,0 +1,90 @@
+package records
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// inputPlace is a record's number in the input, from 1, and its line, or 0 if it has none.
+type inputPlace struct{ record, line int64 }
+
+func (p inputPlace) String() string {
+	if p.line == 0 || p.line == p.record {
+		return fmt.Sprint("record ", p.record)
+	}
+	return fmt.Sprintf("record %d (line %d)", p.record, p.line)
+}
+
+// account says which records of the input were written, so that the user can resume after an error.
+// Many records are under way at once, so some that follow a refused one may be among them. It
+// stores only the failures, which the client's buffer bounds.
+type account struct {
+	last             inputPlace // the highest that was written
+	failed, doubtful []int64    // the latter are among the former
+}
+
+func (a *account) add(at inputPlace, err error) {
+	if err == nil {
+		if at.record > a.last.record {
+			a.last = at
+		}
+		return
+	}
+	a.failed = append(a.failed, at.record)
+	if refusal, ok := errors.AsType[*kerr.Error](err); !ok || refusal.Retriable || refusal == kerr.UnknownServerError {
+		a.doubtful = append(a.doubtful, at.record)
+	}
+}
+
+func (a *account) String() string {
+	var written, doubtful numberRanges
+	next := int64(1)
+	for _, n := range append(slices.Sorted(slices.Values(a.failed)), a.last.record+1) {
+		written.add(next, min(n-1, a.last.record))
+		next = max(next, n+1)
+	}
+	for _, n := range slices.Sorted(slices.Values(a.doubtful)) {
+		doubtful.add(n, n)
+	}
+	text := "no record was written"
+	switch {
+	case len(written) == 1 && written[0][0] == 1:
+		text = fmt.Sprintf("the input was written up to and including %s", a.last)
+	case len(written) > 0:
+		text = fmt.Sprintf("later records were written too; of the input's records, exactly these are: %s", written)
+	case len(doubtful) > 0:
+		text = "no record was acknowledged"
+	}
+	if len(doubtful) > 0 {
+		text += fmt.Sprintf("; these records may or may not be written: %s", doubtful)
+	}
+	return text
+}
+
+// numberRanges are ascending ranges, with both ends included.
+type numberRanges [][2]int64
+
+func (r *numberRanges) add(first, last int64) {
+	switch n := len(*r); {
+	case first > last:
+	case n > 0 && (*r)[n-1][1]+1 == first:
+		(*r)[n-1][1] = last
+	default:
+		*r = append(*r, [2]int64{first, last})
+	}
+}
+
+func (r numberRanges) String() string {
+	parts := make([]string, len(r))
+	for i, ends := range r {
+		parts[i] = fmt.Sprint(ends[0])
+		if ends[1] > ends[0] {
+			parts[i] += fmt.Sprint("-", ends[1])
+		}
+	}
+	return strings.Join(parts, ", ")
+}

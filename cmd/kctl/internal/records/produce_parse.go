@@ -1,0 +1,153 @@
+package records
+
+import (
+	"bufio"
+	"bytes"
+	"errors"
+	"io"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// The formats of --parse are those of franz-go, which rpk also uses. Its reader knows no lines: it
+// looks for a separator as far as it must, and so would glue a line that lacks one to the next. A
+// format for text therefore gets its input one line at a time.
+
+var (
+	// lineEnds writes every line end of a format as LF.
+	lineEnds = strings.NewReplacer(`\\`, `\\`, `\r\n`, "\n", "\r\n", "\n", `\n`, "\n", `\x0a`, "\n", `\x0A`, "\n")
+	// withoutLiterals hides the escapes that could be taken for the start of a verb.
+	withoutLiterals = strings.NewReplacer(`\\`, "_", "%%", "_")
+	regexpVerb      = pattern.Lazy(`(?s)\{re\W.*?[^\w,]\}`)
+	binaryFormat    = pattern.Lazy(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
+	endlessFormat   = pattern.Lazy(`%[kvt](\{\w*\})?$`)
+)
+
+// parseSource parses the input by a format. It accepts kcat's %s for the value too.
+func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error) {
+	plain, special, _ := cutAtExtraVerb(format)
+	if special != nil {
+		return nil, exit.Usagef("--parse cannot use {json} at the end of a verb here; use --input jsonl")
+	}
+	shape := regexpVerb().ReplaceAllString(withoutLiterals.Replace(lineEnds.Replace(plain)), "_")
+	if last := endlessFormat().FindString(shape); last != "" && !strings.Contains(shape, strings.ToUpper(last[:2])) {
+		warn(`the format has no ending, so all the rest of the input is one record; end it with \n to read lines`)
+	}
+	if binaryFormat().MatchString(shape) || !strings.HasSuffix(shape, "\n") {
+		return parseBytes(plain, r, !binaryFormat().MatchString(shape) || strings.HasSuffix(shape, "\n"), warn)
+	}
+	s := &parsedLines{
+		in: bufio.NewReaderSize(textfile.NewReader(r), 64<<10), warn: warn, oneLine: strings.Count(shape, "\n") == 1,
+	}
+	var err error
+	if s.records, err = kgo.NewRecordReader(s, lineEnds.Replace(plain)); err != nil {
+		return nil, exit.Usagef("--parse: %s", err)
+	}
+	return s, nil
+}
+
+// parsedLines reads records by a format that ends with a line.
+type parsedLines struct {
+	in      *bufio.Reader
+	records *kgo.RecordReader
+	warn    textfile.Warn
+	oneLine bool // a record never goes beyond its line
+
+	line   int
+	unread []byte // of the current line, which ends in LF
+	sawEnd bool   // the record reader has looked beyond its line, as a regular expression does
+}
+
+func (s *parsedLines) Line() int { return s.line }
+
+func (s *parsedLines) Next() (*kgo.Record, error) {
+	for s.oneLine && len(s.unread) <= 1 {
+		if len(s.unread) == 1 {
+			s.warn("line %d is empty and is skipped, like all empty lines", s.line)
+		}
+		if err := s.nextLine(); err != nil {
+			return nil, err
+		}
+	}
+	if s.sawEnd {
+		s.records.SetReader(s)
+		s.sawEnd = false
+	}
+	r := &kgo.Record{Partition: -1}
+	switch err := s.records.ReadRecordInto(r); {
+	case err == nil, errors.Is(err, io.EOF) && !s.oneLine:
+		return r, err
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return nil, exit.Usagef("line %d does not match --parse: it lacks a field or a separator", s.line)
+	default:
+		return nil, exit.Usagef("line %d does not match --parse: %s", s.line, err)
+	}
+}
+
+// Read gives the record reader its input.
+func (s *parsedLines) Read(p []byte) (int, error) {
+	if len(s.unread) == 0 {
+		if s.oneLine {
+			s.sawEnd = true
+			return 0, io.EOF
+		}
+		if err := s.nextLine(); err != nil {
+			return 0, err
+		}
+		if len(s.unread) == 1 {
+			s.warn("line %d is empty, and counts as a part of a record, because the format has several lines", s.line)
+		}
+	}
+	n := copy(p, s.unread)
+	s.unread = s.unread[n:]
+	return n, nil
+}
+
+func (s *parsedLines) nextLine() error {
+	line, err := readThrough(s.in, '\n')
+	if err != nil {
+		return err
+	}
+	s.line++
+	line, ended := bytes.CutSuffix(line, []byte("\n"))
+	line = bytes.TrimSuffix(line, []byte("\r"))
+	if !ended && bytes.ContainsRune(line, '\r') {
+		return exit.Usagef(`line %d has carriage returns but no end; if they end lines, end --parse with \r`, s.line)
+	}
+	s.unread = append(line, '\n')
+	return nil
+}
+
+// parseBytes reads records by a format that keeps every byte.
+func parseBytes(format string, r io.Reader, mayBeText bool, warn textfile.Warn) (source, error) {
+	br := bufio.NewReader(r)
+	records, err := kgo.NewRecordReader(br, format)
+	if err != nil {
+		return nil, exit.Usagef("--parse: %s", err)
+	}
+	return sourceFunc(func() (*kgo.Record, error) {
+		if mayBeText && isWindowsText(br) {
+			warn("this format keeps every byte, including the input's byte order mark or carriage returns")
+		}
+		mayBeText = false
+		rec := &kgo.Record{Partition: -1}
+		err := records.ReadRecordInto(rec)
+		if err != nil && !errors.Is(err, io.EOF) {
+			return nil, exit.Usagef("the input does not match --parse: %s", err)
+		}
+		return rec, err
+	}), nil
+}
+
+// isWindowsText looks for a byte order mark or CRLF in the input that has arrived so far.
+func isWindowsText(br *bufio.Reader) bool {
+	_, _ = br.Peek(1) // the next read reports an error again
+	head, _ := br.Peek(br.Buffered())
+	return bytes.HasPrefix(head, []byte("\ufeff")) || bytes.HasPrefix(head, []byte("\xff\xfe")) ||
+		bytes.Contains(head, []byte("\r\n"))
+}
