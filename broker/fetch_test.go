@@ -157,8 +157,9 @@ func TestFetchDoesNotWaitForRecordsThatAreThere(t *testing.T) {
 	large(1)
 	c.put("t", 2, 1)
 	for name, req := range map[string]*kmsg.FetchRequest{
-		"a later segment":           fetchReq(11, never, 700_000, from{topic: "t", max: 2 << 20}),
-		"a batch that does not fit": fetchReq(11, never, 900, from{topic: "t", index: 2}, from{topic: "t", index: 1, max: 1000}),
+		"a later segment": fetchReq(11, never, 700_000, from{topic: "t", max: 2 << 20}),
+		"a batch that does not fit": fetchReq(11, never, 900, from{topic: "t", index: 2},
+			from{topic: "t", index: 1, max: 1000}),
 	} {
 		if got := flatten(c.ask(req).(*kmsg.FetchResponse)); len(offsets(t, got[0].RecordBatches)) != 1 {
 			t.Errorf("%s: %d bytes", name, len(got[0].RecordBatches))

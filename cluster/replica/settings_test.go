@@ -36,7 +36,9 @@ func TestTopicSettingsReachTheLog(t *testing.T) {
 		{"preallocate", "true", nil, func(s *Settings) any { return s.Log.Preallocate }, true},
 		{"karst.durability", "fsync", nil, func(s *Settings) any { return s.Log.Fsync }, true},
 		{"max.message.bytes", "500", nil, func(s *Settings) any { return s.Rules.MaxBytes }, 500},
-		{"max.decompressed.message.bytes", "1000", nil, func(s *Settings) any { return s.Rules.MaxDecompressedRecordBytes }, 1000},
+		{"max.decompressed.message.bytes", "1000", nil, func(s *Settings) any {
+			return s.Rules.MaxDecompressedRecordBytes
+		}, 1000},
 		{"message.timestamp.type", "LogAppendTime", nil, func(s *Settings) any { return s.Rules.LogAppendTime }, true},
 		{"message.timestamp.before.max.ms", "1000", nil, func(s *Settings) any { return s.Rules.BeforeMax }, time.Second},
 		{"message.timestamp.after.max.ms", "1000", nil, func(s *Settings) any { return s.Rules.AfterMax }, time.Second},

@@ -27,7 +27,8 @@ type outdatedReview struct {
 
 // reportMisreadValue refuses or reports one value that an earlier release misread.
 func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
-	if l.isDispensable(o.Name) && l.reading == asKafka || l.isFirstStart() && !l.mayJoin() {
+	founds := l.isFirstStart() && !l.mayJoin()
+	if l.isDispensable(o.Name) && l.reading == asKafka || founds {
 		l.reject(o, o.Name)
 		return
 	}

@@ -52,7 +52,10 @@ func TestEachBrokerKeepsItsReadingOfKafkasInput(t *testing.T) {
 		{"log.flush.interval.ms=9", "KAFKA_LOG_FLUSH_SCHEDULER_INTERVAL_MS=5", "", "topic flush.ms", "5 5 5"},
 		{"ssl.client.auth=none", cfg + "KAFKA_SSL_CLIENT_AUTH=required", "", "ssl.client.auth", "required required required"},
 		{"min.insync.replicas=2", cfg + "KAFKA_MIN_INSYNC_REPLICAS=1", "", "min.insync.replicas", "2 2 1"},
-		{"karst.scrub.interval.ms=900000", "KAFKA_SCRUB_INTERVAL_MS=6M", "", "karst.scrub.interval.ms", "900000 360000 360000"},
+		{
+			"karst.scrub.interval.ms=900000", "KAFKA_SCRUB_INTERVAL_MS=6M", "",
+			"karst.scrub.interval.ms", "900000 360000 360000",
+		},
 		{"", "KAFKA_DURABILITY=fsync", "", "karst.durability", "fsync fsync fsync"},
 	} {
 		want := strings.Fields(c.want)

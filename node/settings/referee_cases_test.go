@@ -67,7 +67,9 @@ var oddities = map[string]func(*generator) string{
 	"takes quotes, a trailing comment": func(g *generator) string {
 		return g.set("broker.rack", g.pick(`"a"`, "a # the first", "${RACK}"))
 	},
-	"takes the rates of throttles": func(g *generator) string { return g.set("leader.replication.throttled.rate", "5") },
+	"takes the rates of throttles": func(g *generator) string {
+		return g.set("leader.replication.throttled.rate", "5")
+	},
 	"may lose a protection": func(g *generator) string {
 		if g.IntN(2) == 0 {
 			return g.variable("ssl.principal.mapping.rules", `RULE:^CN=(.*)\.shop$/$1/`)
@@ -126,7 +128,8 @@ func (g *generator) rivalValue(name string) string {
 }
 
 func (g *generator) anyValue(o config.Option) string {
-	switch n, _ := strconv.ParseInt(o.Default, 10, 64); o.Type {
+	n, _ := strconv.ParseInt(o.Default, 10, 64)
+	switch o.Type {
 	case config.TypeBoolean:
 		return g.pick("true", "false", "TRUE", "False ", "yes")
 	case config.TypeShort, config.TypeInt, config.TypeLong:
