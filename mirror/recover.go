@@ -45,6 +45,10 @@ func (t Target) Recover(r Recovery) (a Action, failed error) {
 	a.Change = Edit(t.Image, t.Mirror, topics, func(mt *metadata.MirrorTopic) {
 		local, _ := t.Image.TopicByID(mt.ID)
 		s, listed := FindTopic(r.Source, mt.Name)
+		if listed && len(s.Epochs) == 0 {
+			failed = refused("it is unknown whether the source has the topic %s: %s", mt.Name, s.Problem)
+			return
+		}
 		deletes := listed && s.Replaces(mt) && !controller.OwnedByRegistry(t.Image, mt.Name)
 		if !listed || len(s.Epochs) < len(local.Partitions) && !deletes {
 			failed = refused("the source has no topic %s with %d partitions or more; keep the copy with "+

@@ -120,7 +120,11 @@ func TestCutoverTakesATopicThatAPollAddsDuringTheRequest(t *testing.T) {
 
 func TestHiddenTopicIsNotTakenForDeleted(t *testing.T) {
 	r := newRig(t).mirror()
+	r.source.WithPartition("t", 0, func(p *linktest.Partition) { p.Truncate(1) })
+	r.AwaitFailed("t", 0)
 	r.deny(kmsg.ACLOperationDescribe)
+	_, err := r.try(private.ChangeMirrorRequest{Action: private.MirrorRecover})
+	r.wantRefusal(err, "needs Describe")
 	if err := errors.Join(r.Cluster.DeleteTopics(t.Context(), []uuid.UUID{r.Target().Topics[0].ID})...); err != nil {
 		t.Fatal(err)
 	}

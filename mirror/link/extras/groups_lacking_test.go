@@ -58,7 +58,7 @@ func (r rig) loseAndRecover(values ...string) {
 	r.AwaitFailed("t", 0)
 	t := r.Target()
 	source := []mirror.SourceTopic{{Name: "t", ID: t.Topics[0].SourceID, Epochs: []int32{1}}}
-	a, err := t.Recover(source, mirror.Progresses{{Topic: "t"}: {End: 5}})
+	a, err := t.Recover(mirror.Recovery{Source: source, Progress: mirror.Progresses{{Topic: "t"}: {End: 5}}})
 	r.must(err)
 	r.Propose(a.Change)
 	r.AwaitCopied("t", 0, int64(3+len(values)))
