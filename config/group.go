@@ -48,7 +48,17 @@ type ShareGroup struct {
 	OffsetReset   string        // share.auto.offset.reset: "latest", "earliest" or "by_duration"
 	ResetDuration time.Duration // with "by_duration"
 	DeadLetters   DeadLetters
+	Backoff       time.Duration // karst.share.retry.backoff.ms
+	MaxBackoff    time.Duration // karst.share.retry.backoff.max.ms
+	Delay         time.Duration // karst.share.delivery.delay.ms
 }
+
+// The settings that make records of a share group wait.
+const (
+	ShareBackoff    = "karst.share.retry.backoff.ms"
+	ShareMaxBackoff = "karst.share.retry.backoff.max.ms"
+	ShareDelay      = "karst.share.delivery.delay.ms"
+)
 
 // DeadLetters configures the dead-letter topic of a share group (KIP-1191).
 type DeadLetters struct {
@@ -131,6 +141,9 @@ func (p *groupParser) share() ShareGroup {
 		ReadCommitted: p.group.string("share.isolation.level") == "read_committed",
 		OffsetReset:   reset,
 		ResetDuration: age,
+		Backoff:       p.group.duration(ShareBackoff),
+		MaxBackoff:    p.group.duration(ShareMaxBackoff),
+		Delay:         p.group.duration(ShareDelay),
 		DeadLetters: DeadLetters{
 			Topic:      p.group.string("errors.deadletterqueue.topic.name"),
 			CopyRecord: p.group.bool("errors.deadletterqueue.copy.record.enable"),

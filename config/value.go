@@ -32,6 +32,10 @@ func (o Option) Canonical(value string) (string, error) {
 		reason = o.check(out)
 	}
 	if reason != "" {
+		lo, hi, bounded := strings.Cut(strings.Trim(o.Valid, "[]"), ",...,")
+		if bounded && strings.HasPrefix(o.Name, "karst.") { // Kafka's own options keep Kafka's words
+			reason += "; the range is " + lo + " to " + hi
+		}
 		return "", &ValueError{Name: o.Name, Value: value, Reason: reason, Sensitive: o.Hides(v)}
 	}
 	return out, nil

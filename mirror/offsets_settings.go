@@ -39,7 +39,10 @@ func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, sk
 	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		value := values[name]
-		if have, set := local[name]; !set || have != value && !s.UsedHere {
+		have, set := local[name]
+		if why := levelObstacle(v.Image, resource, name); why != "" {
+			skipped = append(skipped, fmt.Sprintf("does not get %s=%s: %s", name, value, why))
+		} else if !set || have != value && !s.UsedHere {
 			sets = append(sets, controller.ConfigOp{Name: name, Op: controller.OpSet, Value: &value})
 		} else if have != value {
 			skipped = append(skipped,
@@ -71,4 +74,16 @@ func (s GroupSettings) Change(v controller.View) (change metadata.SetConfigs, sk
 		}
 	}
 	return change, skipped
+}
+
+// levelObstacle says why a setting must be left out for the cluster level that it needs, or returns
+// "". A mirror runs by itself, so it must not end the way back to an earlier release.
+func levelObstacle(im *metadata.Image, r metadata.Resource, name string) string {
+	switch need := metadata.SettingLevel(r, name); {
+	case im.Level() < need:
+		return fmt.Sprintf("it needs cluster level %d", need)
+	case im.CanGoBelow(need):
+		return fmt.Sprintf("this cluster could no longer go back below level %d; set it here to accept that", need)
+	}
+	return ""
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,12 +17,13 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// CheckLevel lets the newest broker validate a change of the cluster's defaults during an upgrade.
-// The change itself goes to any broker, and an older broker would silently store a setting that it
-// does not know.
+// CheckLevel lets the newest broker validate a change of the cluster's defaults or of a group
+// during an upgrade. The change itself goes to any broker, and an older broker would silently store
+// a setting that it does not know, or call it unknown.
 func CheckLevel(ctx context.Context, c Client, req *kmsg.IncrementalAlterConfigsRequest) error {
 	i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		return r.ResourceType == kmsg.ConfigResourceTypeBroker && r.ResourceName == ""
+		return r.ResourceType == kmsg.ConfigResourceTypeBroker && r.ResourceName == "" ||
+			r.ResourceType == kmsg.ConfigResourceTypeGroupConfig
 	})
 	if i < 0 {
 		return nil
@@ -95,14 +97,26 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 			nameHint(fault.Kafka(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
 	})
 	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return failed[a.Resource] })
-	if slices.ContainsFunc(done, func(a Alteration) bool { return a.Key == metadata.AvoidImpaired && a.To != nil }) {
-		c.Warn("no broker can go back to a release below cluster level %d while %s is set, to either value",
-			metadata.ZonesLevel, metadata.AvoidImpaired)
-	}
+	c.warnOfWayBack(done)
 	if o.Dry || o.NoWait {
 		return done, err
 	}
 	return done, cmp.Or(err, c.WaitForAlterations(ctx, done))
+}
+
+// warnOfWayBack names the settings that keep brokers of the previous level out.
+func (c Client) warnOfWayBack(changes []Alteration) {
+	var names []string
+	for _, a := range changes {
+		r := metadata.Resource{Type: metadata.ResourceType(a.Resource.Kind), Name: a.Resource.Name}
+		if a.To != nil && metadata.SettingLevel(r, a.Key) == metadata.SupportedLevel() {
+			names = append(names, a.Key)
+		}
+	}
+	if len(names) > 0 {
+		c.Warn("no broker can go back to a release below cluster level %d while %s is set, to any value",
+			metadata.SupportedLevel(), strings.Join(names, " or "))
+	}
 }
 
 // WaitForAlterations waits until every broker shows the changed settings.

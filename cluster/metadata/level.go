@@ -90,6 +90,10 @@ var features = []feature{
 	recordedFeature(RestoreLossLevel, "a restore that goes past a lost object", RestoreLosses),
 	// Brokers of level 4 do not know this setting.
 	clusterDefaultFeature(ZonesLevel, AvoidImpaired),
+	// Brokers of level 4 would deliver early, and refuse every change of a group that has one.
+	groupSettingFeature(WaitsLevel, config.ShareBackoff),
+	groupSettingFeature(WaitsLevel, config.ShareMaxBackoff),
+	groupSettingFeature(WaitsLevel, config.ShareDelay),
 }
 
 // recordedFeature returns a feature whose first use is recorded in the image, and which counts as
@@ -130,6 +134,9 @@ const ZonesLevel Level = 5
 // AvoidImpaired is the setting that lets the cluster work round impaired brokers and bad links.
 const AvoidImpaired = "karst.impaired.avoid.enable"
 
+// WaitsLevel is the cluster level from which share groups can have pauses and a delay.
+const WaitsLevel Level = 5
+
 // TokenGroupsLevel is the cluster level from which all brokers know the groups of a login. They
 // have no row in features, because nothing about them is stored.
 const TokenGroupsLevel Level = 4
@@ -144,29 +151,49 @@ const SchemaLevel Level = 3
 // the latest, and remove a single setting. Brokers of level 3 can read the result.
 const SchemaUndoLevel Level = 4
 
-// topicSettingFeature returns a feature that is in use while any topic sets the option.
 func topicSettingFeature(level Level, option string) feature {
+	return settingFeature(level, ResourceTopic, "topic", option)
+}
+
+func groupSettingFeature(level Level, option string) feature {
+	return settingFeature(level, ResourceGroup, "group", option)
+}
+
+// settingFeature returns a feature that is in use while any resource of a kind sets the option.
+func settingFeature(level Level, kind ResourceType, noun, option string) feature {
 	has := func(set map[string]string) bool {
 		_, ok := set[option]
 		return ok
 	}
 	return feature{
 		level: level,
-		name:  "the topic setting " + option,
+		name:  "the " + noun + " setting " + option,
 		usedBy: func(c Command) bool {
 			create, _ := c.(CreateTopic)
 			set, _ := c.(SetConfigs)
-			return has(create.Configs) || set.Resource.Type == ResourceTopic && has(set.Set)
+			return kind == ResourceTopic && has(create.Configs) || set.Resource.Type == kind && has(set.Set)
 		},
 		usedIn: func(im *Image) bool {
 			for r := range im.ConfigResources() {
-				if r.Type == ResourceTopic && has(im.Configs(r)) {
+				if r.Type == kind && has(im.Configs(r)) {
 					return true
 				}
 			}
 			return false
 		},
 	}
+}
+
+// SettingLevel returns the cluster level that a setting of a resource needs. While it is set, no
+// broker of a lower level can join.
+func SettingLevel(r Resource, name string) Level {
+	var c Command = SetConfigs{Resource: r, Set: map[string]string{name: ""}}
+	for _, f := range slices.Backward(features) {
+		if f.usedBy(c) {
+			return f.level
+		}
+	}
+	return FirstLevel
 }
 
 // SupportedLevel is the highest level that this build supports.
@@ -201,6 +228,13 @@ func (im *Image) FeaturesAbove(l Level) []string {
 		}
 	}
 	return names
+}
+
+// CanGoBelow reports whether the cluster has a way back to a release below a level: such a release
+// has founded it, and it uses nothing that needs the level.
+func (im *Image) CanGoBelow(l Level) bool {
+	founded, _ := strconv.Atoi(im.Configs(allBrokers)[config.FoundedLevel]) // early releases store none
+	return max(FirstLevel, Level(founded)) < l && len(im.FeaturesAbove(l-1)) == 0
 }
 
 // Support maps each broker to the highest cluster level (feature version) that it supports.

@@ -2,6 +2,7 @@ package plan
 
 import (
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"strconv"
@@ -274,5 +275,17 @@ func TestARestoredClusterKeepsTheBytesOfItsJSONKeys(t *testing.T) {
 		if got := restored.BrokerBool("karst.json.confluent"); got != want {
 			t.Errorf("karst.json.confluent is %v, and was %v", got, want)
 		}
+	}
+}
+
+func TestARestoredGroupKeepsItsWaits(t *testing.T) {
+	waits := metadata.SetConfigs{
+		Resource: metadata.Resource{Type: metadata.ResourceGroup, Name: "workers"},
+		Set:      map[string]string{config.ShareBackoff: "1", config.ShareMaxBackoff: "2", config.ShareDelay: "3"},
+	}
+	here := emptyCluster(t)
+	restored := apply(t, here, clusterSettings(apply(t, here, waits), here, true)...)
+	if got := restored.Configs(waits.Resource); !maps.Equal(got, waits.Set) {
+		t.Errorf("the group has %v", got)
 	}
 }
