@@ -115,8 +115,8 @@ fuzz: ## every fuzz target for FUZZTIME
 sim: ## a cluster under a seed, SEEDS times: crashes, cuts, lost power and disks; SEED=n replays one and tells all
 	@go test -count=1 -timeout 50m -v -run 'TestSimulation$(if $(SEED),,|TestZones)' ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
 
-groupsim: ## consumer and streams groups under SEEDS seeds; `make test` runs 3,000 for share groups
-	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer -args -seeds=$(SEEDS)
+groupsim: ## consumer, share and streams groups under SEEDS seeds
+	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer ./group/share -args -seeds=$(SEEDS)
 	SIM_SEEDS=$(SEEDS) go test -count=1 -timeout 50m -run TestSimulation ./group/streams
 
 mutants: ## each rule broken on purpose must fail a test

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
 	"github.com/karstlog/karst/ops/health"
@@ -25,7 +26,7 @@ func (v *visit) visibleProgress(g readmodel.Group) private.GroupProgress {
 
 func sentenceTone(s health.Sentence) page.Tone {
 	switch {
-	case s.Reason == health.Lost:
+	case s.Reason == health.Lost || s.Reason == health.GaveUp:
 		return page.Bad
 	case s.Severity == "":
 		return page.Good
@@ -59,6 +60,26 @@ func rateTiles(v *visit, p private.GroupProgress) {
 	v.Tile("Reads", read)
 	v.Tile("Arriving", arrive)
 	v.Tile("Catches up in", left)
+}
+
+// queueTiles adds how many records of a share group wait, and how many it has given up.
+func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
+	var waiting, givenUp lag.Total
+	unmeasured := 0
+	for _, t := range g.Topics {
+		unmeasured += len(t.Positions)
+	}
+	for _, t := range p.Topics {
+		waiting.Add(t.Queue.Paused + t.Queue.Delayed)
+		givenUp.Add(t.Queue.GivenUp)
+		unmeasured -= t.Queue.Measured
+	}
+	if unmeasured > 0 {
+		waiting.Add(lag.Unknown)
+		givenUp.Add(lag.Unknown)
+	}
+	v.Tile("Waiting", readmodel.Count(waiting.Sum()))
+	v.Tile("Given up", readmodel.Count(givenUp.Sum()))
 }
 
 // offsetsTable adds the table of a group's offsets and lag by partition. For a share group it

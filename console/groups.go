@@ -135,6 +135,9 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 		v.Tile("Type", g.Type)
 		v.Tile("Coordinator", brokerLink(g.Coordinator))
 	}
+	if g.Type == groupops.Share {
+		queueTiles(v, g, progress)
+	}
 	if whole {
 		v.addCharts([]readmodel.Series{{Of: readmodel.Lag, Name: g.ID}}, g.Lag)
 	}

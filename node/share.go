@@ -31,17 +31,16 @@ func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *brok
 		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
 	})
 	o.ShareStates = states
-	groups := coordinator.New(o)
-	return groups, &broker.Share{
-		Store: states,
-		Admin: admin.New(groups, states, n.log),
-		Delivery: delivery.New(delivery.Options{
-			BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
-			Failures:              n.failures,
-			Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
-			CreateDeadLetterTopic: n.createDeadLetterTopic,
-		}),
-	}
+	var groups *coordinator.Coordinator
+	queues := delivery.New(delivery.Options{
+		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log,
+		Registry: n.registry, Failures: n.failures,
+		Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
+		CreateDeadLetterTopic: n.createDeadLetterTopic,
+	})
+	o.ShareBacklog = queues.Backlog
+	groups = coordinator.New(o)
+	return groups, &broker.Share{Store: states, Admin: admin.New(groups, states, n.log), Delivery: queues}
 }
 
 // startShare starts the share group components in such an order that the state store stops first.

@@ -59,10 +59,11 @@ type groupState struct {
 	metadata   []*metadata.Topic // the metadata of each entry of Topics
 	probes     [][]*probe        // for each entry of Topics, by partition
 	subscribed []string
-	earlier    []group.CommittedOffset        // committed under an earlier leader, whose log may have been longer
-	shared     []share.Position               // of a share group, whose offsets are stored elsewhere
-	complete   map[group.TopicPartition]int64 // records beyond a share group's start offset that need no delivery
-	unreadable bool                           // the share state could not be read
+	earlier    []group.CommittedOffset // committed under an earlier leader, whose log may have been longer
+
+	shared     []share.Position                         // of a share group, whose offsets are stored elsewhere
+	starts     map[group.TopicPartition]coordinator.Lag // its stored states
+	unreadable bool                                     // the share state could not be read
 }
 
 // readGroup copies a group under its coordinator's lock. It leaves out deleted topics.

@@ -102,6 +102,9 @@ type place struct {
 	epoch     metadata.LeaderEpoch
 	offset    int64
 	unseen    int32 // see coordinator.Unseen; 0 if the log has no such records
+
+	shareGroup string // see private.Place
+	resetMs    int64
 }
 
 // probe is a request to a partition's leader for the next record from a place on, and its answer.
@@ -117,11 +120,12 @@ type probe struct {
 type probes map[place]*probe
 
 // holds reports whether the answer is still right for a log. It may not be if records have arrived
-// where there were none, if the record's transaction has ended, or after a compaction.
+// where there were none, if the record's transaction has ended, or after a compaction. What waits
+// in a share group changes with time alone.
 func (p *probe) holds(log *replica.LogStats) bool {
 	next := p.found.Next
 	switch {
-	case !p.answered || !log.Leads || log.Size < p.size:
+	case !p.answered || !log.Leads || log.Size < p.size || p.shareGroup != "":
 		return false
 	case next.Found:
 		return next.Offset < p.stable || log.Stable == p.stable
@@ -181,10 +185,10 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 			continue
 		}
 		lags, err := m.o.Groups.ShareLags(ctx, g.ID, g.shared)
-		g.unreadable, g.complete = err != nil, map[group.TopicPartition]int64{}
+		g.unreadable, g.starts = err != nil, map[group.TopicPartition]coordinator.Lag{}
 		for _, l := range lags {
 			g.setCommitted(l.Topic, l.Partition, l.Offset)
-			g.complete[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l.Complete
+			g.starts[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 		}
 	}
 }
@@ -211,23 +215,27 @@ func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartit
 	for j, t := range g.metadata {
 		g.probes[j] = make([]*probe, len(t.Partitions))
 		for i, log := range s.leaderLogs(t) {
-			epoch := unseen[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]
-			g.probes[j][i] = s.probeFor(t, i, log, int64(g.Topics[j].Positions[i].Committed), epoch)
+			tp := group.TopicPartition{Topic: t.Name, Partition: int32(i)}
+			g.probes[j][i] = s.probeFor(t.Partitions[i].Leader, log, place{
+				topic: t.ID, partition: tp.Partition, epoch: t.Partitions[i].LeaderEpoch,
+				offset: int64(g.Topics[j].Positions[i].Committed), unseen: unseen[tp],
+				shareGroup: g.starts[tp].ShareGroup, resetMs: g.starts[tp].ResetMs,
+			})
 		}
 	}
 }
 
 // probeFor returns the probe for a group's offset, or nil if the leader need not be asked. A broker
 // of an older release is always asked, because it gives its log end in no other way.
-func (s *lagMeasurement) probeFor(t *metadata.Topic, i int, log *replica.LogStats, offset int64, unseen int32) *probe {
+func (s *lagMeasurement) probeFor(leader metadata.BrokerID, log *replica.LogStats, at place) *probe {
 	if log.Leads {
-		if offset = max(offset, log.Start); offset >= log.HighWatermark && unseen == 0 {
+		at.offset = max(at.offset, log.Start)
+		if at.offset >= log.HighWatermark && at.unseen == 0 && at.shareGroup == "" {
 			return nil
 		}
-	} else if !errors.Is(s.failed[t.Partitions[i].Leader], ErrOldRelease) {
+	} else if !errors.Is(s.failed[leader], ErrOldRelease) {
 		return nil
 	}
-	at := place{t.ID, int32(i), t.Partitions[i].LeaderEpoch, offset, unseen}
 	p := s.used[at]
 	if p == nil {
 		if p = s.known[at]; p == nil || !p.holds(log) {
@@ -244,11 +252,11 @@ func positionOf(committed Count, log *replica.LogStats, p *probe) (lag.Position,
 	at := lag.At(int64(committed), log.Start, log.HighWatermark)
 	switch {
 	case p == nil || !p.answered:
-		return at, log.Leads && (p == nil || at.Searching())
+		return at, log.Leads && (p == nil || at.Searching() && p.shareGroup == "")
 	case !log.Leads:
 		return p.found, true
 	}
-	at.Committed, at.Next = min(at.Committed, p.found.Committed), p.found.Next
+	at.Committed, at.Next, at.Queue = min(at.Committed, p.found.Committed), p.found.Next, p.found.Queue
 	return at, true
 }
 
@@ -282,7 +290,10 @@ func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*prob
 	lags := make([]coordinator.Lag, len(batch))
 	for i, p := range batch {
 		t, _ := im.TopicByID(p.topic)
-		lags[i].Place = coordinator.Place{Topic: t.Name, Partition: p.partition, Offset: p.offset, Unseen: p.unseen}
+		lags[i].Place = coordinator.Place{
+			Topic: t.Name, Partition: p.partition, Offset: p.offset, Unseen: p.unseen,
+			ShareGroup: p.shareGroup, ResetMs: p.resetMs,
+		}
 	}
 	m.o.Groups.MeasureAll(ctx, lags)
 	for i, p := range batch {

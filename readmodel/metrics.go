@@ -28,7 +28,8 @@ var (
 	lagDesc = desc("karst_group_lag",
 		"A group's lag in records, summed over a topic's partitions.", "group", "topic")
 	timeLagDesc = desc("karst_group_time_lag_seconds",
-		"Age of a group's oldest unread record in a topic; 0 if there is none.", "group", "topic")
+		"Age of a group's oldest unread record in a topic; 0 if there is none. The pauses and the delay of a "+
+			"share group do not count.", "group", "topic")
 	isrDesc = desc("karst_replica_isr_changes_total",
 		"ISR changes of partitions led by this broker, by direction: shrink, expand.", "direction")
 	leaderlessDesc = desc("karst_cluster_partitions_leaderless",

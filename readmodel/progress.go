@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/lag"
+	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -139,6 +140,10 @@ type observation struct {
 // fillProgress fills in the positions and the progress of a group whose probes have been sent.
 func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
+	var waits time.Duration
+	if len(g.shared) > 0 {
+		waits = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
+	}
 	for i, read := range g.Topics {
 		t := g.metadata[i]
 		o := observation{TopicProgress: private.TopicProgress{
@@ -146,8 +151,8 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 		}}
 		s.observe(&o, g, i)
 		o.findSlowest(read.Positions)
-		if o.Lag > o.Uncommitted {
-			o.setRetentionRisk(m.retentionOf(s, t.Name))
+		if o.Lag > o.Uncommitted || waits > 0 {
+			o.setRetentionRisk(m.retentionOf(s, t.Name), waits)
 		}
 		o.sample.byAge, o.sample.bySize = o.ByAge.Used, o.BySize.Used
 		m.tracks.observe(trackKey{g.ID, t.ID}, &o, s.now)
@@ -167,13 +172,14 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 			o.Unmeasured++
 			continue
 		}
-		if g.complete != nil {
-			at.Done = g.complete[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]
+		if stored, ok := g.starts[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
+			at.Done, at.Queue.GivenUp = stored.Complete, stored.GivenUp
 		}
 		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.Offsets()), Count(at.AgeMs(s.now))
 		// A mirrored or restored partition may get its offsets before its records.
 		at.AddTo(&o.TopicProgress, int32(i), s.now, at.Committed <= log.End || t.Partitions[i].Copying != nil)
-		o.sample.end, o.sample.lag = o.sample.end+at.End, o.sample.lag+int64(p.Lag)
+		o.sample.end += at.End - at.Queue.Delayed // a delayed record arrives when it is due
+		o.sample.lag += int64(p.Lag) - at.Waiting()
 		readsUncommitted = readsUncommitted || log.Stable < log.HighWatermark && at.Committed > log.Stable
 		if at.Unread() > 0 {
 			s.observeUnread(o, metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}, log, at)
@@ -201,12 +207,17 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	if at.Committed < 0 {
 		return
 	}
-	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(at.Unread())/float64(max(1, log.End-log.Start)))
-	if o.Subscribed && !held {
+	needed, offset := at.Unread(), at.Committed
+	if at.Queue.Retries > 0 { // they keep the start offset where it is, however far the others get
+		needed, offset = at.End-at.Committed, at.Next.Offset
+	}
+	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
+	deliverable := at.NextIsDue() && !held && (!at.Queue.Full || at.Queue.Paused == 0)
+	if o.Subscribed && (deliverable || at.Queue.OverdueMs >= private.StuckAfterMs) {
 		if o.waiting == nil {
 			o.waiting = map[int32]stalledOffset{}
 		}
-		o.waiting[in.Partition] = stalledOffset{Count(at.Committed), s.now}
+		o.waiting[in.Partition] = stalledOffset{Count(offset), s.now}
 	}
 }
 
@@ -269,9 +280,13 @@ func (m *Model) retentionOf(s *lagMeasurement, topic string) config.Retention {
 }
 
 // setRetentionRisk computes how close the unread records are to the retention limits. It assumes
-// that the group is not reading, until a second measurement shows that it is.
-func (o *observation) setRetentionRisk(limit config.Retention) {
-	if seconds := limit.Age.Seconds(); seconds > 0 {
+// that the group is not reading, until a second measurement shows that it is. The waits of a share
+// group use up a part of the retention.
+func (o *observation) setRetentionRisk(limit config.Retention, waits time.Duration) {
+	if limit.Age >= 0 && limit.Age <= waits {
+		o.Queue.WaitsMs, o.Queue.RetentionMs = waits.Milliseconds(), limit.Age.Milliseconds()
+	}
+	if seconds := (limit.Age - waits).Seconds(); seconds > 0 && o.Lag > o.Uncommitted {
 		o.ByAge = private.Retention{Used: float64(o.TimeLagMs) / 1000 / seconds, PerSecond: 1 / seconds}
 		o.ByAge.Limit = limit.Age.Milliseconds()
 	}

@@ -25,3 +25,10 @@ func Peek(p *Partition, from int64, maxBytes int, wholeFirst bool) ([]byte, erro
 func PeekAborted(p *Partition, from, before int64) ([]files.AbortedTxn, error) {
 	return p.log.AbortedTxns(from, before)
 }
+
+// PeekTime returns the first offset below before on this broker's disk whose timestamp is at least
+// ts. It finds none if the log cannot be read.
+func PeekTime(p *Partition, ts, before int64) (offset int64, found bool) {
+	at, found, err := p.log.OffsetForTime(ts, before)
+	return at.Offset, found && err == nil
+}

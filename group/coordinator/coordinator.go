@@ -57,7 +57,8 @@ type Options struct {
 	Failures  *failing.Tracker
 	Registry  prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
-	ShareStates *store.Store
+	ShareStates  *store.Store
+	ShareBacklog ShareBacklog
 	// Remote measures offsets in partitions that another broker leads and returns the results in order. Missing results
 	// count as unknown. It may be nil.
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
@@ -77,6 +78,7 @@ type Coordinator struct {
 	groups   *group.Config
 	settings *Settings
 	states   *store.Store
+	backlog  ShareBacklog
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
 	start    time.Time // the origin of the monotonic time that groups are given
@@ -112,7 +114,8 @@ func New(o Options) *Coordinator {
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		states: o.ShareStates, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1),
+		states:  o.ShareStates,
+		backlog: o.ShareBacklog, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
 	c.failures = o.Failures

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -22,6 +23,9 @@ type Place struct {
 	Partition int32
 	Offset    int64 // -1: the log start
 	Unseen    int32 // see Unseen
+
+	ShareGroup string // see private.Place
+	ResetMs    int64
 }
 
 // Distance is what a partition's leader says about a Place. It travels as private.Distance, which
@@ -35,12 +39,14 @@ type Distance struct {
 	Marker    bool
 	Next      *int64
 	Back      *int64
+	Waits     *private.Waits
 }
 
 // From returns the position of a group at the offset that was measured. d must be Known.
 func (d Distance) From(offset int64) lag.Position {
 	unknown := new(int64(lag.Unknown))
 	p := lag.At(*cmp.Or(d.Back, &offset), *cmp.Or(d.Start, unknown), d.End)
+	p.Queue = lag.QueueOf(d.Waits)
 	if d.Next != nil {
 		p.Next.Offset = *d.Next
 	} else if d.Marker {
@@ -61,12 +67,13 @@ type Lag struct {
 	// This is set only for share groups, whose offset is the start offset.
 	Complete    int64 // records after the start offset that are already done
 	LeaderEpoch int32
+	GivenUp     private.GivenUp
 }
 
 // Position is where the group stands. l must be Known.
 func (l Lag) Position() lag.Position {
 	p := l.From(l.Offset)
-	p.Done = l.Complete
+	p.Done, p.Queue.GivenUp = l.Complete, l.GivenUp
 	return p
 }
 
@@ -91,7 +98,10 @@ func (c *Coordinator) unmeasuredLags(offsets []group.CommittedOffset) []Lag {
 	out, im := make([]Lag, 0, len(offsets)), c.set.Image()
 	for _, o := range offsets {
 		if t, _ := im.Topic(o.Topic); Current(t, &o.Offset) {
-			at := Place{o.Topic, o.Partition, c.Resume(o.Partition, &o.Offset), Unseen(&o.Offset)}
+			at := Place{
+				Topic: o.Topic, Partition: o.Partition,
+				Offset: c.Resume(o.Partition, &o.Offset), Unseen: Unseen(&o.Offset),
+			}
 			out = append(out, Lag{Place: at, Committed: time.UnixMilli(o.CommitTime)})
 		}
 	}
@@ -144,11 +154,12 @@ func (c *Coordinator) Measure(p Place) Distance {
 		return Distance{}
 	}
 	at := lag.At(replica.FirstUnseen(part, p.Offset, p.Unseen), ends.Start, ends.HighWatermark)
+	waits := c.skipRetries(p, &at)
 	from := at.Next.Offset
 	searchLog(part, &at, ends.Stable)
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Marker: at.Next.Offset > from,
+		Marker: at.Next.Offset > from, Waits: waits,
 	}
 	if at.Committed < p.Offset {
 		d.Back = &at.Committed

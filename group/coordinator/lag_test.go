@@ -136,7 +136,7 @@ func TestLagOfPartitionsElsewhere(t *testing.T) {
 		t.Errorf("nobody was asked: %+v", got)
 	}
 	r.remote = func(_ context.Context, leader metadata.BrokerID, places []Place) []Distance {
-		if leader != 2 || len(places) != 1 || places[0] != (Place{"far", 0, 4, 0}) {
+		if leader != 2 || len(places) != 1 || places[0] != (Place{Topic: "far", Partition: 0, Offset: 4, Unseen: 0}) {
 			t.Errorf("broker %d is asked for %+v", leader, places)
 		}
 		return []Distance{{Known: true, End: 10, Timestamp: r.wall.Load() - 7000}}

@@ -7,8 +7,10 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // shareEnv implements share.Env.
@@ -53,11 +55,31 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 		}
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
 			lags = append(lags, Lag{
-				Place:     Place{Topic: p.Name, Partition: p.Partition, Offset: s.Start},
+				Place: Place{
+					Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created,
+				},
 				Committed: time.UnixMilli(s.Written),
-				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch,
+				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch, GivenUp: s.GivenUp,
 			})
 		}
 	}
 	return lags, nil
+}
+
+// ShareBacklog asks the queues of this broker; see delivery.Service.Backlog.
+type ShareBacklog func(key share.Key, start, created, logEnd int64) share.Backlog
+
+// skipRetries lets the search for a share group's next record begin after its retries, and returns
+// what waits. It returns nil for other groups.
+func (c *Coordinator) skipRetries(p Place, at *lag.Position) *private.Waits {
+	t, ok := c.set.Image().Topic(p.Topic)
+	if !ok || p.ShareGroup == "" || c.backlog == nil {
+		return nil
+	}
+	key := share.Key{Group: p.ShareGroup, TopicPartition: share.TopicPartition{Topic: t.ID, Partition: p.Partition}}
+	b := c.backlog(key, at.Next.Offset, p.ResetMs, at.End)
+	if b.Retries > 0 { // otherwise only the stored state counts
+		at.Next.Offset = max(at.Next.Offset, b.Next)
+	}
+	return &b.Waits
 }

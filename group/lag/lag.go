@@ -7,6 +7,9 @@
 //
 // No broker knows the isolation level of a group. Aborted records never count, because nobody has
 // to process them. The records of an open transaction do count.
+//
+// Records that a share group's settings make wait are unread, so the group has not caught up. But
+// they are not due, and only what is due has a time lag or raises an alarm.
 package lag
 
 import "github.com/karstlog/karst/protocol/private"
@@ -19,7 +22,8 @@ type Position struct {
 	Committed  int64 // Unknown: none, so the group counts from Start
 	Start, End int64 // the log start and the high watermark, read after Committed
 	Done       int64 // records after Committed that a share group has finished out of order
-	Next       Next
+	Next       Next  // leaves out the Retries of a share group
+	Queue      Queue
 }
 
 // Next is the result of the search for a group's next record.
@@ -55,8 +59,17 @@ func (p Position) Offsets() int64 {
 	return max(0, p.End-from-p.Done)
 }
 
-// Unread counts the offsets from the next record on. It is 0 if the group would be given nothing.
-func (p Position) Unread() int64 { return min(p.Offsets(), max(0, p.End-p.Next.Offset)) }
+// Unread counts the offsets from the next record on, and the retries. It is 0 if the group would be
+// given nothing.
+func (p Position) Unread() int64 {
+	return min(p.Offsets(), max(0, p.End-p.Next.Offset)+p.Queue.Retries)
+}
+
+// Waiting counts the Unread records that are not due.
+func (p Position) Waiting() int64 { return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed)) }
+
+// NextIsDue reports whether there is a next record, and no delay holds it back.
+func (p Position) NextIsDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }
 
 // Lost counts the offsets that were deleted before the group read them. Most clients commit the
 // offset after their last record, which is that of its transaction's marker. So a single deleted
@@ -71,21 +84,25 @@ func (p Position) Lost() int64 {
 // Behind counts the records that the group has not had, unread or lost. At 0 it has caught up.
 func (p Position) Behind() int64 { return min(p.Offsets(), p.Unread()+p.Lost()) }
 
-// AgeMs is the time lag: the age of the next record, or 0 if there is none.
+// AgeMs is the time lag: for how long a record has been due, or 0 if none is. Without waits, that
+// is the age of the next record.
 func (p Position) AgeMs(nowMs int64) int64 {
 	switch unread := p.Unread(); {
-	case unread == 0:
-		return 0
-	case unread == Unknown || p.Next.Timestamp < 0:
+	case unread == 0 || unread == Unknown:
+		return unread
+	case !p.NextIsDue():
+		return p.Queue.OverdueMs
+	case p.Next.Timestamp < 0:
 		return Unknown
 	}
-	return max(0, nowMs-p.Next.Timestamp) // a producer's clock may be ahead
+	return max(p.Queue.OverdueMs, nowMs-p.Next.Timestamp-p.Queue.DelayMs) // a producer's clock may be ahead
 }
 
 // AddTo counts the position in a group's progress, from which its diagnosis is made. filling says
 // that the records below the committed offset are known to be on their way into the log.
 func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, filling bool) {
-	switch unread := p.Unread(); {
+	p.addQueueTo(&t.Queue, partition, nowMs)
+	switch unread := p.Unread() - p.Waiting(); {
 	case p.Beyond():
 		t.Ahead++
 		if !filling {

@@ -11,7 +11,7 @@ import (
 const SearchBytes = 16 << 20
 
 // Searching reports whether the next record is still to be found.
-func (p Position) Searching() bool { return !p.Next.Found && p.Unread() > 0 }
+func (p Position) Searching() bool { return !p.Next.Found && p.Unread() > 0 && p.Next.Offset < p.End }
 
 // Scan looks for the next record in the batches that a read from p.Next.Offset has returned, and
 // reports whether it got any further. The last batch may be cut off. aborted is asked about each

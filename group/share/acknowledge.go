@@ -101,7 +101,7 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 		p.dirty = true
 	case Release:
 		p.events.Released += r.Len()
-		p.release(r)
+		p.release(now, r)
 	case Reject:
 		p.events.Rejected += r.Len()
 		p.giveUp(r)

@@ -27,17 +27,25 @@ type Acquisition struct {
 func (a *Acquisition) Full() bool { return a.Left <= 0 || a.isolated }
 
 // Next returns the first offset at or after from that can be acquired, which may be beyond the end
-// of the log. It reports false if the partition's limit of locked records is reached.
+// of the log. It reports false if the window is full, or if the next record batch is delayed.
 func (p *Partition) Next(from int64) (int64, bool) {
 	for i := p.findRun(from); i < len(p.runs); i++ {
 		if r := &p.runs[i]; r.Status == Available {
 			return max(from, r.First), true
 		}
 	}
-	return p.end, from <= p.end && p.inFlightRoom() > 0
+	return p.end, from <= p.end && !p.isDelayed() && p.inFlightRoom() > 0
 }
 
-func (p *Partition) inFlightRoom() int64 { return int64(p.Config.MaxLocks) - (p.end - p.start) }
+// inFlightRoom is how many more records the window takes. As in Kafka, it spans offsets from the
+// start on. With a pause it counts only unfinished records, or one that waits would stall the rest.
+func (p *Partition) inFlightRoom() int64 {
+	room := int64(p.Config.MaxLocks) - (p.end - p.start)
+	if p.Config.Backoff > 0 {
+		room += p.complete
+	}
+	return room
+}
 
 // Acquire locks available records of the record batch with the offsets from first to last, and reports whether there were
 // any. Record batches must be offered in order.
@@ -107,7 +115,7 @@ func (p *Partition) Undo(member string, batches []Batch) {
 	for _, b := range batches {
 		p.eachRun(b.First, b.Last, func(r *offsetRun) {
 			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {
-				r.setStatus(Available)
+				r.Status, r.member, r.until = Available, "", 0
 				r.Deliveries--
 			}
 		})

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Partition tracks the records of a share partition that are in flight: those between the start offset and the last one
@@ -17,11 +19,16 @@ type Partition struct {
 	// Config may be replaced between calls.
 	Config *config.ShareGroup
 
-	owner      State // the epochs from OpClaim, without batches
+	owner      State // the epochs from OpClaim and the current GivenUp, without batches
 	start, end int64
 	runs       []offsetRun // cover [start, end) in order
+	complete   int64       // the offsets of runs that are acknowledged or archived
 	dirty      bool
 	events     Events
+
+	observed group.Now  // the time of the last Observe
+	arrivals []logPoint // when the log reached which end, in order; only with a delay
+	delayed  logPoint   // the end of the record batch that waits for the delay, and when that began
 }
 
 // offsetRun is a range of offsets that have the same delivery state.
@@ -29,6 +36,9 @@ type offsetRun struct {
 	Batch
 	member string        // holds the lock of an Acquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
+	// since is when the pause of a Paused run began, and afterwards when it ended. It is 0 for
+	// records that were not paused.
+	since time.Duration
 }
 
 // Events counts records by what happened to them.
@@ -36,12 +46,13 @@ type Events struct {
 	Accepted, Released, Rejected, Renewed int64
 	Expired                               int64 // the lock timed out
 	Exhausted                             int64 // the delivery limit was reached
+	Dropped                               int64 // it was reached in a group without a dead-letter topic
 }
 
 // NewPartition builds a Partition from the state that an OpClaim returned. If the state has no
 // start offset, the partition starts at the offset reset.
-func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
-	p := &Partition{Config: conf, owner: s, start: s.Start}
+func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) *Partition {
+	p := &Partition{Config: conf, owner: s, start: s.Start, observed: now}
 	p.owner.Batches = nil
 	if s.Start <= NoStart {
 		p.start, p.dirty = reset, true
@@ -51,7 +62,7 @@ func NewPartition(s State, reset int64, conf *config.ShareGroup) *Partition {
 		p.extendInFlight(b.First)
 		r := offsetRun{Batch: b}
 		if b.Status == Available || b.Status == Acquired {
-			p.release(&r)
+			p.release(now.Mono, &r)
 		}
 		p.runs, p.end = append(p.runs, r), b.Last+1
 	}
@@ -71,7 +82,7 @@ func (p *Partition) Snapshot() State {
 	s := p.owner
 	s.Start, p.dirty = p.start, false
 	for _, r := range p.runs {
-		if r.Status == Acquired {
+		if r.Status == Acquired || r.Status == Paused {
 			r.Status = Available
 		}
 		if r.Status != Available || r.Deliveries > 0 {
@@ -97,21 +108,22 @@ func (p *Partition) Count(s Status) (n int64) {
 	return n
 }
 
-// Expire releases the records whose locks have timed out.
+// Expire releases the records whose locks have timed out, and ends the waits that are over.
 func (p *Partition) Expire(now time.Duration) {
-	p.events.Expired += p.releaseIf(func(r *offsetRun) bool { return r.until <= now })
+	p.events.Expired += p.releaseIf(now, func(r *offsetRun) bool { return r.until <= now })
+	p.endWaits(now)
 }
 
 // ReleaseAll releases the records of a member whose session has ended.
-func (p *Partition) ReleaseAll(member string) {
-	p.events.Released += p.releaseIf(func(r *offsetRun) bool { return r.member == member })
+func (p *Partition) ReleaseAll(now time.Duration, member string) {
+	p.events.Released += p.releaseIf(now, func(r *offsetRun) bool { return r.member == member })
 }
 
-func (p *Partition) releaseIf(match func(*offsetRun) bool) (n int64) {
+func (p *Partition) releaseIf(now time.Duration, match func(*offsetRun) bool) (n int64) {
 	for i := range p.runs {
 		if r := &p.runs[i]; r.Status == Acquired && match(r) {
 			n += r.Len()
-			p.release(r)
+			p.release(min(now, r.until), r)
 		}
 	}
 	if n > 0 {
@@ -120,42 +132,74 @@ func (p *Partition) releaseIf(match func(*offsetRun) bool) (n int64) {
 	return n
 }
 
-// release makes records available, so that the next fetch redelivers them. It needs no save below
-// the delivery limit: an acquired record is already stored as available.
-func (p *Partition) release(r *offsetRun) {
+// release returns records for their next delivery. It needs no save below the delivery limit: an
+// acquired record is already stored as available.
+func (p *Partition) release(now time.Duration, r *offsetRun) {
 	r.setStatus(Available)
 	if int(r.Deliveries) >= p.Config.DeliveryLimit {
 		p.events.Exhausted += r.Len()
 		p.giveUp(r)
+		if r.Status == Archived {
+			p.events.Dropped += r.Len()
+			p.extend(&p.owner.GivenUp.Dropped, r.Batch)
+		}
+	} else if pause(p.Config, r.Deliveries) > 0 {
+		r.Status, r.since = Paused, now
 	}
 }
 
 func (p *Partition) giveUp(r *offsetRun) {
-	p.dirty = true
 	if p.Config.DeadLetters.Topic == "" {
-		r.setStatus(Archived)
+		p.archiveRecords(r)
 		return
 	}
-	r.setStatus(Archiving)
+	r.Status, r.member, r.until, p.dirty = Archiving, "", 0, true
 }
 
-func (r *offsetRun) setStatus(s Status) { r.Status, r.member, r.until = s, "", 0 }
+// archiveRecords finishes records that nobody has accepted, and counts them.
+func (p *Partition) archiveRecords(r *offsetRun) {
+	r.setStatus(Archived)
+	p.owner.GivenUp.Records += r.Len()
+	p.dirty = true
+}
 
-// DeadLetters returns the first offsets, at most limit, that wait for the dead-letter topic.
-func (p *Partition) DeadLetters(limit int64) (out []Batch) {
+// extend adds records to a streak, or begins a new one with them.
+func (p *Partition) extend(s *private.Streak, b Batch) {
+	if !s.Lasts(p.observed.Wall) {
+		*s = private.Streak{From: b.First}
+	}
+	s.Records, s.From, s.LastMs = s.Records+b.Len(), min(s.From, b.First), p.observed.Wall
+}
+
+func (r *offsetRun) setStatus(s Status) { r.Status, r.member, r.until, r.since = s, "", 0, 0 }
+
+// DeadLetters returns the first offsets that wait for the dead-letter topic. They lie within span
+// offsets, because the caller reads the log from the first to the last.
+func (p *Partition) DeadLetters(span int64) (out []Batch) {
+	end := p.end
 	for _, r := range p.runs {
-		if r.Status == Archiving && limit > 0 {
-			r.Last = r.First + min(r.Len(), limit) - 1
-			out, limit = append(out, r.Batch), limit-r.Len()
+		if r.Status == Archiving && r.First < end {
+			end = min(end, r.First+span)
+			r.Last = min(r.Last, end-1)
+			out = append(out, r.Batch)
 		}
 	}
 	return out
 }
 
-// Archive marks offsets that DeadLetters returned as archived.
-func (p *Partition) Archive(batches []Batch) {
+// Archive marks offsets that DeadLetters returned as archived. dropped says that they have got no
+// dead letters.
+func (p *Partition) Archive(batches []Batch, dropped bool) {
 	for _, b := range batches {
-		p.archive(b.First, b.Last, Archiving)
+		p.eachRun(b.First, b.Last, func(r *offsetRun) {
+			if r.Status != Archiving {
+				return
+			}
+			p.archiveRecords(r)
+			if dropped {
+				p.extend(&p.owner.GivenUp.Dropped, r.Batch)
+			}
+		})
 	}
 	p.advanceStartAndMerge()
 }
@@ -163,29 +207,33 @@ func (p *Partition) Archive(batches []Batch) {
 // Skip marks offsets as done that hold nothing to deliver: transaction markers, aborted records and
 // gaps left by compaction.
 func (p *Partition) Skip(first, last int64) {
-	if first <= last {
-		p.extendInFlight(last + 1)
-		p.archive(first, last, Available)
-		p.advanceStartAndMerge()
+	if first > last {
+		return
 	}
-}
-
-func (p *Partition) archive(first, last int64, from Status) {
+	p.extendInFlight(last + 1)
 	p.eachRun(first, last, func(r *offsetRun) {
-		if r.Status == from {
+		if r.Status == Available {
 			r.setStatus(Archived)
 			p.dirty = true
 		}
 	})
+	p.advanceStartAndMerge()
 }
 
-// Trim drops the offsets below the start of the log.
+// Trim drops the offsets below the start of the log. Those that no member works on count as given
+// up if they have failed before, or if the group's settings may have held them back.
 func (p *Partition) Trim(logStart int64) {
 	if logStart <= p.start {
 		return
 	}
 	p.extendInFlight(logStart)
-	p.eachRun(p.start, logStart-1, func(r *offsetRun) { r.setStatus(Archived) })
+	p.eachRun(p.start, logStart-1, func(r *offsetRun) {
+		if !r.Status.complete() && r.Status != Acquired && (r.Deliveries > 0 || HasWaits(p.Config)) {
+			p.archiveRecords(r)
+			p.extend(&p.owner.GivenUp.Deleted, r.Batch)
+		}
+		r.setStatus(Archived)
+	})
 	p.advanceStartAndMerge()
 }
 
@@ -222,15 +270,24 @@ func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
 }
 
 // advanceStartAndMerge advances the start offset past complete records, and merges neighbouring
-// runs that are equal.
+// runs that are equal. With a pause, any number of complete records can lie between two unfinished
+// ones. They are made equal, so that they take one run here and one batch in the stored state.
 func (p *Partition) advanceStartAndMerge() {
 	kept := p.runs[:0]
+	p.complete = 0
 	for _, r := range p.runs {
 		n := len(kept) - 1
+		if n >= 0 && r.Status.complete() {
+			p.complete += r.Len()
+			if p.Config.Backoff > 0 {
+				r.Status, r.Deliveries = Archived, 0
+			}
+		}
 		switch {
 		case n < 0 && r.Status.complete():
 			p.start, p.dirty = r.Last+1, true
-		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until:
+		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until &&
+			kept[n].since == r.since:
 			kept[n].Last = r.Last
 		default:
 			kept = append(kept, r)

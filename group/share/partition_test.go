@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
 )
 
 func defaults() *config.ShareGroup { return new(config.ParseGroup(config.Layers{}).Share) }
@@ -40,7 +41,7 @@ func is(t *testing.T, got, want error) {
 }
 
 func TestAcquireModes(t *testing.T) {
-	p := NewPartition(State{}, 0, defaults())
+	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Left: 6, Exact: true}, 10, 100), "0-5#1")
 	same(t, take(p, Acquisition{Left: 12}, 10, 100), "6-19#1")
 	same(t, take(p, Acquisition{Left: 20, BatchSize: 4}, 10, 100), "20-29#1 30-39#1")
@@ -49,19 +50,19 @@ func TestAcquireModes(t *testing.T) {
 }
 
 func TestFailingRecordsAreIsolated(t *testing.T) {
-	p := NewPartition(State{}, 0, defaults())
+	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	for _, fetches := range [][]string{{"0-39#1"}, {"0-39#2"}, {"0-39#3"}, {"0-19#4", "20-39#4"}, {"0-0#5", "1-1#5"}} {
 		for _, want := range fetches {
 			same(t, take(p, Acquisition{Left: 500}, 40, 40), want)
 		}
-		p.ReleaseAll("")
+		p.ReleaseAll(0, "")
 	}
 	same(t, p.Snapshot().Start, 2)
 	same(t, p.TakeEvents().Exhausted, 2)
 }
 
 func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
-	p := NewPartition(State{}, 0, defaults())
+	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	same(t, take(p, Acquisition{Left: 5000}, 100, 5000), "0-1999#1")
 	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{Accept}}}), nil)
 	same(t, take(p, Acquisition{Left: 1}, 100, 5000), "")
@@ -72,7 +73,7 @@ func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
 }
 
 func TestAcknowledgementsAreAtomic(t *testing.T) {
-	p := NewPartition(State{}, 0, defaults())
+	p := NewPartition(group.Now{}, State{}, 0, defaults())
 	take(p, Acquisition{Member: "a", Left: 10}, 10, 10)
 	is(t, p.Acknowledge(0, "a", []Ack{{0, 4, []int8{Accept}}, {5, 10, []int8{Accept}}}), ErrNotAcquired)
 	is(t, p.Acknowledge(0, "b", []Ack{{0, 4, []int8{Accept}}}), ErrNotAcquired)

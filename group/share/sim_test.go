@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
 )
 
 var (
@@ -20,6 +21,7 @@ var members = []string{"a", "b", "c"}
 
 // world is one share partition with its store, its leaders past and present, and consumers. Leaders are killed or stopped
 // and resume after their successor took over. Saves are delayed, lost, repeated and reordered, and offsets are reset.
+// Most worlds have a pause or a delay, which change, and producers with wrong clocks.
 type world struct {
 	*rand.Rand
 	t       *testing.T
@@ -27,6 +29,7 @@ type world struct {
 	conf    config.ShareGroup
 	now     time.Duration
 	log     []Batch // record batches; those with the status Archived are transaction markers
+	stamps  []stamp // of each record batch
 	state   *State
 	epoch   int32
 	leaders []*simLeader
@@ -34,6 +37,9 @@ type world struct {
 	fates   *fates
 	seen    map[string]int
 }
+
+// stamp has the newest timestamp of a record batch, and the time at which it was written.
+type stamp struct{ timestamp, written time.Duration }
 
 // fates is what happened to each offset since the last reset.
 type fates [512]struct {
@@ -45,7 +51,10 @@ type simLeader struct {
 	*Partition
 	fates        *fates
 	locks        map[int64]offsetRun
-	held         []offsetRun // delivered, and not acknowledged yet
+	loaded       time.Duration
+	returned     map[int64]time.Duration // when the last delivery of an offset ended, or will end
+	lowest       config.ShareGroup       // the shortest waits since it was loaded
+	held         []offsetRun             // delivered, and not acknowledged yet
 	save         *Op
 	saving, next []func(ok bool)
 }
@@ -81,14 +90,44 @@ func (w *world) produce() {
 		b.Last, b.Status = b.First, Archived
 	}
 	if b.Last < int64(len(w.fates)) {
-		w.log = append(w.log, b)
+		skew := []time.Duration{0, 0, -10 * time.Second, 10 * time.Second, 1000 * time.Hour}[w.IntN(5)]
+		w.log, w.stamps = append(w.log, b), append(w.stamps, stamp{max(0, w.now+skew), w.now})
 	}
+}
+
+func (w *world) clocks() group.Now { return group.Now{Mono: w.now, Wall: w.now.Milliseconds()} }
+
+func (w *world) drawWaits() {
+	draw := func() time.Duration { return time.Duration(w.IntN(2)*(1+w.IntN(20))) * time.Second }
+	c := &w.conf
+	c.Backoff, c.MaxBackoff, c.Delay = draw(), 3*draw(), draw()
+	for _, l := range w.leaders {
+		low := &l.lowest
+		low.Backoff, low.MaxBackoff = min(low.Backoff, c.Backoff), min(low.MaxBackoff, c.MaxBackoff)
+		low.Delay = min(low.Delay, c.Delay)
+	}
+}
+
+// requireDue checks that a delivery is not early.
+func (w *world) requireDue(l *simLeader, offset int64, delivery int16) {
+	c := l.lowest
+	if delivery > 1 {
+		pause := min(c.Backoff<<(delivery-2), max(c.Backoff, c.MaxBackoff))
+		w.require(w.now >= max(l.loaded, l.returned[offset])+pause, "delivered before the end of its pause", offset)
+	} else if l.fates[offset].acquired == 0 {
+		s := w.stamps[slices.IndexFunc(w.log, func(b Batch) bool { return b.Last >= offset })]
+		w.require(w.now >= min(s.timestamp, s.written)+c.Delay, "delivered before the end of the delay", offset)
+	}
+	l.returned[offset] = w.now + w.conf.LockDuration
 }
 
 func (w *world) elect() {
 	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
 	w.require(w.store(Op{Kind: OpClaim, State: State{LeaderEpoch: w.epoch}}) == nil, "the claim failed", 0)
-	w.leaders = append(w.leaders, &simLeader{Partition: NewPartition(*w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{}})
+	w.leaders = append(w.leaders, &simLeader{
+		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{},
+		loaded: w.now, returned: map[int64]time.Duration{}, lowest: w.conf,
+	})
 }
 
 func (w *world) reset() {
@@ -145,10 +184,10 @@ func offsets(batches ...Batch) (out []int64) {
 }
 
 func (w *world) fetch(l *simLeader, member string) {
-	l.Expire(w.now)
+	l.Observe(w.clocks(), w.end())
 	a := &Acquisition{Member: member, Left: 1 + w.Int64N(12), Exact: w.IntN(2) == 0, BatchSize: w.Int64N(6)}
 	at := int64(0)
-	for _, b := range w.log {
+	for i, b := range w.log {
 		if _, open := l.Next(at); !open || a.Full() {
 			break
 		}
@@ -156,11 +195,20 @@ func (w *world) fetch(l *simLeader, member string) {
 		if b.Status == Archived {
 			l.Skip(b.First, b.Last)
 		} else {
+			l.Delay(w.now, b.Last, w.stamps[i].timestamp.Milliseconds())
 			l.Acquire(w.now, a, b.First, b.Last)
 		}
 		at = b.Last + 1
 	}
 	w.require(!a.Exact || a.Left >= 0, "more records than asked for", at)
+	for _, b := range a.Batches {
+		for _, o := range offsets(b) {
+			w.requireDue(l, o, b.Deliveries)
+		}
+	}
+	if l.Count(Paused) > 0 && l.isDelayed() {
+		w.seen["waiting"]++
+	}
 	lock, finished := offsetRun{member: member, until: w.now + w.conf.LockDuration}, int64(-1)
 	for _, o := range offsets(a.Batches...) {
 		w.require(l.locks[o].until <= w.now, "acquired while it is locked", o)
@@ -176,6 +224,7 @@ func (w *world) fetch(l *simLeader, member string) {
 			for _, o := range offsets(a.Batches...) {
 				if l.statusOf(o) != Acquired {
 					delete(l.locks, o)
+					delete(l.returned, o)
 				}
 			}
 			return
@@ -215,6 +264,7 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 	for o := max(h.First, start); o <= h.Last; o++ {
 		w.require(l.locks[o].member == h.member && l.locks[o].until > w.now, "acknowledged without its lock", o)
 		delete(l.locks, o)
+		l.returned[o] = w.now
 		switch kind, f := ack.Types[o-h.First], &l.fates[o]; kind {
 		case Renew:
 			l.locks[o] = offsetRun{member: h.member, until: w.now + w.conf.LockDuration}
@@ -227,9 +277,10 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 }
 
 func (w *world) disconnect(l *simLeader, member string) {
-	l.ReleaseAll(member)
+	l.ReleaseAll(w.now, member)
 	for o, lock := range l.locks {
 		if lock.member == member {
+			l.returned[o] = min(l.returned[o], w.now)
 			delete(l.locks, o)
 		}
 	}
@@ -245,7 +296,7 @@ func (w *world) forward(l *simLeader) {
 			w.seen["exhausted"]++
 		}
 	}
-	l.Archive(due)
+	l.Archive(due, false)
 }
 
 func (w *world) step() {
@@ -273,6 +324,8 @@ func (w *world) step() {
 		w.elect()
 	case w.IntN(3) == 0:
 		w.reset()
+	default:
+		w.drawWaits()
 	}
 }
 
@@ -312,6 +365,7 @@ func TestSimulation(t *testing.T) {
 			LockDuration: 30 * time.Second, DeliveryLimit: 2 + w.IntN(5), MaxLocks: 5 + w.IntN(60), Renew: true,
 			DeadLetters: config.DeadLetters{Topic: "dlq"},
 		}
+		w.drawWaits()
 		w.reset()
 		w.elect()
 		for range 400 {
@@ -320,7 +374,7 @@ func TestSimulation(t *testing.T) {
 		w.heal()
 	}
 	t.Logf("%d seeds: %v", *seeds, seen)
-	if *seeds >= 100 && len(seen) != 3 {
-		t.Errorf("want fenced leaders, late acknowledgements and exhausted records, saw %v", seen)
+	if *seeds >= 100 && len(seen) != 4 {
+		t.Errorf("want fenced leaders, late acknowledgements, and waiting and exhausted records, saw %v", seen)
 	}
 }

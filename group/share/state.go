@@ -19,6 +19,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Errors of operations on a State.
@@ -53,7 +54,8 @@ const (
 	Acquired            // locked by a member; stored as Available
 	Acknowledged        // accepted
 	Archiving           // waits to be written to the dead-letter topic
-	Archived            // given up, or not a record
+	Archived            // given up, or not a record; in a group with a pause, also accepted
+	Paused              // waits for its next delivery; Karst's own, and stored as Available
 )
 
 func (s Status) complete() bool { return s == Acknowledged || s == Archived }
@@ -95,6 +97,7 @@ type State struct {
 	// UnseenEpoch is the leader epoch of the last OpSave plus one, or 0 before the first. The state
 	// covers no record that was appended in that epoch or later. Kafka has no such field.
 	UnseenEpoch int32
+	GivenUp     private.GivenUp // Kafka has no such field either
 }
 
 // Truncated returns the state without the offsets from end on.
@@ -200,7 +203,7 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 	next := base.merged(&op.State)
 	next.StateEpoch, next.Written = op.StateEpoch, now
 	sameEpochs := next.StateEpoch == old.StateEpoch && next.LeaderEpoch == old.LeaderEpoch && next.UnseenEpoch == old.UnseenEpoch
-	if sameEpochs && next.Start == old.Start && slices.Equal(next.Batches, old.Batches) {
+	if sameEpochs && next.Start == old.Start && next.GivenUp == old.GivenUp && slices.Equal(next.Batches, old.Batches) {
 		return old, nil
 	}
 	return next, nil
@@ -212,6 +215,9 @@ func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
 	next.Batches = overlay(next.Batches, normalize(update.Batches), next.Start)
+	if update.GivenUp.Records > s.GivenUp.Records {
+		next.GivenUp = update.GivenUp
+	}
 	var complete int64
 	for _, b := range next.Batches {
 		if b.Status.complete() {

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Record types of __share_group_state.
@@ -16,6 +17,7 @@ const (
 const (
 	tagComplete    = 0
 	tagUnseenEpoch = 100 // far from Kafka's tags; its readers skip it
+	tagGivenUp     = 101
 )
 
 // StateRecord is a record of __share_group_state.
@@ -47,14 +49,26 @@ func (r StateRecord) EncodeValue() []byte {
 	for _, b := range s.Batches {
 		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
 	}
-	var tags [tagUnseenEpoch + 1]codec.Writer
+	var tags [tagGivenUp + 1]codec.Writer
 	if s.Complete != -1 {
 		tags[tagComplete] = codec.Writer{}.Int32(s.Complete)
 	}
 	if s.UnseenEpoch != 0 {
 		tags[tagUnseenEpoch] = codec.Writer{}.Int32(s.UnseenEpoch)
 	}
+	if s.GivenUp.Records != 0 {
+		for _, n := range storedFields(&s.GivenUp) {
+			tags[tagGivenUp] = tags[tagGivenUp].Int64(*n)
+		}
+	}
 	return w.Tags(tags[:]...)
+}
+
+func storedFields(g *private.GivenUp) []*int64 {
+	return []*int64{
+		&g.Records, &g.Dropped.Records, &g.Dropped.From, &g.Dropped.LastMs,
+		&g.Deleted.Records, &g.Deleted.From, &g.Deleted.LastMs,
+	}
 }
 
 // DecodeStateRecord decodes a record. The result keeps none of the bytes.
@@ -89,6 +103,11 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 			s.Complete = codec.ReadTag(data).Int32()
 		case tagUnseenEpoch:
 			s.UnseenEpoch = codec.ReadTag(data).Int32()
+		case tagGivenUp:
+			fields := codec.ReadTag(data)
+			for _, n := range storedFields(&s.GivenUp) {
+				*n = fields.Int64()
+			}
 		}
 	})
 	s.Batches, r.State = normalize(s.Batches), s

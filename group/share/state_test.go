@@ -65,7 +65,7 @@ func FuzzDecodeStateRecord(f *testing.F) {
 		if again, err := DecodeStateRecord(r.EncodeKey(), r.EncodeValue()); err != nil || !reflect.DeepEqual(again, r) {
 			t.Fatalf("%+v became %+v, %v", r, again, err)
 		}
-		take(NewPartition(*r.State, 0, conf), Acquisition{Left: 10}, 5, 20)
+		take(NewPartition(clocksAt(0), *r.State, 0, conf), Acquisition{Left: 10}, 5, 20)
 	})
 }
 

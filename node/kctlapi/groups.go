@@ -51,7 +51,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			if l.Known {
 				at := l.Position()
 				p.End, p.Lag, p.TimeLagMs = at.End, at.Offsets(), at.AgeMs(now.UnixMilli())
-				p.Next, p.Back = l.Next, l.Back
+				p.Next, p.Back, p.Waits, p.GivenUp = l.Next, l.Back, l.Waits, l.GivenUp
 			}
 			g.Partitions = append(g.Partitions, p)
 		}
@@ -77,8 +77,7 @@ func (h *Handlers) GroupLags(
 		}
 		if q.Trouble {
 			a.Groups, a.Progress = nil, slices.DeleteFunc(a.Progress, func(p private.GroupProgress) bool {
-				_, inTrouble := health.Trouble(p)
-				return !inTrouble
+				return !health.HasFinding(p)
 			})
 		}
 		return a

@@ -29,7 +29,10 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
 		return ops.Partly(len(sent), err)
-	}, func(ctx context.Context) error { return c.WaitForAlterations(ctx, sent) })
+	}, func(ctx context.Context) error {
+		defer warnOfLongWaits(ctx, c, sent)
+		return c.WaitForAlterations(ctx, sent)
+	})
 	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
 	ch.Word, ch.Ordered = "delete", true
 	first := changes[0].Resource

@@ -31,6 +31,9 @@ type GroupPartition struct {
 	Member      *string       `json:"member_id"`
 	Client      *string       `json:"client_id"`
 	Host        *string       `json:"host"`
+	Waiting     *int64        `json:"waiting"` // this and the next two: null unless a share group's leader tells
+	GivenUp     *int64        `json:"given_up"`
+	WindowFull  *bool         `json:"window_full"`
 	exists      bool          // false for an offset left over from a deleted topic
 	Rate        *float64      `json:"-"` // records consumed per second between two samples
 	at          *lag.Position // nil if the leader has not answered
@@ -173,6 +176,9 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	}
 	p.at, p.Start, p.End = &at, &at.Start, &at.End
 	p.Lag, p.TimeLag = ifKnown(at.Offsets()), secondsIfKnown(at.AgeMs(now.UnixMilli()))
+	if at.Queue.Known {
+		p.Waiting, p.GivenUp, p.WindowFull = new(at.Waiting()), &at.Queue.GivenUp.Records, &at.Queue.Full
+	}
 }
 
 // takeReport prefers the coordinator's measurement to this client's, because it needs no permission
@@ -180,14 +186,21 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 // does not search for the next record, so its report only stands in for a search that has failed.
 func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
 	searched := p.at != nil && !p.at.Searching() && r.Back == nil
-	if r.End < 0 || searched && (r.Next == nil || r.TimeLagMs < 0) {
+	queue := lag.QueueOf(r.Waits)
+	queue.GivenUp = r.GivenUp
+	if r.End < 0 {
+		return
+	}
+	if searched && queue.Retries == 0 && (r.Next == nil || r.TimeLagMs < 0) {
+		p.at.Queue = queue
+		p.setPosition(*p.at, now)
 		return
 	}
 	start := p.Start
 	at := lag.At(*cmp.Or(r.Back, &r.Committed), orUnknown(start), r.End)
-	at.Next.Offset = *cmp.Or(r.Next, &at.Next.Offset)
+	at.Next.Offset, at.Queue = *cmp.Or(r.Next, &at.Next.Offset), queue
 	if r.TimeLagMs >= 0 {
-		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs
+		at.Next.Timestamp = now.UnixMilli() - r.TimeLagMs - queue.DelayMs
 	}
 	p.Committed, p.Lag = ifKnown(r.Committed), ifKnown(r.Lag)
 	p.setPosition(at, now)

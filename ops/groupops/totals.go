@@ -41,10 +41,11 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	err := fillPartitions(ctx, c, rest)
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	// The user may not read the topic, or only the brokers can tell where the group goes on.
+	// The user may not read the topic, or only the brokers can tell where the group goes on, and
+	// what waits.
 	unfinished := func(p GroupPartition) bool { return p.at != nil && (p.at.Searching() || p.earlier) }
 	for j, i := range at {
-		if slices.ContainsFunc(rest[j].Partitions, unfinished) {
+		if rest[j].Kind == Share || slices.ContainsFunc(rest[j].Partitions, unfinished) {
 			askCoordinators(ctx, c, rest[j:j+1])
 		}
 		groups[i] = rest[j]
@@ -73,6 +74,21 @@ func (g *ConsumerGroup) Lag() *int64 {
 // Verdicts go by this figure.
 func (g *ConsumerGroup) Behind() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() }).Sum())
+}
+
+// Due is Behind without the records that wait as a share group's settings order. Alarms go by it.
+func (g *ConsumerGroup) Due() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
+}
+
+// Waiting counts a share group's records that wait for a pause or the delay, or is nil like Lag.
+func (g *ConsumerGroup) Waiting() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
+}
+
+// GivenUp counts the records that a share group has given up, or is nil like Lag.
+func (g *ConsumerGroup) GivenUp() *int64 {
+	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.GivenUp) }).Sum())
 }
 
 // TimeLag returns the largest time lag of its partitions, in seconds, or nil like Lag.

@@ -20,24 +20,27 @@ type Reason string
 // The reasons.
 const (
 	Lost          Reason = "lost"
+	GaveUp        Reason = "gave-up"
 	WillLose      Reason = "will-lose"
 	Held          Reason = "held"
 	Rebalancing   Reason = "rebalancing"
 	Stuck         Reason = "stuck"
+	WindowFull    Reason = "window-full"
 	Throttled     Reason = "throttled"
 	FallingBehind Reason = "falling-behind"
 	NotKnown      Reason = "unknown"
 	NoMembers     Reason = "no-members"
 	Behind        Reason = "behind"
 	CatchingUp    Reason = "catching-up"
+	Waiting       Reason = "waiting"
 	KeepsUp       Reason = "keeps-up"
 	UpToDate      Reason = "up-to-date"
 )
 
 // reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
-	Lost, WillLose, Held, Rebalancing, Stuck, Throttled, FallingBehind, NotKnown, NoMembers, Behind,
-	CatchingUp, KeepsUp, UpToDate,
+	Lost, GaveUp, WillLose, Held, Rebalancing, Stuck, WindowFull, Throttled, FallingBehind, NotKnown, NoMembers,
+	Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
 }
 
 const (
@@ -78,7 +81,7 @@ func Explain(p private.GroupProgress) []Sentence {
 	if p.AtMs == 0 {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
 	}
-	all := rebalancing(p)
+	all := slices.Concat(rebalancing(p), gaveUp(p), waiting(p))
 	for _, t := range p.Topics {
 		x := topicProgress{t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1}
 		for _, s := range x.sentences() {
@@ -105,7 +108,7 @@ func Explain(p private.GroupProgress) []Sentence {
 // CaughtUp reports whether a group is known to have had all records of its topics.
 func CaughtUp(p private.GroupProgress) bool {
 	return p.AtMs != 0 && !slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
-		return t.Lag+t.Lost > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
+		return t.Lag+t.Lost+t.Queue.Paused+t.Queue.Delayed > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
 	})
 }
 
@@ -182,7 +185,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 	abandoned := t.members > 0 && !t.Subscribed
 	if !abandoned {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
-			t.throttled())
+			t.throttled(), t.deletedWhileWaiting(), t.waitsTooLong(), t.windowFull())
 	}
 	if t.Ahead > 0 && (abandoned || len(t.Beyond) == 0) {
 		all = append(all, Sentence{
@@ -198,7 +201,8 @@ func (t topicProgress) sentences() (all []Sentence) {
 		return append(all, t.unreadTopicSentence())
 	}
 	explained := slices.ContainsFunc(all, func(s Sentence) bool {
-		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled
+		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled ||
+			s.Reason == WindowFull && t.Queue.Paused > 0
 	})
 	return append(all, t.compareRates(explained)...)
 }
@@ -243,7 +247,7 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 // retentionRisk warns that retention will delete unread records. The time is that of the oldest
 // unread record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) retentionRisk() []Sentence {
-	if t.Lag == 0 || t.Subscribed && t.SpanMs == 0 {
+	if t.Lag+t.Queue.Paused+t.Queue.Delayed == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
 	left, setting, enough := math.Inf(1), "", ""
@@ -536,57 +540,4 @@ func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) priv
 		}
 	}
 	return p
-}
-
-// maxGroupFindings keeps the findings about groups from burying the others.
-const maxGroupFindings = 20
-
-// Trouble returns what `kctl doctor` reports about a group: its most urgent warning, and whether it
-// is throttled.
-func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
-	all := Explain(p)
-	if i := slices.IndexFunc(all, func(s Sentence) bool { return s.skips }); i >= 0 {
-		return all[i], true // unlike a past loss, this one can still be prevented
-	}
-	s = all[0]
-	throttled := slices.IndexFunc(all, func(s Sentence) bool { return s.Reason == Throttled })
-	if throttled > 0 { // the limit is the likely cause
-		s.Text, s.Advice = s.Text+" "+all[throttled].Text, all[throttled].Advice
-	}
-	return s, s.Severity == Warning || throttled >= 0
-}
-
-// groupsInTrouble makes a finding of each group with a problem. For a group without members its
-// severity is only Info, because every experiment with a consumer leaves such a group. The same
-// holds for a group that is throttled and has no other problem. No experiment leaves an offset
-// beyond the end, so that is always a warning.
-func groupsInTrouble(s *Snapshot) (out []Finding) {
-	for _, p := range s.Groups {
-		first, ok := Trouble(p)
-		if !ok {
-			continue
-		}
-		f := Finding{
-			Severity: Warning, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: first.Topic,
-			Evidence: first.Text,
-			Fix:      cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
-		}
-		if p.Members == 0 && !first.skips || first.Severity != Warning {
-			f.Severity = Info
-		}
-		out = append(out, f)
-	}
-	Sort(out)
-	if len(out) > maxGroupFindings {
-		out = append(out[:maxGroupFindings], Finding{
-			Severity: out[maxGroupFindings].Severity, Subject: theCluster, Fix: "`kctl group list -o wide` shows all",
-			Evidence: "trouble in " + humanize.Count(len(out)-maxGroupFindings, "more group"),
-		})
-	}
-	return out
-}
-
-// WithoutGroups leaves out the checks that measure all groups, which is costly in a large cluster.
-func WithoutGroups(checks []Check) []Check {
-	return slices.DeleteFunc(slices.Clone(checks), func(c Check) bool { return c.Needs&Groups != 0 })
 }

@@ -118,6 +118,7 @@ func Checks() []Check {
 		{"no-slack", "topics where losing one broker stops writers", Topics, minISRAtReplicaCount, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
+		{"records-given-up", "records that share groups gave up without a dead letter", Groups, recordsGivenUp, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{"not-checked", "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})

@@ -209,6 +209,10 @@ var faults = []example{
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, reading(late(1, 9)))
 	}},
+	{"records-given-up", "warning group g: Has given up 20 records", false, func(s *Snapshot) {
+		dropped := map[int32]private.Streak{0: {Records: 20}}
+		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Dropped: dropped}}))
+	}},
 	{NotChecked, "warning this: that", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Why: "that"}} }},
 	{NotChecked, "info 1 partition", false, func(s *Snapshot) { s.Topics = nil }},
 	{NotChecked, "info this", false, func(s *Snapshot) { s.Gaps = []Gap{{What: "this", Excused: true}} }},

@@ -43,9 +43,11 @@ type GroupLag struct {
 	Copied *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
-	// Next and Back are as in Distance.
-	Next *int64 `json:"next,omitempty"`
-	Back *int64 `json:"back,omitempty"`
+	// Next, Back and Waits are as in Distance.
+	Next    *int64  `json:"next,omitempty"`
+	Back    *int64  `json:"back,omitempty"`
+	Waits   *Waits  `json:"waits,omitempty"`
+	GivenUp GivenUp `json:"given_up,omitzero"`
 }
 
 // Rebalance is a finished rebalance.
@@ -74,6 +76,9 @@ type Place struct {
 	Offset    int64  `json:"offset"`
 	// Unseen is a leader epoch from which on the group has read no record, or 0.
 	Unseen int32 `json:"unseen_epoch,omitempty"`
+	// ShareGroup is set if Offset is a start offset. ResetMs is when its state was made or reset.
+	ShareGroup string `json:"share_group,omitempty"`
+	ResetMs    int64  `json:"reset_ms,omitempty"`
 }
 
 // Measured holds the results in request order.
@@ -98,4 +103,6 @@ type Distance struct {
 	// Back is where the group goes on, if records of an unseen epoch lie below the Place. They have
 	// taken the offsets of lost ones.
 	Back *int64 `json:"back,omitempty"`
+	// Waits is set for a share group, from level 5 on. Next then leaves out its Retries.
+	Waits *Waits `json:"waits,omitempty"`
 }

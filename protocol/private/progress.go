@@ -52,6 +52,8 @@ type TopicProgress struct {
 	// Ahead counts the partitions whose lag is unknown because the committed offset is above the high
 	// watermark: those in Beyond, and those whose records are still being copied.
 	Ahead int `json:"ahead,omitempty"`
+
+	Queue QueueProgress `json:"queue,omitzero"`
 }
 
 // Retention says how close a group's unread records are to a retention limit. When Used reaches 1,

@@ -29,6 +29,8 @@ const (
 // dead letters then.
 var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
+var errNoDeadLetterTopic = errors.New("they have reached the delivery limit, and the group has no dead-letter topic")
+
 // forwardDeadLetters writes the queue's dead letters (KIP-1191) until none is left. A record stays
 // in flight until its letter is committed and synced, so a failover or a power failure may repeat a
 // letter and cannot lose one.
@@ -48,13 +50,14 @@ func (q *queue) forwardDeadLetters(ctx context.Context) {
 		if err == nil {
 			err = q.writeLetters(ctx, due)
 		}
-		if errors.Is(err, errDeadLetterTopic) {
+		dropped := errors.Is(err, errDeadLetterTopic)
+		if dropped {
 			q.s.metrics.reportDroppedLetters(q, due, err)
 			err = nil
 		}
 		q.s.o.Failures.Report(work, err)
 		if err == nil {
-			q.update(func(p *share.Partition) { p.Archive(due) })
+			q.update(func(p *share.Partition) { p.Archive(due, dropped) })
 			q.flush()
 		} else if !failed {
 			q.warn("cannot write dead letters; retrying", err)
@@ -225,7 +228,7 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 	if err := l.s.produce(ctx, l.topic, l.key.Partition%int32(len(l.topic.Partitions)), b); err != nil {
 		return err
 	}
-	l.update(func(p *share.Partition) { p.Archive(sent) })
+	l.update(func(p *share.Partition) { p.Archive(sent, false) })
 	l.s.metrics.lettersWritten.Add(float64(len(sent)))
 	l.pending, l.size = nil, 0
 	return nil

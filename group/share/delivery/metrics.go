@@ -62,7 +62,7 @@ func newMetrics(s *Service) *metrics {
 	}
 }
 
-func (m *metrics) count(e share.Events) {
+func (m *metrics) count(q *queue, e share.Events) {
 	if e == (share.Events{}) {
 		return
 	}
@@ -72,6 +72,9 @@ func (m *metrics) count(e share.Events) {
 	m.renewed.Add(float64(e.Renewed))
 	m.expired.Add(float64(e.Expired))
 	m.exhausted.Add(float64(e.Exhausted))
+	if e.Dropped > 0 {
+		m.warnOfDropped(q, errNoDeadLetterTopic)
+	}
 }
 
 func (m *metrics) countDeliveries(batches []share.Batch) {
@@ -89,6 +92,10 @@ func (m *metrics) reportDroppedLetters(q *queue, batches []share.Batch, cause er
 	for _, b := range batches {
 		m.lettersDropped.Add(float64(b.Len()))
 	}
+	m.warnOfDropped(q, cause)
+}
+
+func (m *metrics) warnOfDropped(q *queue, cause error) {
 	if now, next := q.s.now(), m.nextWarning.Load(); int64(now) >= next && m.nextWarning.CompareAndSwap(next, int64(now+warnInterval)) {
 		q.warn("records are archived without dead letters", cause)
 	}

@@ -16,9 +16,10 @@ import (
 )
 
 const (
-	// verifyInterval is how often an idle queue with waiting fetches checks that its offsets were not reset.
+	// verifyInterval is how often a queue with waiting fetches or records checks that its offsets
+	// were not reset.
 	verifyInterval = 10 * time.Second
-	// idleTimeout is how long a queue without fetches and locks stays in memory.
+	// idleTimeout is how long a queue without fetches, locks and waiting records stays in memory.
 	idleTimeout = time.Minute
 )
 
@@ -45,6 +46,7 @@ type queue struct {
 	saving, next   *stateSave       // the save in flight, and the one that will follow it
 	saved          time.Duration
 	waiters        map[signal]struct{}
+	alarm          *time.Timer // see setAlarmLocked
 }
 
 // stateSave is one write of a share partition's state. All changes that are made while a write is
@@ -117,7 +119,10 @@ func (q *queue) update(f func(*share.Partition)) {
 	before, wasOpen := p.Next(0)
 	p.Config = conf
 	f(p)
-	q.s.metrics.count(p.TakeEvents())
+	q.s.metrics.count(q, p.TakeEvents())
+	if share.HasWaits(conf) {
+		q.setAlarmLocked(p.NextDue())
+	}
 	if after, open := p.Next(0); open && (!wasOpen || after < before) {
 		q.wakeLocked()
 	}
@@ -253,7 +258,7 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 			reset = at.Offset
 		}
 	}
-	return share.NewPartition(q.withoutLostRecords(*r.State), reset, conf), nil
+	return share.NewPartition(q.s.clocks(), q.withoutLostRecords(*r.State), reset, conf), nil
 }
 
 // withoutLostRecords returns the state without the offsets of records that the log has lost in a
@@ -272,21 +277,30 @@ func (q *queue) withoutLostRecords(s share.State) share.State {
 // sweep does the queue's periodic work: it expires locks, saves changes, and closes the queue if it
 // is idle, could not be loaded or has lost its leadership.
 func (q *queue) sweep() {
-	if _, err := q.part.Ends(q.epoch); err != nil {
+	ends, err := q.part.Ends(q.epoch)
+	if err != nil {
 		q.close()
 		return
 	}
 	now := q.s.now()
-	q.update(func(p *share.Partition) { p.Expire(now) })
+	q.update(func(p *share.Partition) {
+		if share.HasWaits(p.Config) { // only the leader can tell which of the deleted records were unfinished
+			p.Trim(ends.Start)
+		}
+		p.Observe(q.s.clocks(), ends.HighWatermark)
+	})
 	q.mu.Lock()
-	p, watched := q.sharePartition, len(q.waiters) > 0
+	p := q.sharePartition
+	// If waits began again with each visit, a worker that comes only now and then would get nothing.
+	needed := len(q.waiters) > 0 || p != nil && p.KeepsTime(ends.HighWatermark)
 	switch {
 	case q.working:
 	case p == nil: // the next fetch loads anew
 		q.closeLocked()
-	case watched && now-q.saved >= verifyInterval:
+	case needed && now-q.saved >= verifyInterval:
 		p.Touch()
-	case !watched && !q.forwarding && !p.Dirty() && now-time.Duration(q.used.Load()) >= idleTimeout && p.Count(share.Acquired) == 0:
+	case !needed && !q.forwarding && !p.Dirty() &&
+		now-time.Duration(q.used.Load()) >= idleTimeout && p.Count(share.Acquired) == 0:
 		q.closeLocked()
 	}
 	q.mu.Unlock()

@@ -60,7 +60,7 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 	var open, committed bool
 	q.update(func(p *share.Partition) {
 		p.Trim(ends.Start)
-		p.Expire(q.s.now())
+		p.Observe(q.s.clocks(), ends.HighWatermark)
 		at, open = p.Next(from)
 		committed = p.Config.ReadCommitted
 	})
@@ -133,7 +133,7 @@ func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next 
 }
 
 // acquireBatches acquires records from the batches of a chunk, which was read from the offset at.
-// It returns the offset after those batches, and whether to read on.
+// It returns the offset from which to read on, and whether to do so.
 func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult,
 ) (int64, bool, error) {
 	now := r.queue.s.now()
@@ -145,19 +145,27 @@ func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int6
 		if err == nil {
 			err = b.Check() // a damaged header must not archive records, nor a damaged batch use up their deliveries
 		}
-		if _, open := p.Next(at); !open || err != nil {
+		open := err == nil
+		if open && at < b.NextOffset() {
+			at, open = p.Next(at)
+		}
+		if !open {
 			return at, false, err
 		}
 		p.Skip(at, b.BaseOffset()-1)
 		switch {
+		case at >= b.NextOffset(): // none of its records is available
 		case isUndeliverable(b, res.Aborted):
 			p.Skip(b.BaseOffset(), b.LastOffset())
 		case r.bytes+len(b) > r.maxBytes && (r.bytes > 0 || !r.wholeFirst):
 			return at, false, nil
-		case p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()):
-			r.addToResponse(&res.Slice, res.Slice.Len()-len(chunk), len(b))
+		default:
+			p.Delay(now, b.LastOffset(), b.MaxTimestamp())
+			if p.Acquire(now, &r.Acquisition, b.BaseOffset(), b.LastOffset()) {
+				r.addToResponse(&res.Slice, res.Slice.Len()-len(chunk), len(b))
+			}
 		}
-		at, chunk = b.NextOffset(), rest
+		at, chunk = max(at, b.NextOffset()), rest
 	}
 	return at, false, nil
 }

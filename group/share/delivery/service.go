@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/failing"
@@ -70,6 +71,9 @@ func New(o Options) *Service {
 func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
 
 func (s *Service) now() time.Duration { return time.Since(s.started) }
+
+// clocks reads the wall clock first, so that no timestamp seems older than it is.
+func (s *Service) clocks() group.Now { return group.Now{Wall: s.o.Wall().UnixMilli(), Mono: s.now()} }
 
 // queue returns the queue of a partition that this broker leads. A new one loads in the background.
 func (s *Service) queue(key share.Key) (*queue, error) {

@@ -147,7 +147,7 @@ func (s *Service) releaseRecords(ss *session) {
 			}
 		}
 		if q := s.queues[share.Key{Group: ss.key.group, TopicPartition: tp}]; q != nil {
-			q.update(func(p *share.Partition) { p.ReleaseAll(ss.key.member) })
+			q.update(func(p *share.Partition) { p.ReleaseAll(s.now(), ss.key.member) })
 			q.flush()
 		}
 	}

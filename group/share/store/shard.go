@@ -169,7 +169,7 @@ func hasCurrentEpoch(im *metadata.Image, op *share.Op) bool {
 
 // recordSize is an upper bound of the bytes of a snapshot record.
 func recordSize(k share.Key, s *share.State) int {
-	size := 128 + len(k.Group)
+	size := 192 + len(k.Group)
 	if s != nil {
 		size += 20 * len(s.Batches)
 	}

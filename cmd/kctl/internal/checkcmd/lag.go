@@ -65,10 +65,10 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	g := &groups[0]
 	doubt := g.Doubt(limit > 0)
 	unknown := AsUnknown(fmt.Errorf("group %s %s", g.ID, doubt))
-	if g.Behind() == nil {
+	if g.Due() == nil {
 		return unknown
 	}
-	lag, behind, age, measured := *g.Behind(), 0.0, "an unknown time", "U" // as Nagios writes it
+	lag, behind, age, measured := *g.Due(), 0.0, "an unknown time", "U" // as Nagios writes it
 	if t := g.TimeLag(); t != nil {
 		behind, age, measured = *t, fmt.Sprintf("%.1fs", *t), fmt.Sprintf("%.3fs", *t)
 	}

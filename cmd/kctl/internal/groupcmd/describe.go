@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -26,7 +27,8 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Key: "partitions",
 			Doc: "each partition: topic, partition, committed (null: no offset), leader_epoch and metadata of the commit, committed_at (null: " +
 				"not told), start, end, lag, time_lag_seconds (age of the " +
-				"next record to read), member_id, client_id and host of who has it",
+				"next record to read), member_id, client_id and host of who has it; in a share group " +
+				"also waiting, given_up and window_full",
 			Value: func(g groupops.ConsumerGroup) any { return output.NotNil(g.Partitions) },
 		},
 		output.Column[groupops.ConsumerGroup]{
@@ -48,7 +50,7 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
 		},
 	)
-	return append(columns, whyColumns()...)
+	return slices.Concat(columns, whyColumns(), queueColumns())
 }
 
 func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] {
@@ -152,6 +154,12 @@ func summary(g *groupops.ConsumerGroup) []string {
 	if t := g.TimeLag(); t != nil {
 		parts = append(parts, "time lag "+output.SecondsOrNothing(t))
 	}
+	if n := g.Waiting(); n != nil {
+		parts = append(parts, "waiting "+units.FormatCount(*n))
+	}
+	if n := g.GivenUp(); n != nil {
+		parts = append(parts, "given up "+units.FormatCount(*n))
+	}
 	if t := g.Topology; t != nil && len(t.Missing) > 0 {
 		parts = append(parts, "missing topics "+strings.Join(t.Missing, ","))
 	}
@@ -230,7 +238,11 @@ func printGroup(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup, mem
 	}
 	ui.Facts(s, summary(g))
 	if len(g.Partitions) > 0 {
-		if err := output.PrintRows(p, groupPartitionColumns(rates), g.Partitions); err != nil {
+		columns := groupPartitionColumns(rates)
+		if g.Kind == groupops.Share {
+			columns = append(columns, queuePartitionColumns()...)
+		}
+		if err := output.PrintRows(p, columns, g.Partitions); err != nil {
 			return err
 		}
 	}

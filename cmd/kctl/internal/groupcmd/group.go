@@ -52,7 +52,8 @@ func whyColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
 			Key: "progress", Doc: "up-to-date, keeps-up, catching-up, behind, no-members, unknown, " +
-				"falling-behind, throttled, stuck, rebalancing, held, will-lose or lost",
+				"falling-behind, throttled, stuck, rebalancing, held, will-lose or lost; " +
+				"for a share group also waiting, window-full or gave-up",
 			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },
 		},
 		{

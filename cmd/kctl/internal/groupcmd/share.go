@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops/groupops"
 )
@@ -30,7 +31,8 @@ func ShareCommand(s *ui.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			adapt(groupListCommand(s), "", "", " --state Empty -o name"),
 			adapt(groupDescribeCommand(s), "The committed offset of a share group is its start offset: all records before it are done. "+
-				"Lag counts the later records that are not done. Time lag is the age of the record at the start offset.", " jobs", " jobs --members"),
+				"Lag counts the later records that are not done, also those that wait for a pause or the delay. "+
+				"Time lag is for how long one of them has been due.", " jobs", " jobs --members"),
 			adapt(groupWatchCommand(s), "The rate is that of the start offset.", " jobs", " jobs --every 10s -n 6 -o jsonl"),
 			adapt(groupResetCommand(s), "The group must have no members. A reset forgets acknowledgements and delivery counts from the new "+
 				"offset on. It creates a group that does not exist.\n\nTargets (--to): "+groupops.TargetGrammar+".",
@@ -39,6 +41,30 @@ func ShareCommand(s *ui.Session) *cli.Command {
 			adapt(groupDeleteOffsetsCommand(s), "The group must have no members, and only whole topics can be deleted.",
 				" jobs --topic orders --dry-run", " jobs --topic orders --yes"),
 		},
+	}
+}
+
+func queueColumns() []output.Column[groupops.ConsumerGroup] {
+	return []output.Column[groupops.ConsumerGroup]{
+		{
+			Key: "waiting", Doc: "records of a share group that wait for a pause or the delay; null if unknown",
+			Value: func(g groupops.ConsumerGroup) any { return g.Waiting() },
+		},
+		{
+			Key: "given_up", Doc: "records that a share group has given up since its last reset; null if unknown",
+			Value: func(g groupops.ConsumerGroup) any { return g.GivenUp() },
+		},
+	}
+}
+
+func queuePartitionColumns() []output.Column[groupops.GroupPartition] {
+	return []output.Column[groupops.GroupPartition]{
+		{Key: "waiting", Right: true, Value: func(p groupops.GroupPartition) any { return p.Waiting }},
+		{
+			Key: "given_up", Head: "GIVEN UP", Right: true,
+			Value: func(p groupops.GroupPartition) any { return p.GivenUp },
+		},
+		{Key: "window_full", Head: "WINDOW FULL", Value: func(p groupops.GroupPartition) any { return p.WindowFull }},
 	}
 }
 

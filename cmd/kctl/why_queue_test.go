@@ -1,0 +1,79 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// answer acknowledges the next n deliveries of a share consumer.
+func (w witness) answer(cl *kgo.Client, n int, status kgo.AckStatus) {
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+	defer cancel()
+	for n > 0 {
+		records := cl.PollFetches(ctx).Records()
+		w.check(ctx.Err())
+		cl.MarkAcks(status, records...)
+		w.check(cl.FlushAcks(ctx))
+		n -= len(records)
+	}
+}
+
+func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
+	testkit.Slow(t)
+	s := newScene(t, karsttest.Topic("jobs", 3), karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
+	s.says("config set group retries karst.share.retry.backoff.ms=1h share.partition.max.record.locks=100", 0)
+	s.says("config set group later karst.share.delivery.delay.ms=1h", 0)
+	for _, group := range []string{"retries", "later"} {
+		s.says("share-group reset "+group+" --to start --topic jobs --allow-new-topics --yes", 0)
+	}
+	worker := s.client(kgo.ShareGroup("retries"), kgo.ConsumeTopics("jobs"), kgo.FetchMaxWait(20*time.Millisecond))
+	for partition := range int32(3) { // on each broker
+		s.write(s.cl, "jobs", partition, 2)
+	}
+	s.answer(worker, 6, kgo.AckRelease)
+	s.write(s.cl, "jobs", 0, 300)
+	s.answer(worker, 300, kgo.AckAccept)
+	for range 3 {
+		s.passMinute()
+	}
+	s.explains("retries", "waiting", "Has 6 records waiting for a retry.")
+	s.explains("later", "waiting", "Has 306 records waiting for the delivery delay, and no members.")
+	s.says("share-group describe retries", 0, "waiting 6", "given up 0")
+	for _, group := range []string{"retries", "later"} {
+		s.says("check lag "+group+" --warn 1 --time-lag 1s", 0)
+		s.says("group list -o jsonl "+group, 0, `"time_lag_seconds":0\b`)
+	}
+	s.says("group wait retries --timeout 500ms", 6)
+
+	s.write(s.cl, "jobs", 1, 98)
+	s.answer(worker, 98, kgo.AckRelease)
+	s.write(s.cl, "jobs", 1, 1)
+	s.explains("retries", "window-full", "Gets no new records from 1 partition, whose window is full.")
+	s.says("config set group later karst.share.delivery.delay.ms=1m", 0)
+	s.says("check lag later --warn 1", 1, "is 306 records and 120.0s behind")
+
+	s.says("config set group retries karst.share.retry.backoff.ms=0 share.delivery.count.limit=2", 0)
+	s.answer(worker, 104+2, kgo.AckRelease)
+	s.explains("retries", "gave-up",
+		"Has given up 105 records without a dead letter, the last at "+s.now().UTC().Format("15:04 UTC."))
+	if page := s.page("/group?name=retries&format=json"); !strings.Contains(page, `"given_up":105`) {
+		t.Errorf("the console shows %s", page)
+	}
+	s.until("the finding reaches the alert's metric", func() bool {
+		var all string
+		for i := range 3 {
+			all += s.get(s.cluster.Broker(i+1), "/metrics")
+		}
+		return strings.Contains(all, `karst_findings{id="records-given-up",severity="warning"} 1`)
+	})
+	s.millis.Add(time.Hour.Milliseconds())
+	s.explains("retries", "up-to-date", "Up to date.")
+	s.says("share-group describe retries", 0, "given up 105")
+}

@@ -1,0 +1,125 @@
+package advice
+
+import (
+	"context"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+var quickShares = []string{
+	"share.coordinator.state.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
+	"group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100",
+}
+
+// work joins a share group for n deliveries of the topic jobs, and returns their values. It
+// releases the jobs that begin with failing.
+func (s site) work(group string, n int, failing string) string {
+	s.t.Helper()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ShareGroup(group), kgo.ConsumeTopics("jobs"),
+		kgo.FetchMaxWait(20*time.Millisecond))
+	s.must(err)
+	defer cl.Close()
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
+	defer cancel()
+	var values []string
+	for len(values) < n {
+		for _, r := range cl.PollFetches(ctx).Records() {
+			values = append(values, string(r.Value))
+			if strings.HasPrefix(string(r.Value), failing) {
+				r.Ack(kgo.AckRelease)
+			} else {
+				r.Ack(kgo.AckAccept)
+			}
+		}
+		s.must(ctx.Err())
+		s.must(cl.FlushAcks(ctx))
+	}
+	return strings.Join(values, " ")
+}
+
+func TestRecordsThatAShareGroupGaveUp(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, quickShares...)
+	s.kctl("topic create jobs -p 1")
+	s.kctl("config set -- group -a.b share.auto.offset.reset=earliest")
+	for _, letters := range []string{"", "dlq.missing"} {
+		s.kctl("config set -- group -a.b errors.deadletterqueue.topic.name=" + letters)
+		s.write("jobs", "good bad1 bad2")
+		s.work("-a.b", 11, "bad")
+		s.await("share-group describe -- -a.b", "given up 2")
+		s.demandText(s.Broker(1).Log(), "archived without dead letters")
+		s.restart(1)
+		s.FollowAdvice("records-given-up")
+		s.demandText(s.work("-a.b", 2, "none"), "bad1 bad2")
+	}
+}
+
+func TestRecipeOfTheWorkQueue(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, quickShares...)
+	page, err := os.ReadFile("../../docs/groups.md")
+	s.must(err)
+	_, recipe, _ := strings.Cut(string(page), "### Set up a work queue")
+	blocks, dir := regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(recipe, 3), t.TempDir()
+	step := func(n int) string { return s.MustShell("set -e; cd " + dir + "\n" + blocks[n-1][1]) }
+	step(1)
+	s.kctl("config set group workers karst.share.retry.backoff.ms=1 karst.share.retry.backoff.max.ms=2")
+	for _, round := range []string{"1", "2"} {
+		s.write("jobs", "bad"+round)
+		s.work("workers", 10, "bad")
+		s.await("share-group describe workers", "given up "+round)
+		s.demandText(step(2), "total lag 0")
+		s.AwaitNoFinding("records-given-up")
+		step(3)
+		if got := s.work("workers", 1, "none"); got != "bad"+round {
+			t.Fatalf("the jobs that came back are %q", got)
+		}
+	}
+
+	s.kctl("config set group workers karst.share.delivery.delay.ms=8d")
+	s.FollowAdvice("group-trouble")
+	_, said, _ := s.Kctl("config", "set", "group", "workers", "karst.share.delivery.delay.ms=20d")
+	s.demandText(said, "they wait for up to 20 days, but jobs keeps them for 10 days")
+	_, said, _ = s.Kctl("config", "set", "group", "workers", "karst.share.retry.backoff.ms=-1")
+	s.demandText(said, "0 to 31536000000")
+}
+
+// The stored window is wider than the release would make it, and has a field that it does not know.
+func TestReleaseFinishesWhatWaited(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newSite(t, 1, quickShares...)
+	b, released := s.Broker(1), proc.ReleasedAt(t, 4)
+	b.SetBinary(released)
+	s.Start()
+	s.kctl("topic create jobs -p 1")
+	s.kctl("config set group workers share.auto.offset.reset=earliest")
+	b.SetBinary(proc.Binary(t))
+	s.restart(1)
+	s.write("jobs", "bad0")
+	s.work("workers", 5, "bad")
+	const pause = "config set group workers karst.share.retry.backoff.ms=1h"
+	s.await(pause+" --dry-run", "")
+	_, said, _ := s.Kctl(strings.Fields(pause)...)
+	s.demandText(said, "no broker can go back")
+	s.MustShell("(echo bad1; seq 5000; echo bad2) | kctl produce jobs")
+	s.MustShell("seq 5000 | kctl produce jobs")
+	s.work("workers", 10_002, "bad")
+	s.await("share-group describe workers", "Has 2 records waiting for a retry")
+
+	s.kctl("config unset group workers karst.share.retry.backoff.ms")
+	b.SetBinary(released)
+	s.restart(1)
+	s.write("jobs", "new")
+	if got := s.work("workers", 3, "none"); got != "bad1 bad2 new" {
+		t.Fatalf("the release delivers %.100q", got)
+	}
+	s.kctl("group wait workers --lag 0")
+}
