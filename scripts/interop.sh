@@ -76,8 +76,11 @@ for release in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do jars "$OLD_KAFKA_JARS/$release"
 export CGO_CFLAGS='-O0 -g0'
 CGO_ENABLED=1 go vet -C test/interop .
 [ -x "$KCTL" ] || make build
+# Tests whose names begin with TestLong run only on request, as from .ci/long.
+chosen=(-skip ^TestLong)
+[ -z "${1:-}" ] || chosen=(-run "$1")
 # The tests that run side by side mostly wait.
-(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 ${1:+-run "$1"} ./...)
+(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 "${chosen[@]}" ./...)
 [ -z "${1:-}" ] || exit 0
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
