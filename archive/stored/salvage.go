@@ -155,21 +155,19 @@ func (s *salvage) isInherited(name metadata.ObjectName) bool {
 }
 
 func (s *salvage) readInventory(ctx context.Context, origins Origins) error {
-	var catalogs []metadata.ObjectName
-	inherits := false
+	catalogs, inherits := map[metadata.ObjectName]int64{}, false
 	if err := s.store.List(ctx, archive.PartitionPrefix(s.ID), func(o objects.Object) error {
 		switch k, ok := archive.ParseKey(o.Name); {
 		case !ok || k.Name.Compare(s.Pointer.Catalog.Stamp) > 0:
 		case k.Kind == archive.KindPiece:
 			s.sizes[k.Name], inherits = o.Size, inherits || s.isInherited(k.Name)
 		case k.Name != s.Pointer.Catalog && !s.isInherited(k.Name):
-			catalogs = append(catalogs, k.Name)
+			catalogs[k.Name] = o.Size
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
-	slices.SortFunc(catalogs, newestFirst)
 	err := s.readBases(ctx, catalogs)
 	if err == nil && inherits && len(s.bases) == 0 {
 		err = s.readAdoptedBase(ctx, origins)
@@ -180,20 +178,15 @@ func (s *salvage) readInventory(ctx context.Context, origins Origins) error {
 	return s.findCandidates(ctx)
 }
 
-func newestFirst(a, b metadata.ObjectName) int {
-	return cmp.Or(b.Compare(a.Stamp), cmp.Compare(a.Random, b.Random))
-}
-
-func (s *salvage) readBases(ctx context.Context, names []metadata.ObjectName) error {
-	for _, name := range names {
-		switch c, err := s.at.Catalog(ctx, name); {
-		case Gone(err):
-		case err != nil:
-			return err
-		default:
-			if s.bases = append(s.bases, c); len(s.bases) == maxBases {
-				return nil
-			}
+func (s *salvage) readBases(ctx context.Context, catalogs map[metadata.ObjectName]int64) error {
+	for v := range s.at.NewestFirst(ctx, catalogs) {
+		if Gone(v.Err) {
+			continue
+		} else if v.Err != nil {
+			return v.Err
+		}
+		if s.bases = append(s.bases, v.Catalog); len(s.bases) == maxBases {
+			break
 		}
 	}
 	return nil

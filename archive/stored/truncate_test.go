@@ -40,7 +40,8 @@ func TestTruncatedArchiveIsTheLogUpToAnyOffset(t *testing.T) {
 		h.epoch = int32(i / 4)
 		b := h.record(int64(i), max(id, 0))
 		b.SetBaseSequence(sequences[id])
-		if sequences[id]++; id < 0 {
+		sequences[id]++
+		if id < 0 {
 			b = batch.EndTxnMarker(batch.Marker{ProducerID: -id, Timestamp: 1})
 			b.SetBaseOffset(int64(i))
 			b.SetLeaderEpoch(h.epoch)

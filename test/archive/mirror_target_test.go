@@ -68,7 +68,8 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 			standby.changeMirror(private.MirrorFailover)
 			main.Produce("t", 0, "never copied")
 			main.Alter("t", append(settings, "karst.backup=true")...)
-			if main.awaitArchived("t", 0, 53); settings != nil {
+			main.awaitArchived("t", 0, 53)
+			if settings != nil {
 				main.awaitTiered("t", 0, 53)
 			}
 			standby.fill("t", 0, 52, 60)

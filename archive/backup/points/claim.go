@@ -1,7 +1,6 @@
 package points
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -265,25 +264,27 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 // The last pointer that is known to have been committed is in the metadata image or in the newest
 // backup. Any catalog that was written later may have been committed too, and brokers may have
 // deleted local segments because of it. So among those catalogs the one with the highest end offset
-// wins. Earlier catalogs are garbage, which may be being deleted right now.
+// wins, unless a newer one has a later leader epoch, as after a mirror's recovery. Earlier catalogs
+// are garbage, which may be being deleted right now.
 func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionID) (metadata.Pointer, error) {
 	known := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 	if s.newest != nil && s.newest.Pointer(id).Committed.Compare(known.Committed) > 0 {
 		known = s.newest.Pointer(id)
 	}
-	var best metadata.Pointer
+	catalogs := map[metadata.ObjectName]int64{}
 	for _, name := range s.catalogs[id] {
-		if name != known.Catalog && (name.Compare(known.Committed) < 0 || !s.isOwn(name)) {
-			continue
+		if name == known.Catalog || name.Compare(known.Committed) >= 0 && s.isOwn(name) {
+			catalogs[name] = s.sizes[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: name}]
 		}
-		c, err := stored.Partition{Store: s.store, ID: id}.Catalog(ctx, name)
-		if err != nil {
-			return best, err
+	}
+	var best metadata.Pointer
+	for v := range (stored.Partition{Store: s.store, ID: id}).NewestFirst(ctx, catalogs) {
+		if v.Err != nil {
+			return best, v.Err
 		}
-		p := c.Pointer(name, s.sizes[archive.Key{Kind: archive.KindCatalog, Partition: id, Name: name}])
-		better := !best.Exists() || cmp.Or(cmp.Compare(p.End, best.End), name.Compare(best.Catalog.Stamp)) > 0
-		if better && s.hasPieces(id, c) {
-			best = p
+		better := !best.Exists() || v.Pointer.End > best.End && v.Pointer.LastEpoch >= best.LastEpoch
+		if better && s.hasPieces(id, v.Catalog) {
+			best = v.Pointer
 		}
 	}
 	t, _ := s.im.TopicByID(id.Topic)

@@ -98,25 +98,27 @@ func (s *laterSearch) run(ctx context.Context, keys []sizedKey) error {
 	}))
 }
 
-// readNewestCatalog sets s.Pointer to the newest readable catalog. Of several attempts at one
-// upload, it takes the one that reaches furthest. It returns nil if the backup's own is the newest.
-func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (newest *archive.Catalog, _ error) {
+// readNewestCatalog sets s.Pointer to the newest readable catalog that reaches as far as the
+// backup's own. It returns nil if there is none.
+func (s *laterSearch) readNewestCatalog(ctx context.Context, keys []sizedKey) (*archive.Catalog, error) {
+	catalogs := map[metadata.ObjectName]int64{}
 	for _, k := range keys {
-		if k.Kind != archive.KindCatalog || k.Name == s.Pointer.Catalog {
-			continue
-		} else if newest != nil && k.Name.Stamp != s.Pointer.Catalog.Stamp {
-			break
-		}
-		switch c, err := s.Catalog(ctx, k.Name); {
-		case Lost(err):
-			s.Unreadable = true
-		case err != nil:
-			return nil, err
-		case c.End >= s.Pointer.End:
-			newest, s.Pointer = c, c.Pointer(k.Name, k.size)
+		if k.Kind == archive.KindCatalog && k.Name != s.Pointer.Catalog {
+			catalogs[k.Name] = k.size
 		}
 	}
-	return newest, nil
+	for v := range s.NewestFirst(ctx, catalogs) {
+		switch {
+		case Lost(v.Err):
+			s.Unreadable = true
+		case v.Err != nil:
+			return nil, v.Err
+		case v.Pointer.End >= s.Pointer.End:
+			s.Pointer = v.Pointer
+			return v.Catalog, nil
+		}
+	}
+	return nil, nil
 }
 
 // hasNewTransactions reports whether a transactional producer has written between the catalog of
@@ -174,10 +176,10 @@ func (s *laterSearch) addPieces(ctx context.Context, keys []sizedKey) error {
 	if p == s.Pointer {
 		return nil
 	}
-	batches, err := s.Open(&archive.Catalog{Pieces: []archive.Piece{last}}, last.End-1).Next(ctx)
-	for b, rest, err := batch.Next(batches); err == nil; b, rest, err = batch.Next(rest) {
+	err := s.OpenPiece(last, last.End-1).Each(ctx, last.End, func(b batch.Batch) error {
 		p.LastEpoch = metadata.LeaderEpoch(b.LeaderEpoch())
-	}
+		return nil
+	})
 	p.Catalog = keys[0].Name // no catalog has a piece's name
 	s.WithPieces = p
 	return ignoreLostObject(err)
