@@ -28,6 +28,11 @@ type PointHead struct {
 	// records what had been uploaded. Garbage collection needs a recent point to go by (see
 	// PlanSweep), and tiered topics can be restored from it. The next point replaces it.
 	Interim bool
+	// Deletion marks the point that keeps a deleted topic. It has the image from just before the
+	// deletion, and the stamp of the deletion itself. Like an interim point it is Partial and has no
+	// Cuts, but it stays until it expires, and takes no other point's place. The flag lies in the
+	// header's padding, so a release that does not know it sees a partial backup.
+	Deletion bool
 
 	// Point.Encode fills the remaining fields. LastCommit is when the newest of the backup's
 	// archive pointers was committed. That is later than the stamp in Name if leaders had to upload
@@ -40,6 +45,9 @@ type PointHead struct {
 
 // Kept reports whether the backup never expires, because it was made with --keep.
 func (h PointHead) Kept() bool { return h.ExpiresMillis == 0 }
+
+// HasCuts reports whether the point is a real backup, for which the leaders were asked to upload.
+func (h PointHead) HasCuts() bool { return !h.Interim && !h.Deletion }
 
 // randomBits is how much of a backup's name is random. The bits above are its time.
 const randomBits = 20
@@ -189,6 +197,7 @@ func (h PointHead) encode() []byte {
 	e.flag(h.Partial)
 	e.flag(h.Interim)
 	e.stamp(h.LastCommit)
+	e.flag(h.Deletion)
 	e.p = append(e.p, make([]byte, PointHeadBytes-frameTail-len(e.p))...)
 	return e.finish()
 }
@@ -222,7 +231,7 @@ func DecodePointHead(name metadata.ObjectName, p []byte) (PointHead, error) {
 	h := PointHead{
 		Name: name, Cluster: d.id(), TimeMillis: d.int(), ExpiresMillis: d.int(),
 		Topics: d.int(), Partitions: d.int(), Lagging: d.int(), Bytes: d.int(),
-		Partial: d.flag(), Interim: d.flag(), LastCommit: d.stamp(),
+		Partial: d.flag(), Interim: d.flag(), LastCommit: d.stamp(), Deletion: d.flag(),
 	}
 	return h, d.err // the remaining bytes of the header are padding
 }

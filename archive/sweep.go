@@ -36,6 +36,9 @@ type SweepPlan struct {
 	Horizons, Roots []metadata.ObjectName
 }
 
+// fewRoots bounds the points of deleted topics whose catalogs a sweep reads one by one.
+const fewRoots = 16
+
 // PlanSweep plans a garbage collection from the headers of all backups in a store. im is the
 // controller's metadata image. It must show that the cluster owns the store, and must not be older
 // than the list of backups. PlanSweep fails if another cluster has written a backup in this
@@ -49,6 +52,7 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	}
 	var plan SweepPlan
 	var horizon PointHead
+	current := metadata.StampOf(im).Generation
 	complete, _ := ChoosePoint(points, 0, false)
 	for i, h := range points {
 		// Many backups may be spared, so the oldest of them becomes a horizon, and not each a root.
@@ -63,6 +67,9 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 			plan.Expired = append(plan.Expired, h.Name)
 		case h.Kept() || stale:
 			plan.Roots = append(plan.Roots, h.Name)
+		case h.Deletion && h.Name.Generation == current && horizon.Name.Generation != current && len(plan.Roots) < fewRoots:
+			// As a horizon, it would keep all that the other topics upload until it expires.
+			plan.Roots = append(plan.Roots, h.Name)
 		case h.Name.Generation != horizon.Name.Generation:
 			horizon, plan.Horizons = h, append(plan.Horizons, h.Name)
 		case h.Name.Compare(horizon.LastCommit) < 0:
@@ -73,7 +80,7 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	}
 	// Without a backup by the store's current owner, the objects of a backup in progress would be
 	// unprotected.
-	if horizon.Name.Generation != metadata.StampOf(im).Generation {
+	if horizon.Name.Generation != current {
 		return SweepPlan{}, errors.New("the object store has no recent backup that shows which objects are needed")
 	}
 	return plan, nil
@@ -98,7 +105,7 @@ func checkPoints(im *metadata.Image, points []PointHead) error {
 // topics that the next generation lacks.
 func (h PointHead) replacedBy(later []PointHead) bool {
 	return h.Interim && slices.ContainsFunc(later, func(l PointHead) bool {
-		return l.Name.Generation == h.Name.Generation && !l.Kept()
+		return l.Name.Generation == h.Name.Generation && !l.Kept() && !l.Deletion
 	})
 }
 
@@ -108,7 +115,7 @@ func (h PointHead) replacedBy(later []PointHead) bool {
 func NeedsInterim(generation uint32, points []PointHead, nowMillis, maxAgeMillis int64) bool {
 	return !slices.ContainsFunc(points, func(h PointHead) bool {
 		age := nowMillis - h.TimeMillis
-		return h.Name.Generation == generation && !h.Interim && h.ExpiresMillis > nowMillis &&
+		return h.Name.Generation == generation && h.HasCuts() && h.ExpiresMillis > nowMillis &&
 			age >= 0 && age < maxAgeMillis
 	})
 }

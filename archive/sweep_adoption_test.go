@@ -24,3 +24,21 @@ func TestFirstPointOfATakeOverStaysWhileAbandonedPiecesMay(t *testing.T) {
 		}
 	}
 }
+
+func TestPointOfADeletedTopicReplacesNoOtherAndIsNotReplaced(t *testing.T) {
+	claim := metadata.Claim{State: metadata.ClaimHeld, Generation: 1}
+	im, _, err := metadata.Empty().Apply(9, metadata.SetClaim{Claim: claim})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var heads []PointHead
+	for i, deletion := range []bool{true, false, true} {
+		name := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: uint64(i)}}
+		heads = append(heads,
+			PointHead{Name: name, ExpiresMillis: 100, Partial: true, Interim: !deletion, Deletion: deletion})
+	}
+	plan, err := PlanSweep(im, heads, 50, nil)
+	if err != nil || len(plan.Expired) > 0 || plan.Horizons[0] != heads[1].Name || !NeedsInterim(1, heads, 50, 100) {
+		t.Errorf("the plan is %+v, %v", plan, err)
+	}
+}

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
@@ -190,6 +191,9 @@ func topicForms(v *visit, t *metadata.Topic) {
 	v.destructiveAction(deletion, t.Name, func() (ops.Change, error) {
 		v.redirect = "/topics"
 		v.setSuccessMessage("Topic %s was deleted.", t.Name)
+		for _, note := range archiveops.KeptAfterDeletion(v.ctx, v.ops(), t.Name) {
+			v.setSuccessMessage("Topic %s was deleted, but %s.", t.Name, note)
+		}
 		topics := []kmsg.MetadataResponseTopic{{Topic: &t.Name, TopicID: t.ID}}
 		return v.ops().TopicDeletion(topics, ops.TopicOutcome.Failure), nil
 	})

@@ -24,6 +24,7 @@ type archiveParts struct {
 	reader   *remote.Reader
 	uploader *upload.Uploader
 	gate     backup.Gate
+	deleted  *backup.DeletedTopics
 	backups  *backup.Service
 	// audit is backups, for the reader, which runs before that is built.
 	audit atomic.Pointer[backup.Service]

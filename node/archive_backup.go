@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"path/filepath"
 
 	"github.com/karstlog/karst/archive/backup"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -20,9 +21,25 @@ func (n *Node) newBackups() *backup.Service {
 	}
 	return backup.New(backup.Options{
 		Self: n.id, Quorum: n.quorum, Level: n.cluster.Level, Set: n.set, Peers: peers, Gate: &n.archive.gate,
-		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "",
+		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "", Deleted: n.archive.deleted,
 		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry, Failures: n.failures,
 	})
+}
+
+// watchDeletedTopics has the metadata log report the deletions that need a backup.
+func (n *Node) watchDeletedTopics(o *quorum.Options) {
+	if n.o.Config.Store.URL == "" {
+		return
+	}
+	dir := ""
+	if o.Dir != "" {
+		dir = filepath.Join(o.Dir, "deleted-topics")
+	}
+	deleted, err := backup.OpenDeletedTopics(dir, n.o.Wall)
+	if err != nil {
+		n.log.Error("a deleted topic may get no backup", "err", err)
+	}
+	n.archive.deleted, o.OnDeletion = deleted, deleted.Observe
 }
 
 // afterBackup runs a deletion of records once no running backup needs them; see

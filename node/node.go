@@ -256,6 +256,7 @@ func (n *Node) openQuorum() error {
 	if !n.o.Memory {
 		o.Dir = n.raftDir()
 	}
+	n.watchDeletedTopics(&o)
 	if n.member != nil {
 		n.member.ConfigureQuorum(&o)
 	}

@@ -162,9 +162,17 @@ func (t *term) writeInterim(ctx context.Context) error {
 	return t.writeBackup(ctx, &archive.Point{PointHead: head, Image: im}, false)
 }
 
-// writeBackup gives a backup its name and expiry, and puts it into the object store. The caller
-// holds t.writing.
+// writeBackup puts a backup into the object store, after the points of the topics that were deleted
+// before it. The caller holds t.writing.
 func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) error {
+	if err := t.writeDeletions(ctx); err != nil {
+		return err
+	}
+	return t.writePoint(ctx, p, metadata.StampOf(p.Image), keep)
+}
+
+// writePoint gives a point its name and expiry, and puts it into the object store.
+func (t *term) writePoint(ctx context.Context, p *archive.Point, stamp metadata.Stamp, keep bool) error {
 	im, err := t.imageIfOwner(ctx)
 	if err != nil {
 		return err
@@ -172,7 +180,7 @@ func (t *term) writeBackup(ctx context.Context, p *archive.Point, keep bool) err
 		return archive.Refusedf("the ownership of the object store changed during the backup")
 	}
 	p.Name = archive.NewPointName(p.Image, p.TimeMillis, rand.Uint64())
-	p.Cluster, p.Defaults = im.ClusterID(), t.topicDefaults(p.Image)
+	p.Name.Stamp, p.Cluster, p.Defaults = stamp, im.ClusterID(), t.topicDefaults(p.Image)
 	retention := t.settings(im).BackupRetention
 	if p.Interim {
 		retention = max(retention, minInterimTime)

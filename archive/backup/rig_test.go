@@ -97,11 +97,13 @@ func (r *rig) join(id metadata.BrokerID, static map[string]string) {
 	dirs := logkit.OpenDirs(r.t, storage.DirsOptions{NodeID: int32(id), OnSynced: func(*commitlog.Log, int64) {}})
 	r.t.Cleanup(func() { _ = dirs.Close() })
 	b := &broker{rig: r, id: id}
+	deleted, err := OpenDeletedTopics("", time.Now)
+	r.must(err)
 	b.Service = New(Options{
 		Self: id, Quorum: b, Level: func() metadata.Level { return metadata.ArchiveLevel }, Peers: b, Uploads: b,
 		Set: replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: static}), Gate: &Gate{}, Store: r.store,
 		Wall:   func() time.Time { return time.Now().Add(time.Duration(r.jump.Load())) },
-		Steady: time.Now, Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(),
+		Steady: time.Now, Logger: slog.New(slog.DiscardHandler), Registry: prometheus.NewRegistry(), Deleted: deleted,
 	})
 	r.brokers[id] = b
 }

@@ -70,6 +70,7 @@ type Options struct {
 	Peers   wire.Caller
 	Gate    *Gate // the transaction coordinator proposes its commands through this gate
 	Uploads Uploads
+	Deleted *DeletedTopics
 	Store   objects.Store
 	Sealed  bool // the store's objects are encrypted
 	// Wall is the clock for a backup's time. Steady is the same clock without its jumps, so that a
@@ -132,6 +133,7 @@ func (s *Service) Run(ctx context.Context) error {
 	running.Go(func() { s.leader.run(ctx) })
 	running.Go(func() { _ = s.mender.tasks.Run(ctx) }) // it ends only with ctx
 	running.Go(func() { s.runReports(ctx) })
+	running.Go(func() { s.recordDeletedTopics(ctx) })
 	for ctx.Err() == nil {
 		changed := s.o.Quorum.LeadershipChanged()
 		if s.o.Quorum.IsLeader() {

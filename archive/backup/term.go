@@ -255,9 +255,9 @@ func (t *term) scanBackups(ctx context.Context) error {
 }
 
 // recordPointLocked records a backup as the newest one. It ignores other clusters' backups, and the
-// interim backups that garbage collection writes.
+// points that only record what was uploaded.
 func (t *term) recordPointLocked(h archive.PointHead) {
-	if h.Interim || h.Cluster != t.o.Quorum.Image().ClusterID() {
+	if !h.HasCuts() || h.Cluster != t.o.Quorum.Image().ClusterID() {
 		return
 	}
 	t.mu.last = h

@@ -31,7 +31,7 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	o := c.o
 	o.Attempts, o.Timeout = 1, min(o.Timeout, stepTimeout)
 	s, name, content := New(c.backend, o), CheckDir+name+".check", []byte(rand.Text())
-	reachable := true
+	object, reachable := Object{Name: name, Size: int64(len(content)), Sealed: s.encrypts(name)}, true
 	run := func(op Op, possible bool, request func() error) bool {
 		step, began := Step{Op: op, Skipped: !possible || !reachable}, time.Now()
 		if !step.Skipped {
@@ -49,7 +49,7 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 	})
 	isListed := func() (listed bool, err error) {
 		err = s.List(ctx, CheckDir, func(o Object) error {
-			listed = listed || o == Object{Name: name, Size: int64(len(content))}
+			listed = listed || o == object
 			return nil
 		})
 		return listed, err
@@ -59,7 +59,7 @@ func (c *Client) Check(ctx context.Context, name string) (steps []Step) {
 		return expect(err, listed || !written, "the listing lacks an object that was just written")
 	})
 	run(Delete, true, func() error {
-		if err := s.Delete(ctx, name); err != nil || !listed {
+		if err := s.DeleteListed(ctx, object); err != nil || !listed {
 			return err
 		}
 		listed, err := isListed()

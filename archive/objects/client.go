@@ -29,7 +29,7 @@ type Options struct {
 const readSlots, uploadSlots, listDeleteSlots = 64, 16, 4
 
 // backoff gives the pauses between the attempts of one request.
-var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Jitter: true}
+var backoff = tick.Backoff{First: 150 * time.Millisecond, Factor: 4, Max: 2 * time.Second, Jitter: true}
 
 // Client implements Store on top of a Backend.
 //
@@ -166,27 +166,6 @@ func (c *Client) List(ctx context.Context, dir string, each func(Object) error) 
 	return nil
 }
 
-// Delete implements Store.
-func (c *Client) Delete(ctx context.Context, names ...string) error {
-	var stored []string
-	for _, name := range names {
-		if !isValidName(name) {
-			return fmt.Errorf("delete %q: %w", name, errName)
-		}
-		stored = append(stored, name)
-		if isEncryptable(name) {
-			stored = append(stored, encryptedName(name))
-		}
-	}
-	for batch := range slices.Chunk(stored, DeleteBatch) {
-		err := c.do(ctx, Delete, batch[0], func(a *attempt) error { return c.backend.Delete(a.ctx, batch) })
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 var errName = fmt.Errorf("%w: not the name of an object", ErrRefused)
 
 // isValidName reports whether name is valid for an object. It rejects paths that could escape the
@@ -196,8 +175,7 @@ func isValidName(name string) bool {
 	return fs.ValidPath(name) && !strings.HasPrefix(name, ".") && !strings.Contains(name, "/.")
 }
 
-// do makes one request, and retries it after temporary errors, up to Options.Attempts tries in all.
-func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
+func (c *Client) checkRequest(op Op, name string) error {
 	switch {
 	case c.o.ReadOnly && (op == Put || op == Delete):
 		return fmt.Errorf("%s %s: %w: the object store was opened for reading only", op, name, ErrRefused)
@@ -205,11 +183,21 @@ func (c *Client) do(ctx context.Context, op Op, name string, request func(*attem
 		op != List && !isValidName(name):
 		return fmt.Errorf("%s %q: %w", op, name, errName)
 	}
-	for n := 1; ; n++ {
+	return nil
+}
+
+// do makes one request, and retries it after temporary errors, up to Options.Attempts tries in all.
+// If it may retry at all, it waits out throttling for Options.Timeout.
+func (c *Client) do(ctx context.Context, op Op, name string, request func(*attempt) error) (err error) {
+	if err := c.checkRequest(op, name); err != nil {
+		return err
+	}
+	for n, began := 1, time.Now(); ; n++ {
 		if err = c.try(ctx, op, request); err == nil {
 			return nil
 		}
-		if n == c.o.Attempts || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
+		waits := n > 1 && errors.Is(err, ErrThrottled) && time.Since(began) < c.o.Timeout
+		if n >= c.o.Attempts && !waits || isPermanent(err) || !tick.Sleep(ctx.Done(), backoff.Pause(n-1)) {
 			return fmt.Errorf("%s %s: %w", op, cmp.Or(name, "the prefix"), err)
 		}
 	}

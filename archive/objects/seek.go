@@ -46,7 +46,7 @@ func plainObjects(page []Object) []Object {
 	page = slices.DeleteFunc(page, func(o Object) bool { return !isValidName(o.Name) })
 	for i, o := range page {
 		if name, sealed := plainName(o.Name); sealed {
-			page[i] = Object{Name: name, Size: plainSize(o.Size)}
+			page[i] = Object{Name: name, Size: plainSize(o.Size), Sealed: true}
 		}
 	}
 	return page

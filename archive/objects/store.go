@@ -35,7 +35,9 @@ type Store interface {
 	// ListAfter returns one page of the objects below dir whose names follow after, sorted by name.
 	// after may be any text. more says that further objects follow the page.
 	ListAfter(ctx context.Context, dir, after string) (page []Object, more bool, err error)
-	// Delete removes any number of objects, in batches. A missing one is no error.
+	// DeleteListed removes any number of objects that a listing gave. A missing one is no error.
+	DeleteListed(ctx context.Context, listed ...Object) error
+	// Delete is DeleteListed for a few names. It reads from each object to learn how it is stored.
 	Delete(ctx context.Context, names ...string) error
 }
 
@@ -55,8 +57,9 @@ func Bytes(b []byte) Body {
 
 // Object is an entry of a listing.
 type Object struct {
-	Name string
-	Size int64
+	Name   string
+	Size   int64
+	Sealed bool // it is stored encrypted, and so under another name
 }
 
 // These errors are permanent, so a retry does not help. Test for them with errors.Is. Any other
@@ -73,6 +76,9 @@ var (
 	// ErrFrozen is an ErrDenied that is about one object, and not about the credentials.
 	ErrFrozen = fmt.Errorf("%w: the object is in a storage class from which it must be thawed first", ErrDenied)
 )
+
+// ErrThrottled is the temporary error with which a store asks for fewer requests.
+var ErrThrottled = errors.New("the object store throttles requests")
 
 // Op is a kind of request, as errors and metrics name it.
 type Op string

@@ -32,6 +32,8 @@ type machine struct {
 	attempts *attemptTracker
 	snapshot func() quorumMembers // returns the members in the newest snapshot
 
+	deletion func(uint64, *metadata.Image, *metadata.Topic) // see Options.OnDeletion
+
 	self    raft.ServerID
 	member  bool   // this server is or was a member
 	removed func() // called when this server is removed from the quorum
@@ -101,6 +103,14 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	return out
 }
 
+func (m *machine) reportDeletions(index uint64, before *metadata.Image, changes []metadata.TopicChange) {
+	for _, c := range changes {
+		if m.deletion != nil && c.Before != nil && c.After == nil {
+			m.deletion(index, before, c.Before)
+		}
+	}
+}
+
 // applyEntry applies an entry's commands and collects the outcomes of this node's proposals.
 func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerger, outcomes *[]appliedProposal) (*metadata.Image, *entryResult) {
 	if m.failed != nil {
@@ -124,9 +134,11 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 		r.void[n] = run.term != l.Term
 		for i := at; i < at+run.commands && !r.void[n]; i++ {
 			var d metadata.Delta
+			before := im
 			if im, d, r.errs[i] = im.Apply(l.Index, cs[i]); r.errs[i] == nil {
 				changes.add(d)
 				m.topics(d.Topics)
+				m.reportDeletions(l.Index, before, d.Topics)
 			}
 		}
 		if run.proposer == m.proposer && run.proposer != 0 {

@@ -83,6 +83,9 @@ type Options struct {
 	// OnTopics sees every change of topics after the snapshot that Open has restored, including
 	// changes that a Subscription would merge with later ones. It must not block. It may be nil.
 	OnTopics func([]metadata.TopicChange)
+	// OnDeletion is like OnTopics for each topic that the entry at index deletes. It gets the image
+	// from just before, and is called before anybody sees a later one.
+	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
 
 	readOnly bool // Open changes nothing in Dir, and Run must not be called
 }

@@ -33,6 +33,7 @@ const (
 	Memory       Part = "memory"
 
 	RegistrySpace Part = "registry-space"
+	Signs         Part = "signs-of-life"
 )
 
 // Parts lists all parts.
@@ -40,7 +41,7 @@ func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory, RegistrySpace,
+		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs,
 	}
 }
 

@@ -13,11 +13,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
@@ -38,6 +40,8 @@ const answerTimeout = private.Timeout + ops.ResponseTimeout
 type Client struct {
 	ops.Client
 	last *kgo.Broker // the broker that answered last; nil: look for the controller
+	// throttled is when the object store's throttling first failed the current request, or zero.
+	throttled time.Time
 }
 
 // Open derives a client whose timeout is long enough for operations on the object store. The caller
@@ -62,7 +66,7 @@ type busyAnswer interface{ Busy() bool }
 // call sends a request to the controller, or to any broker while there is no controller. All
 // requests are idempotent, so it retries after the loss of a broker or a change of controller.
 func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, err error) {
-	failover := ops.Retry{Retriable: retriable, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
+	failover := ops.Retry{Retriable: c.retriable, Pause: 100 * time.Millisecond, Timeout: c.Timeout}
 	err = failover.Do(ctx, func() (err error) {
 		ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 		defer cancel()
@@ -77,6 +81,8 @@ func call[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A
 		}
 		if err = cmp.Or(err, refusalError(a.Refusal())); err != nil {
 			c.last = nil
+		} else {
+			c.throttled = time.Time{}
 		}
 		return err
 	})
@@ -107,8 +113,12 @@ func (c *Client) controller(ctx context.Context) (*kgo.Broker, error) {
 }
 
 // retriable reports whether a request that failed should be repeated. Of the errors that a broker
-// returns, only a timeout is retriable.
-func retriable(err error) bool {
+// returns, only a timeout is retriable, and the object store's throttling until c.Timeout is over.
+func (c *Client) retriable(err error) bool {
+	if strings.Contains(err.Error(), objects.ErrThrottled.Error()) { // it has no code of its own
+		c.throttled = cmp.Or(c.throttled, time.Now())
+		return time.Since(c.throttled) < c.Timeout
+	}
 	if f, ok := errors.AsType[*fault.Error](err); ok {
 		return f.Kind == fault.Timeout
 	}

@@ -2,6 +2,7 @@ package archiveops
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -73,6 +74,27 @@ func Topic(ctx context.Context, c ops.Client, name string) *private.ArchivedTopi
 // TieredBytes is the size in the store of each tiered topic, or nothing if the cluster does not
 // tell. One broker is enough for it.
 func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
+	bytes := map[string]int64{}
+	for _, t := range archivedTopics(ctx, c) {
+		if t.Tiered {
+			bytes[t.Name] = t.ArchivedBytes
+		}
+	}
+	return bytes
+}
+
+// KeptAfterDeletion says what the object store keeps of topics that are deleted now, or nothing.
+func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (notes []string) {
+	for _, t := range archivedTopics(ctx, c) {
+		if t.ArchivedBytes > 0 && slices.Contains(topics, t.Name) {
+			notes = append(notes, fmt.Sprintf("the uploaded records of %s stay in the object store until the last backup "+
+				"with them expires; until then, `kctl backup restore --topic %[1]s --partial` brings them back", t.Name))
+		}
+	}
+	return notes
+}
+
+func archivedTopics(ctx context.Context, c ops.Client) []private.ArchivedTopic {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	b, err := c.BrokerWith(ctx, private.DescribeArchiveKey, ErrUnsupported)
@@ -80,13 +102,7 @@ func TieredBytes(ctx context.Context, c ops.Client) map[string]int64 {
 		return nil
 	}
 	report, _ := private.DescribeArchive.Call(ctx, b, private.ArchiveRequest{}) // after an error it is empty
-	bytes := map[string]int64{}
-	for _, t := range report.Topics {
-		if t.Tiered {
-			bytes[t.Name] = t.ArchivedBytes
-		}
-	}
-	return bytes
+	return report.Topics
 }
 
 // CheckStore makes every registered broker test its access to the object store. The result for an

@@ -157,8 +157,8 @@ func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
 	f := Finding{
 		Severity: Warning, Topic: l.Topic,
 		Evidence: "backup " + l.Point + andMore(b.DamagedBackups) + " cannot be restored whole: " + l.Text,
-		Fix: "bring the objects back from the bucket's versions or a copy, let it expire, or delete it: " +
-			"`kctl backup delete " + l.Point + " --yes`",
+		Fix: "bring the objects back from the bucket's versions or a copy, let it expire, or delete it, and " +
+			"with it the deleted topics and records that no other backup has: `kctl backup delete " + l.Point + " --yes`",
 	}
 	if b.LastGoodMs == 0 && b.Enabled {
 		f.Severity, f.Fix = Critical, "no good backup is left: `kctl backup create` makes one, or says what is in the way"

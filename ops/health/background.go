@@ -70,6 +70,11 @@ func ruleOf(part failing.Part) partRule {
 		return warns("no complete backup is made", "backup-failing")
 	case failing.Sweep:
 		return warns("objects that nothing needs stay in the object store", "sweep-failing")
+	case failing.Signs:
+		r := warns("the object store gets no sign of life, so another cluster cannot tell that its owner runs")
+		r.fix = "let the brokers overwrite the object alive, which a bucket lock or a retention policy forbids; " +
+			"docs/tiering.md#versioning-and-locks says which locks work"
+		return r
 	case failing.Mirrors:
 		return warns("a mirror does not follow its source", "mirror-source-down", "mirror-stalled")
 	case failing.Certificates:

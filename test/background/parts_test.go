@@ -30,6 +30,7 @@ var cases = map[failing.Part][]func(*site){
 	failing.Uploads:      {uploadFails},
 	failing.ArchiveReads: {archiveCannotBeRead},
 	failing.Backups:      {backupFails, requestedBackupFails},
+	failing.Signs:        {bucketIsLocked},
 	failing.Sweep:        {sweepFails},
 	failing.Mirrors:      {sourceIsDown, sourceCannotRead},
 	failing.Audit:        {auditLogCannotBeWritten},

@@ -99,6 +99,16 @@ func requestedBackupFails(s *site) {
 	s.recovers()
 }
 
+func bucketIsLocked(s *site) {
+	store := s.startWithStore()
+	store.SetFault(denied, objects.Put)
+	s.stop() // a new controller gives a sign at once
+	s.boot()
+	s.fails("no sign of life", working)
+	store.SetFaults(nil)
+	s.recovers()
+}
+
 func sweepFails(s *site) {
 	store := s.startWithStore("karst.store.sweep.interval.ms=500")
 	store.SetFault(denied, objects.List)

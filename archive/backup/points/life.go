@@ -36,6 +36,15 @@ type Silence struct {
 	archive.Sign
 }
 
+// Confirm fails if the owner could not have given a sign, as in a locked bucket. It finds that out
+// by writing the sign again, unchanged.
+func (s *Silence) Confirm(ctx context.Context, store objects.Store) error {
+	if s.object == nil {
+		return nil
+	}
+	return store.Put(ctx, archive.SignKey, objects.Bytes(s.object))
+}
+
 // ErrAlive means that a cluster has given a sign of life.
 var ErrAlive = errors.New("the owner of the object store is alive")
 

@@ -198,7 +198,10 @@ func Describe(h archive.PointHead) private.Point {
 		Partial: h.Partial,
 	}
 	switch {
+	case h.Deletion:
+		p.Lagging = []private.Note{{Text: "it keeps what had been uploaded when a topic was deleted"}}
 	case h.Interim:
+		p.ExpiresMs = p.TimeMs // the next point replaces it
 		p.Lagging = []private.Note{{Text: "it is no backup: it only records what had been uploaded"}}
 	case h.Lagging > 0:
 		p.Lagging = []private.Note{{Text: fmt.Sprintf("partitions that lack their newest records: %d", h.Lagging)}}

@@ -43,6 +43,10 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	} else if err != nil {
 		return err
 	}
+	if err := silence.Confirm(ctx, s.o.Store); err != nil {
+		return archive.Refusedf("it is unknown whether cluster %s still runs, because its sign of life cannot be "+
+			"overwritten (%v). Lift the bucket's lock, or stop that cluster and add --owner-is-gone", owner.Cluster, err)
+	}
 	in.NowMillis = s.o.Wall().UnixMilli()
 	s.silence.Store(silence) // the request that follows a dry run need not watch again
 	// After a downgrade, the store still has the last sign of the later release.

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/tick"
@@ -54,6 +55,15 @@ func TestTakeOverLeavesTheStoreToAnOwnerThatRuns(t *testing.T) {
 			t.Errorf("the plan and the start took %v together, and have the notes %v", took, notes)
 		}
 		r.settle(private.RestoreDone)
+	})
+}
+
+func TestSilenceInALockedBucketProvesNothing(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.backUpTopic().cluster.giveSign()
+		r.store.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+		_, err := r.tryStart(private.RestoreRequest{TakeOver: true, DryRun: true})
+		wantRefusal(t, err, "cannot be overwritten")
 	})
 }
 

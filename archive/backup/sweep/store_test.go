@@ -104,3 +104,11 @@ func (s store) Delete(_ context.Context, names ...string) error {
 	s.remove(names)
 	return nil
 }
+
+func (s store) DeleteListed(ctx context.Context, listed ...objects.Object) error {
+	var names []string
+	for _, o := range listed {
+		names = append(names, o.Name)
+	}
+	return s.Delete(ctx, names...)
+}

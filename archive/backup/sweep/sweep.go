@@ -134,17 +134,21 @@ func (s *Sweeper) Sweep(ctx context.Context) error {
 	if err := s.deleteExpiredBackups(ctx, generation, needed); err != nil {
 		return errors.Join(interimErr, err)
 	}
-	old := map[metadata.PartitionID][]archive.Key{}
-	if err := points.Walk(ctx, s.o.Store, archive.TopicsPrefix, func(k archive.Key, _ int64) error {
-		if !needed.Recent(k) {
-			old[k.Partition] = append(old[k.Partition], k)
+	old, sealed := map[metadata.PartitionID][]archive.Key{}, map[archive.Key]bool{}
+	if err := s.o.Store.List(ctx, archive.TopicsPrefix, func(o objects.Object) error {
+		if k, ok := archive.ParseKey(o.Name); ok && !needed.Recent(k) {
+			old[k.Partition], sealed[k] = append(old[k.Partition], k), o.Sealed
 		}
 		return nil
 	}); err != nil {
 		return err
 	}
 	garbage, readErr := s.findGarbage(ctx, needed, old)
-	if err := s.remove(ctx, generation, garbage); err != nil {
+	listed := make([]objects.Object, len(garbage))
+	for i, k := range garbage { // of an object that is stored in both forms, the next sweep finds the other
+		listed[i] = objects.Object{Name: k.String(), Sealed: sealed[k]}
+	}
+	if err := remove(ctx, s, generation, listed, s.o.Store.DeleteListed); err != nil {
 		return err
 	}
 	return errors.Join(interimErr, readErr)
@@ -223,7 +227,7 @@ func (s *Sweeper) deleteExpiredBackups(ctx context.Context, generation uint32, n
 	for _, name := range plan.Expired {
 		keys = append(keys, archive.PointKey(name))
 	}
-	return s.remove(ctx, generation, keys)
+	return remove(ctx, s, generation, keys, s.o.Store.Delete)
 }
 
 func errUnreadableBackup(name metadata.ObjectName, err error) error {
@@ -235,7 +239,7 @@ func errUnreadableBackup(name metadata.ObjectName, err error) error {
 // with the other partitions' keys.
 func (s *Sweeper) findGarbage(
 	ctx context.Context, needed *archive.Needed, old map[metadata.PartitionID][]archive.Key,
-) (keys []string, err error) {
+) (keys []archive.Key, err error) {
 	ids := slices.SortedFunc(maps.Keys(old), metadata.PartitionID.Compare)
 	found, errs, digests := make([][]archive.Key, len(ids)), make([]error, len(ids)), make([]uint64, len(ids))
 	if err := points.Each(len(ids), func(i int) error {
@@ -262,9 +266,7 @@ func (s *Sweeper) findGarbage(
 		if errs[i] == nil && len(found[i]) == 0 {
 			s.clean[id] = digests[i]
 		}
-		for _, k := range found[i] {
-			keys = append(keys, k.String())
-		}
+		keys = append(keys, found[i]...)
 	}
 	return keys, err
 }
@@ -283,12 +285,13 @@ func digest(catalogs []metadata.ObjectName, old []archive.Key) uint64 {
 }
 
 // remove deletes objects in batches, and calls checkMayDelete before each batch.
-func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) error {
+func remove[T any](ctx context.Context, s *Sweeper, generation uint32, keys []T, do func(context.Context, ...T) error,
+) error {
 	for batch := range slices.Chunk(keys, objects.DeleteBatch) {
 		if _, err := s.checkMayDelete(ctx, generation); err != nil {
 			return err
 		}
-		if err := s.o.Store.Delete(ctx, batch...); err != nil {
+		if err := do(ctx, batch...); err != nil {
 			return err
 		}
 		s.o.Deleted(len(batch))
@@ -297,7 +300,7 @@ func (s *Sweeper) remove(ctx context.Context, generation uint32, keys []string) 
 }
 
 // Delete removes one backup, even an unreadable one. The next garbage collection removes the
-// objects that only this backup needed.
+// objects that only this backup needed. A dry run adds a note for each deleted topic in it.
 func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (private.Point, error) {
 	name, err := points.ParseName(q.Point)
 	if err != nil {
@@ -318,9 +321,29 @@ func (s *Sweeper) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 		return private.Point{}, err
 	}
 	if q.DryRun {
-		_, err := s.checkMayDelete(ctx, 0)
+		im, err := s.checkMayDelete(ctx, 0)
+		if err == nil {
+			p.Lagging = append(p.Lagging, s.deletedTopicsIn(ctx, name, im)...)
+		}
 		return p, err
 	}
 	defer s.forgetHeads(name)
-	return p, s.remove(ctx, 0, []string{archive.PointKey(name)})
+	return p, remove(ctx, s, 0, []string{archive.PointKey(name)}, s.o.Store.Delete)
+}
+
+func (s *Sweeper) deletedTopicsIn(ctx context.Context, name metadata.ObjectName, im *metadata.Image,
+) (notes []private.Note) {
+	p, err := points.Read(ctx, s.o.Store, name)
+	if err != nil {
+		return nil // an unreadable backup can be deleted too
+	}
+	for id := range p.Pointers() {
+		t, _ := p.Image.TopicByID(id.Topic)
+		if _, exists := im.TopicByID(t.ID); !exists {
+			notes = append(notes, private.Note{
+				Topic: t.Name, Text: "the deleted topic " + t.Name + " goes with it, except for what other backups have",
+			})
+		}
+	}
+	return slices.Compact(notes)
 }

@@ -210,6 +210,9 @@ func (b *Bucket) list(ctx context.Context, dir, after, token string) (page []obj
 	return page, next, nil
 }
 
+// DeletesSingly implements objects.SingleDeleter: minio-go sends Google Cloud Storage no batches.
+func (b *Bucket) DeletesSingly() bool { return s3utils.IsGoogleEndpoint(*b.endpoint) }
+
 // Delete implements objects.Backend.
 func (b *Bucket) Delete(ctx context.Context, names []string) error {
 	c, err := b.newClient(ctx)
@@ -261,6 +264,9 @@ func (b *Bucket) translateError(err error) error {
 		return fmt.Errorf("%s answers 404, but not as an S3 server does", b.endpoint.Host)
 	case e.Code == minio.NoSuchKey:
 		return objects.ErrNotFound
+	case strings.HasPrefix(e.Code, "SlowDown") || e.StatusCode == http.StatusTooManyRequests,
+		e.StatusCode == http.StatusServiceUnavailable && e.XMLName.Local != "": // not a proxy without its server
+		return fmt.Errorf("%w (%s)", objects.ErrThrottled, said)
 	case e.Code == "InvalidObjectState":
 		return objects.ErrFrozen
 	case e.Code == minio.NoSuchBucket:

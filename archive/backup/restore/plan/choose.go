@@ -42,7 +42,7 @@ type Choice struct{ Point, Next metadata.ObjectName }
 func Decides(heads []archive.PointHead, q private.RestoreRequest, hasOldest, hasNewest bool) bool {
 	earlier, later := false, hasNewest
 	for _, h := range heads {
-		usable := !h.Partial || q.Partial
+		usable := (!h.Partial || q.Partial) && !passesOver(h, q)
 		if q.AtMs != 0 && h.TimeMillis > q.AtMs {
 			earlier, later = earlier || usable && hasOldest, later || usable || !q.Exact
 		} else if usable && (q.Topic != "" || q.AtMs != 0 || h.Topics > 0) { // see checkNotEmptied
@@ -50,6 +50,12 @@ func Decides(heads []archive.PointHead, q private.RestoreRequest, hasOldest, has
 		}
 	}
 	return earlier && later || hasOldest && hasNewest
+}
+
+// passesOver reports whether a request takes h only if there is no other point. The point of a
+// deleted topic must not displace the backup of a cluster.
+func passesOver(h archive.PointHead, q private.RestoreRequest) bool {
+	return h.Deletion && q.Topic == ""
 }
 
 // Choices lists the backups that fit a request, the best first. The restore of a single topic takes
@@ -60,6 +66,10 @@ func Choices(heads []archive.PointHead, q private.RestoreRequest, line archive.L
 		return choicesByName(heads, q)
 	}
 	usable := slices.DeleteFunc(slices.Clone(heads), func(h archive.PointHead) bool { return h.Partial && !q.Partial })
+	passed := func(h archive.PointHead) bool { return passesOver(h, q) }
+	if others := slices.DeleteFunc(slices.Clone(usable), passed); len(others) > 0 {
+		usable = others
+	}
 	var choices []Choice
 	var next metadata.ObjectName
 	for _, h := range slices.Backward(usable) {
@@ -128,7 +138,7 @@ func skippedPartial(heads []archive.PointHead, chosen metadata.ObjectName, q pri
 		switch {
 		case h.Name == chosen:
 			return newest, ok
-		case q.AtMs != 0 && h.TimeMillis > q.AtMs:
+		case q.AtMs != 0 && h.TimeMillis > q.AtMs, passesOver(h, q):
 		case !h.Partial || q.Partial || q.Exact:
 			return newest, false
 		case !ok:

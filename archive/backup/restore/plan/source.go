@@ -49,7 +49,11 @@ type Topic struct {
 func (s Source) Topic(name string) (Topic, bool) {
 	for _, p := range s.points() {
 		t, ok := p.Image.Topic(name)
-		if !ok || beingRestored(t) {
+		if !ok {
+			continue
+		}
+		// A mirror's failed partitions are on hold too, but have their records.
+		if _, _, mirrored := metadata.MirrorsOf(p.Image).Of(t); !mirrored && beingRestored(t) {
 			continue
 		}
 		if later, ok := s.Last().Image.TopicByID(t.ID); ok {

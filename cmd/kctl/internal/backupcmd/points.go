@@ -80,6 +80,8 @@ func expiryText(p private.Point, now time.Time) string {
 		return ""
 	case p.ExpiresMs == 0:
 		return "never"
+	case p.ExpiresMs == p.TimeMs:
+		return "when replaced"
 	case left > 0:
 		return "in " + units.ShortDuration(left.Round(time.Second))
 	}
@@ -177,6 +179,12 @@ func deleteBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]
 	if err != nil {
 		return nil, err
 	}
+	p.Lagging = slices.DeleteFunc(p.Lagging, func(n private.Note) bool {
+		if n.Topic != "" {
+			s.Warn("%s", ui.Printable(n.Text))
+		}
+		return n.Topic != ""
+	})
 	status, err := run(s, c, cluster, ops.Change{
 		Losses: ops.Loses(describeBackup(p, s.Now()) + " can no longer be restored"), Word: "delete",
 		Apply: func(ctx context.Context) error {

@@ -116,6 +116,9 @@ func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		plan = append(plan, change{r.name, "delete", "", details})
 		losses = append(losses, loss)
 	}
+	for _, note := range archiveops.KeptAfterDeletion(ctx, l.Ops(), names...) {
+		l.Ops().Warn("%s", note)
+	}
 	mirrorops.WarnOfNewCopies(ctx, l.Ops(), names)
 	return plan, losses, err
 }

@@ -1,0 +1,101 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// A deleted topic can be restored from a point with the image from just before its deletion; see
+// archive.PointHead.Deletion. The deletion does not wait for the store, so every broker remembers
+// that image until the store has the point, and whoever is the controller writes it.
+//
+// It is written before any later point. So garbage collection, which keeps all that follows its
+// horizon, cannot delete the topic's objects first. And the name of any point from the deletion on
+// shows that nothing is left to do, as after a replay of the metadata log.
+
+// recordDeletedTopics sees to the points of deleted topics, until ctx ends.
+func (s *Service) recordDeletedTopics(ctx context.Context) {
+	work := failing.Work{Part: failing.Backups, Name: "the backup of a deleted topic", Grace: failing.Failover}
+	backoff := tick.Backoff{First: pollInterval, Max: 10 * time.Second}
+	for ctx.Err() == nil {
+		select {
+		case <-s.o.Deleted.added:
+		case <-ctx.Done():
+			continue
+		}
+		for failures := 0; ; failures++ {
+			err := errors.Join(s.o.Deleted.save(), s.settleDeletions(ctx))
+			if len(s.o.Deleted.list()) == 0 {
+				s.o.Failures.Report(work, nil)
+				break
+			}
+			s.o.Failures.Report(work, err)
+			if !tick.Sleep(ctx.Done(), backoff.Pause(failures)) {
+				break
+			}
+		}
+	}
+	if err := s.o.Deleted.save(); err != nil {
+		s.o.Logger.Error("a deleted topic may get no backup", "err", err)
+	}
+}
+
+// settleDeletions writes the missing points if this broker is the controller, and forgets the
+// deletions that need none any more.
+func (s *Service) settleDeletions(ctx context.Context) error {
+	t := s.term.Load()
+	if t == nil {
+		_, err := s.unrecordedDeletions(ctx)
+		return err
+	}
+	if err := t.writing.Acquire(ctx); err != nil {
+		return err
+	}
+	defer t.writing.Release()
+	return t.writeDeletions(ctx)
+}
+
+// unrecordedDeletions returns the deletions that still need a point, and forgets the others.
+func (s *Service) unrecordedDeletions(ctx context.Context) ([]deletedTopic, error) {
+	all, im := s.o.Deleted.list(), s.o.Quorum.Image()
+	for i, d := range all {
+		if im.Index() < d.before.Index() || metadata.ArchivesOf(im).Claim() == metadata.ArchivesOf(d.before).Claim() {
+			from := archive.PointsPrefix + archive.FormatName(metadata.ObjectName{Stamp: d.stamp()})
+			later, _, err := s.o.Store.ListAfter(ctx, archive.PointsPrefix, from)
+			if err != nil || !slices.ContainsFunc(later, isPoint) {
+				return all[i:], err
+			}
+		}
+		s.o.Deleted.forget(d)
+	}
+	return nil, nil
+}
+
+func isPoint(o objects.Object) bool {
+	k, ok := archive.ParseKey(o.Name)
+	return ok && k.Kind == archive.KindPoint
+}
+
+// writeDeletions writes the points of the deleted topics. The caller holds t.writing.
+func (t *term) writeDeletions(ctx context.Context) error {
+	due, err := t.unrecordedDeletions(ctx)
+	if err != nil {
+		return err
+	}
+	for _, d := range due {
+		head := archive.PointHead{TimeMillis: d.millis, Partial: true, Deletion: true}
+		if err := t.writePoint(ctx, &archive.Point{PointHead: head, Image: d.before}, d.stamp(), false); err != nil {
+			return err
+		}
+		t.o.Deleted.forget(d)
+	}
+	return nil
+}

@@ -1,0 +1,32 @@
+package archive_test
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/archive/backup/points"
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestTieredTopicThatWasDeletedWithoutTheStoreIsRestoredWhole(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.store.sweep.interval.ms", "200"))
+	s.CreateTopic("t", 1, tiered, keepsNone)
+	s.fill("t", 0, 0, 50)
+	s.awaitTiered("t", 0, 50)
+	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied}, objects.Put)
+	_, err := s.Admin.DeleteTopic(s.Ctx(), "t")
+	s.Must(err)
+	s.Brokers[0].Restart()
+	s.s3.SetFaults(nil)
+	s.Eventually(func() error {
+		l, err := points.Scan(s.Ctx(), s.store)
+		swept := len(l.Heads) > 1 && l.Heads[0].Deletion
+		return testkit.Unless(swept, "the points are %+v, %v", l.Heads, err)
+	})
+	s.restore(private.RestoreRequest{Topic: "t", As: "again", Partial: true})
+	s.checkFilled("again", 0, 0, 50)
+}
