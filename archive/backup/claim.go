@@ -22,7 +22,7 @@ func (t *term) claimEmptyStore(ctx context.Context) error {
 	if err := points.ClaimEmpty(ctx, t.o.Store, im.ClusterID()); err != nil {
 		return err
 	}
-	_ = t.giveSign(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // giveSignsOfLife tries again, and reports a failure
+	_ = t.giveSign(ctx, archive.Owner{Cluster: im.ClusterID(), Generation: 1}) // giveSignsOfLife tries again
 	return t.o.Quorum.Propose(ctx, metadata.SetClaim{Claim: metadata.Claim{State: metadata.ClaimHeld, Generation: 1}})
 }
 

@@ -179,7 +179,7 @@ func stallReason(t private.MirrorTopic) string {
 	switch ids, why := partitionsWithError(t, false); {
 	case t.Ended() || t.State == private.Paused:
 	case len(ids) > 0:
-		return fmt.Sprintf("partitions %s do not get records: %s", firstTenIDs(ids), why)
+		return fmt.Sprintf("partitions %s do not catch up: %s", firstTenIDs(ids), why)
 	case t.LagRecords < 0 && t.State != private.Failed:
 		return "the lag is unknown, because a leader or the source has not answered"
 	}

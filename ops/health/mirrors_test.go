@@ -39,7 +39,7 @@ var mirrorFaults = []example{
 	{"mirror-source-down", "warning mirror old: refused; it last answered 3s ago", false, mirrored(
 		func(m *private.Mirror, t *private.MirrorTopic) { m.SourceError, t.LagRecords = "refused", -1 })},
 	{
-		"mirror-stalled", "partitions 0 do not get records: denied", false,
+		"mirror-stalled", "partitions 0 do not catch up: denied", false,
 		mirroredPartition(private.MirrorPartition{State: private.Mirroring, Error: "denied"}),
 	},
 	{"mirror-stalled", "the lag is unknown", false, mirrored(

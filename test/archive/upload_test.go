@@ -142,7 +142,7 @@ func TestCopyRateChangesAtRunTime(t *testing.T) {
 
 func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, sweepsOften())
+	s := startSite(t, 1, sweepsOften(), karsttest.Setting("karst.backup.retention.ms", "1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)

@@ -220,6 +220,9 @@ func (c *chooser) findNamesake(ctx context.Context) (found *archive.PointHead) {
 	names, _ := c.history.Before(ctx, chosen.In.Name, namesakeReach) // empty after an error
 	try := func(back int) bool {
 		p, err := points.Read(ctx, c.store, names[max(0, len(names)-back)])
+		for ; err == nil && p.Deletion && !c.q.Partial && back < len(names); back++ { // it displaces no backup
+			p, err = points.Read(ctx, c.store, names[len(names)-back-1])
+		}
 		if err != nil {
 			return false
 		}

@@ -351,6 +351,8 @@ func (p *planner) topic(t Topic, name string) error {
 	}
 	switch {
 	case t.BackedUp():
+	case t.In.Deletion && !TakesNewest(p.Request):
+		p.warnf(name, "The topic %s gets only what had been uploaded by %s.", name, humanize.Timestamp(t.In.TimeMillis))
 	case TakesNewest(p.Request):
 		p.warnf(name, "The topic %s is not in the backup. It gets only what had been uploaded, if anything.", name)
 	default:
