@@ -49,7 +49,7 @@ need_seaweed() {
   export WEED
 }
 
-# need_jars DIR POM downloads the libraries that a file in test/compare names.
+# need_jars DIR POM downloads the libraries that a file names, given its path from test/compare.
 need_jars() {
   need java openjdk-17-jdk-headless
   need mvn maven

@@ -75,7 +75,7 @@ func TestTransactionsAlias(t *testing.T) {
 	tool("list --duration-filter 3600000", 0, headingsOnly)
 	tool("describe --transactional-id pay-3", 0, `\tOngoing .*\tt-0 `)
 	tool("describe --transactional-id none", 1, "NOT_FOUND")
-	tool("find-hanging", 1, "requires either")
+	tool("find-hanging", 1, "needs --topic or --broker-id")
 	tool("find-hanging --broker-id 2", 0, headingsOnly)
 	tool("find-hanging --broker-id 1 --max-transaction-timeout 0", 0, `^Topic.*\nt +\t0 +\t4711 .*\n$`)
 	tool("abort --topic t --partition 0 --start-offset 5", 1, "Could not find any open")

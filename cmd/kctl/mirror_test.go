@@ -191,7 +191,7 @@ func TestMirrorToolOfKIP1279(t *testing.T) {
 	m.says(old+"--pause --topics orders", 0, "Paused")
 	m.says(old+"--describe", 0, `orders .*PAUSED`)
 	m.says(old+"--resume --topics orders", 0, "Resumed")
-	m.says(old+"--stop", exit.Failed, "--topics is required")
+	m.says(old+"--stop", exit.Failed, "needs --topics")
 	m.says(old+"--stop --topics orders", 0, "Stopped mirroring orders")
 	m.check(m.write("orders"))
 	m.says(old+"--start --topics orders", exit.Failed, "has ended")

@@ -62,8 +62,8 @@ type aclCall struct {
 }
 
 func runACLs(a *aliasCall) error {
-	action, err := a.exactlyOneOf("list", "add", "remove")
-	if err = cmp.Or(err, checkACLOptions(a)); err != nil {
+	err := checkACLOptions(a)
+	if err != nil {
 		return err
 	}
 	q := aclCall{bindings: ops.ACLs{}}
@@ -78,30 +78,20 @@ func runACLs(a *aliasCall) error {
 		r.Bind(q.bindings, acl.Allow, a.trimmedValues("allow-principal"), a.trimmedValues("allow-host"), operations)
 		r.Bind(q.bindings, acl.Deny, a.trimmedValues("deny-principal"), a.trimmedValues("deny-host"), operations)
 	}
-	a.setDefault("bootstrap-server", a.value("bootstrap-controller"))
-	return a.withClient(subcommands{"list": q.list, "add": q.add, "remove": q.remove}[action])
+	return a.dispatch(subcommands{"list": q.list, "add": q.add, "remove": q.remove})
 }
 
 func checkACLOptions(a *aliasCall) error {
-	anyOf := func(names ...string) bool { return slices.ContainsFunc(names, a.has) }
 	switch {
 	case slices.ContainsFunc(a.operands, func(w string) bool { return w != acl.ClusterName }): // runbooks write --cluster kafka-cluster
 		return exit.Usagef("kafka-acls: unexpected arguments %q; a * needs quotes in the shell", a.operands)
-	case a.has("list") && anyOf("producer", "consumer", "allow-principal", "deny-principal", "allow-host", "deny-host"):
-		return exit.Usagef("--list filters only by resources and by --principal")
-	case a.has("principal") && !a.has("list"):
-		return exit.Usagef("The --principal option is only available if --list is set")
-	case anyOf("producer", "consumer") && anyOf("operation", "deny-principal", "deny-host"):
+	case a.hasAny("producer consumer") && a.hasAny("operation deny-principal deny-host"):
 		return exit.Usagef("--producer and --consumer can't be used with --operation, --deny-principal or --deny-host")
 	case a.has("producer") && !a.has("topic"):
 		return exit.Usagef("With --producer you must specify a --topic")
-	case a.has("idempotent") && !a.has("producer"):
-		return exit.Usagef("The --idempotent option is only available if --producer is set")
-	case a.has("consumer") && (!a.has("topic") || !a.has("group") || !a.has("producer") && anyOf("cluster", "transactional-id")):
+	case a.has("consumer") && (!a.has("topic") || !a.has("group") || !a.has("producer") && a.hasAny("cluster transactional-id")):
 		return exit.Usagef("With --consumer you must specify a --topic and a --group and no --cluster or --transactional-id option " +
 			"should be specified.")
-	case a.has("add") && !anyOf("allow-principal", "deny-principal"):
-		return exit.Usagef("You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.")
 	}
 	for _, p := range slices.Concat(a.values["allow-principal"], a.values["deny-principal"], a.values["principal"]) {
 		if !strings.Contains(p, ":") {

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -147,6 +148,9 @@ func (a *Alias) Execute(ctx context.Context, s *ui.Session, args []string) error
 		return nil
 	}
 	if err == nil {
+		err = call.admit()
+	}
+	if err == nil {
 		err = errors.Join(a.run(call), s.Flush())
 	}
 	if err == nil || ctx.Err() != nil {
@@ -207,8 +211,10 @@ type aliasCall struct {
 	tool   *Alias
 	values map[string][]string // of the options that were given; a switch has one empty value
 
-	order    []string // the names of the given options, with repeats
-	operands []string // the words that are not options
+	order    []string            // the names of the given options, with repeats
+	operands []string            // the words that are not options
+	action   string              // empty in a tool that does only one thing
+	flags    []cmdline.FlagValue // for the connection
 }
 
 func (a *aliasCall) has(name string) bool { return a.values[name] != nil }
@@ -318,45 +324,34 @@ func (a *aliasCall) exactlyOneOf(actions ...string) (string, error) {
 	return given[0], nil
 }
 
-// connect opens the cluster that the call names. Properties given on the command line win over those of the file.
-func (a *aliasCall) connect(properties ...string) (*admin.Client, error) {
-	c, err := a.context(properties...)
-	if err != nil {
-		return nil, err
-	}
-	return admin.Connect(a.s, c)
-}
-
 // open returns a client and a context with the call's timeout. closeClient releases both.
 func (a *aliasCall) open() (l *admin.Client, ctx context.Context, closeClient func(), err error) {
-	if l, err = a.connect(); err != nil {
+	c, err := a.context()
+	if err != nil {
 		return nil, nil, nil, err
 	}
-	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout)
-	return l, ctx, func() { cancel(); l.Close() }, nil
+	return admin.Open(a.s, c)
 }
 
+// setFlag gives the call a flag of kctl's own commands.
+func (a *aliasCall) setFlag(name, value string) {
+	a.flags = append(a.flags, cmdline.FlagValue{Name: name, Value: value})
+}
+
+func (a *aliasCall) clientFile() string { return a.firstValue(clientFileOptions.list()...) }
+
 // context builds the cli.Context that native commands get from their flags.
-func (a *aliasCall) context(properties ...string) (*cli.Context, error) {
-	server := a.firstValue("bootstrap-server", "broker-list")
+func (a *aliasCall) context() (*cli.Context, error) {
+	server := a.firstValue("bootstrap-server", "bootstrap-controller", "broker-list")
 	if server == "" {
 		return nil, exit.Usagef("--bootstrap-server must be specified")
 	}
-	inv := cmdline.Invocation{Path: []*cli.Command{{Name: a.tool.name, Flags: admin.Flags()}}}
-	give := func(name, value string) { inv.Flags = append(inv.Flags, cmdline.FlagValue{Name: name, Value: value}) }
-	give("bootstrap-server", server)
-	if file := a.firstValue("command-config", "admin.config", "producer.config", "consumer.config"); file != "" {
-		give("command-config", file)
+	a.setFlag("bootstrap-server", server)
+	if file := a.clientFile(); file != "" {
+		a.setFlag("command-config", file)
 	}
-	if ms := a.value("timeout"); ms != "" && a.tool.name == "kafka-consumer-groups" {
-		give("timeout", ms+"ms")
-	}
-	for _, p := range properties {
-		if name, _, _ := strings.Cut(p, "="); slices.Contains(admin.PropertyNames(), admin.PropertyName(name)) {
-			give("property", p)
-		}
-	}
-	return inv.Context(a.ctx)
+	command := &cli.Command{Name: a.tool.name, Flags: append(admin.Flags(), &cli.StringFlag{Name: "transaction"})}
+	return cmdline.Invocation{Path: []*cli.Command{command}, Flags: a.flags}.Context(a.ctx)
 }
 
 func (a *aliasCall) print(format string, args ...any) {
@@ -373,8 +368,8 @@ func (a *aliasCall) int(name string, otherwise int) (int, error) {
 	if v == "" {
 		return otherwise, nil
 	}
-	var n int
-	if _, err := fmt.Sscanf(v, "%d", &n); err != nil || fmt.Sprint(n) != strings.TrimPrefix(v, "+") {
+	n, err := strconv.Atoi(v)
+	if err != nil {
 		return 0, exit.Usagef("--%s %s: want a number", name, v)
 	}
 	return n, nil

@@ -69,14 +69,14 @@ func TestConsoleReaderAndFormatter(t *testing.T) {
 		"parse.key": "true", "key.separator": ";", "parse.headers": "true", "null.marker": "NUL",
 	})
 	var out bytes.Buffer
-	f := newConsoleFormat(map[string]string{"print.key": "true", "print.headers": "true", "print.offset": "true", "print.partition": "true"})
+	f := newConsoleFormat(map[string]string{"print.key": "true", "print.headers": "true", "print.offset": "true", "print.partition": "true"}, nil)
 	for n := 1; n <= 2; n++ {
 		rec, err := r.next(n)
 		if err != nil {
 			t.Fatal(err)
 		}
 		rec.Offset = int64(n)
-		out.Write(f.format(rec))
+		out.Write(must(f.format(rec)))
 	}
 	if want := "Partition:0\tOffset:1\ta:1,b:2\tk\tv\nPartition:0\tOffset:2\tNO_HEADERS\tnull\tnull\n"; out.String() != want {
 		t.Errorf("%q", out.String())

@@ -4,9 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"fmt"
-	"maps"
 	"math"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -15,15 +13,12 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 )
 
-// subcommands are the actions of a tool that takes the action as an operand.
+// subcommands are the functions of a tool's actions.
 type subcommands map[string]func(context.Context, *aliasCall, *admin.Client) error
 
 // dispatch connects and runs the subcommand that the call names.
 func (a *aliasCall) dispatch(all subcommands) error {
-	if len(a.operands) != 1 || all[a.operands[0]] == nil {
-		return exit.Usagef("%s takes one of these commands: %s", a.tool.name, strings.Join(slices.Sorted(maps.Keys(all)), ", "))
-	}
-	return a.withClient(all[a.operands[0]])
+	return a.withClient(all[a.action])
 }
 
 // withClient runs do with a connection and the call's timeout.
@@ -43,20 +38,10 @@ func (a *aliasCall) setDefault(name, value string) {
 	}
 }
 
-// requireOptions checks that options were given.
-func (a *aliasCall) requireOptions(names ...string) error {
-	for _, n := range names {
-		if a.value(n) == "" {
-			return exit.Usagef("argument --%s is required", n)
-		}
-	}
-	return nil
-}
-
 // requiredNumber reads a number that must be given and must fit into T.
 func requiredNumber[T int16 | int32 | int64](a *aliasCall, name string) (T, error) {
-	if err := a.requireOptions(name); err != nil {
-		return 0, err
+	if a.value(name) == "" {
+		return 0, exit.Usagef("argument --%s is required", name)
 	}
 	n, err := strconv.ParseInt(a.value(name), 10, 64)
 	if err != nil || int64(T(n)) != n {
@@ -64,6 +49,14 @@ func requiredNumber[T int16 | int32 | int64](a *aliasCall, name string) (T, erro
 		return 0, exit.Usagef("--%s %s: must be an integer from %d to %d", name, a.value(name), -most-1, most)
 	}
 	return T(n), nil
+}
+
+// numberOr reads a number that must fit into T, if it is given.
+func numberOr[T int16 | int32](a *aliasCall, name string, otherwise T) (T, error) {
+	if a.value(name) == "" {
+		return otherwise, nil
+	}
+	return requiredNumber[T](a, name)
 }
 
 // commaList returns the elements of an option's values, which are separated by commas.
@@ -95,14 +88,6 @@ func (a *aliasCall) printPadded(rows [][]any, sep string, least ...int) {
 	}
 }
 
-// readJSONOption reads the file named by a required option of one of Kafka's tools.
-func readJSONOption[T any](a *aliasCall, option string, v *T) error {
-	if a.value(option) == "" {
-		return exit.Usagef("Missing required option --%s", option)
-	}
-	return ui.ReadJSONFile(a.s, a.value(option), v)
-}
-
 // trimmedValues returns all values of an option without surrounding spaces.
 func (a *aliasCall) trimmedValues(name string) (values []string) {
 	for _, v := range a.values[name] {
@@ -115,7 +100,7 @@ func (a *aliasCall) trimmedValues(name string) (values []string) {
 // read as none. Unlike kctl's own flags, all others may be empty: scripts for Kafka rely on that.
 var selectingOptions = []string{
 	"topic", "topic-id", "topic-list", "topic-partitions", "partition", "include", "whitelist", "broker-list",
-	"entity-name", "input-topics", "intermediate-topics", "internal-topics", "transactional-id-pattern",
+	"entity-name", "input-topic", "input-topics", "intermediate-topics", "internal-topics", "transactional-id-pattern",
 	"path-to-json-file", "throttle", "isolation-level",
 	"command-config", "admin.config", "consumer.config", "producer.config", "config-file",
 }

@@ -64,8 +64,8 @@ var entityOptions = []entityOption{
 	{"topic", "topics", false},
 	{"broker", "brokers", true},
 	{"broker-logger", "broker-loggers", false},
-	{"user", "users", true},
 	{"client", "clients", true},
+	{"user", "users", true},
 	{"ip", "ips", true},
 	{"group", "groups", false},
 	{"client-metrics", "client-metrics", false},
@@ -105,6 +105,8 @@ func (a *aliasCall) namedEntities() ([]entity, error) {
 		for _, name := range a.values[o.option] {
 			out = append(out, entity{kind: o.kind, name: name, named: true})
 		}
+	}
+	for _, o := range entityOptions {
 		if a.has(o.option + "-defaults") {
 			out = append(out, entity{kind: o.kind, isDefault: true})
 		}
@@ -115,7 +117,10 @@ func (a *aliasCall) namedEntities() ([]entity, error) {
 	if len(names) > 0 || len(out) > 1 && slices.ContainsFunc(out, func(e entity) bool { return !e.canHaveQuota() }) {
 		return nil, exit.Usagef("Name one entity; only 'users' and 'clients' entity types may be specified together")
 	}
-	for _, e := range out {
+	for i, e := range out {
+		if slices.ContainsFunc(out[:i], func(earlier entity) bool { return earlier.kind == e.kind }) {
+			return nil, exit.Usagef("Duplicate entity type(s) specified: %s", e.kind)
+		}
 		if !slices.ContainsFunc(entityOptions, func(o entityOption) bool { return o.kind == e.kind }) {
 			return nil, exit.Usagef("Invalid entity type %s", e.kind)
 		}
@@ -128,16 +133,9 @@ func (e entity) canHaveQuota() bool {
 }
 
 func runConfigs(a *aliasCall) error {
-	action, err := a.exactlyOneOf("alter", "describe")
-	if err != nil {
-		return err
-	}
 	es, err := a.namedEntities()
 	if err != nil {
 		return err
-	}
-	if server := a.value("bootstrap-controller"); server != "" {
-		a.values["bootstrap-server"] = []string{server}
 	}
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
@@ -145,11 +143,11 @@ func runConfigs(a *aliasCall) error {
 	}
 	defer closeClient()
 	switch {
-	case es[0].canHaveQuota() && action == "alter":
+	case es[0].canHaveQuota() && a.action == "alter":
 		return alterClient(ctx, a, l, es)
 	case es[0].canHaveQuota():
 		return describeClients(ctx, a, l, es)
-	case action == "alter":
+	case a.action == "alter":
 		return alterEntity(ctx, a, l, es[0])
 	}
 	return describeEntity(ctx, a, l, es[0])

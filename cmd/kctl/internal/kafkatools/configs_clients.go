@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/javanum"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/scram"
@@ -147,7 +148,7 @@ func printQuota(a *aliasCall, q ops.Quota) {
 		}
 	}
 	for _, key := range slices.Sorted(maps.Keys(q.Values)) {
-		values = append(values, key+"="+javaDouble(q.Values[key]))
+		values = append(values, key+"="+javanum.Double(q.Values[key]))
 	}
 	a.print("Quota configs for %s are %s", strings.Join(who, ", "), strings.Join(values, ", "))
 }
@@ -162,18 +163,4 @@ func printCredentials(ctx context.Context, a *aliasCall, l *admin.Client, names 
 		a.print("SCRAM credential configs for user-principal '%s' are %s", ui.Printable(name), strings.Join(values, ", "))
 	}
 	return err
-}
-
-// javaDouble formats a positive number as Java does: 5000.0, but 1.0E7.
-func javaDouble(v float64) string {
-	digits, exponent := strconv.FormatFloat(v, 'f', -1, 64), ""
-	if v >= 1e7 || v < 1e-3 {
-		digits, exponent, _ = strings.Cut(strconv.FormatFloat(v, 'E', -1, 64), "E")
-		n, _ := strconv.Atoi(exponent)
-		exponent = "E" + strconv.Itoa(n)
-	}
-	if !strings.Contains(digits, ".") {
-		digits += ".0"
-	}
-	return digits + exponent
 }

@@ -2,7 +2,10 @@ package kafkatools
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"regexp/syntax"
+	"slices"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/ops/groupops"
@@ -13,9 +16,19 @@ func consumerGroupsAlias() Alias {
 		kind: groupops.Consumer, assignor: "ASSIGNMENT-STRATEGY",
 		offsets: describeGroupOffsets, members: describeGroupMembers,
 	}
-	return tool.alias(topicOptions,
+	own := []aliasOption{{"validate-regex", valueOption, "check a `REGEX` for the subscription of a consumer"}}
+	return tool.alias(slices.Concat(topicOptions, own),
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --describe --group billing",
 		"kctl kafka-consumer-groups --bootstrap-server localhost:9092 --group billing --topic orders --reset-offsets --to-earliest --execute")
+}
+
+func validateRegex(a *aliasCall, regex string) {
+	_, err := syntax.Parse(regex, syntax.Perl)
+	if bad, ok := errors.AsType[*syntax.Error](err); ok {
+		a.print("The regular expression `%s` is invalid: %s.", regex, bad.Code)
+	} else {
+		a.print("The regular expression `%s` is valid.", regex)
+	}
 }
 
 func describeGroupOffsets(a *aliasCall, g *groupops.ConsumerGroup) {

@@ -36,6 +36,9 @@ func dumpLogAlias() Alias {
 			{"verify-index-only", refusedOption, "use kctl storage verify"},
 			{"cluster-metadata-decoder", refusedOption, "Karst's metadata log is not in Kafka's format"},
 			{"transaction-log-decoder", refusedOption, "Karst keeps transactions in its metadata log; use kafka-transactions"},
+			{"max-message-size", valueOption, "`BYTES`, accepted without effect"},
+			{"remote-log-metadata-decoder", refusedOption, "Karst needs no topic for tiered storage"},
+			{"share-group-state-decoder", refusedOption, "use kafka-share-groups --describe"},
 			{"key-decoder-class", refusedOption, noDecoders},
 			{"value-decoder-class", refusedOption, noDecoders},
 		},
@@ -44,9 +47,6 @@ func dumpLogAlias() Alias {
 			"kctl kafka-dump-log --files karst-data/log/orders-0/00000000000000000000.log --print-data-log",
 		},
 		run: func(a *aliasCall) error {
-			if err := a.requireOptions("files"); err != nil {
-				return err
-			}
 			limit, err := a.int("max-bytes", math.MaxInt)
 			if err != nil {
 				return err

@@ -111,7 +111,7 @@ func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 		}
 		levels[name] = int16(level)
 	}
-	if version := a.firstValue("release-version", "metadata"); version != "" && verb != "disable" {
+	if version := a.firstValue("release-version", "metadata"); version != "" {
 		level, err := metadataLevel(version)
 		if err != nil {
 			return nil, err
@@ -125,7 +125,7 @@ func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 }
 
 func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	verb := a.operands[0]
+	verb := a.action
 	levels, err := a.wantedFeatureLevels(verb)
 	if err != nil {
 		return err

@@ -64,18 +64,19 @@ func (t groupTool) alias(own []aliasOption, examples ...string) Alias {
 }
 
 func (t groupTool) run(a *aliasCall) error {
-	action, err := a.exactlyOneOf("list", "describe", "reset-offsets", "delete", "delete-offsets")
-	if err != nil {
-		return err
+	action := a.action
+	if action == "validate-regex" {
+		validateRegex(a, a.value(action))
+		return nil
 	}
-	if a.has("dry-run") && (action == "delete" || action == "delete-offsets") {
-		return exit.Usagef("Option --%s has no dry run, so nothing was deleted", action)
-	}
-	if action != "list" && !a.has("group") && !a.has("all-groups") {
-		return exit.Usagef("Option --%s takes one of these options: --group, --all-groups", action)
+	if action == "describe" && a.value("state") != "" {
+		a.s.Warn("the value of --state has no effect with --describe")
 	}
 	if ms, err := a.int("timeout", 1); err != nil || ms < 1 {
 		return exit.Usagef("--timeout %s: want milliseconds", a.value("timeout"))
+	}
+	if ms := a.value("timeout"); ms != "" {
+		a.setFlag("timeout", ms+"ms")
 	}
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
@@ -90,8 +91,7 @@ func (t groupTool) run(a *aliasCall) error {
 		}
 		maps.DeleteFunc(groups, t.isForOtherTool)
 		if action == "list" {
-			listGroups(a, groups.Sorted())
-			return nil
+			return listGroups(a, groups.Sorted())
 		}
 		names = groups.Groups()
 	}
@@ -132,15 +132,31 @@ func (t groupTool) isForOtherTool(_ string, g kadm.ListedGroup) bool {
 
 func capitalized(word string) string { return strings.ToUpper(word[:1]) + word[1:] }
 
-func listGroups(a *aliasCall, groups []kadm.ListedGroup) {
+const groupStates words = "Assigning CompletingRebalance Dead Empty NotReady PreparingRebalance Reconciling Stable"
+
+// groupFilter reads --state or --type. A misspelled value would seem to say that no group has it.
+func groupFilter(a *aliasCall, option string, valid []string) ([]string, error) {
+	values := strings.Fields(strings.ReplaceAll(a.value(option), ",", " "))
+	for _, v := range values {
+		if !groupops.IsOneOf(v, valid) {
+			return nil, exit.Usagef("Invalid %s '%s'. Valid are: %s", option, v, strings.Join(valid, ", "))
+		}
+	}
+	return values, nil
+}
+
+func listGroups(a *aliasCall, groups []kadm.ListedGroup) error {
 	if !a.has("state") && !a.has("type") {
 		for _, g := range groups {
 			a.print("%s", g.Group)
 		}
-		return
+		return nil
 	}
-	states := strings.FieldsFunc(a.value("state"), func(r rune) bool { return r == ',' || r == ' ' })
-	kinds := strings.FieldsFunc(a.value("type"), func(r rune) bool { return r == ',' || r == ' ' })
+	states, errStates := groupFilter(a, "state", groupStates.list())
+	kinds, errKinds := groupFilter(a, "type", groupops.Types)
+	if err := cmp.Or(errStates, errKinds); err != nil {
+		return err
+	}
 	lines := [][]string{{"GROUP"}}
 	if a.has("type") {
 		lines[0] = append(lines[0], "TYPE")
@@ -163,6 +179,7 @@ func listGroups(a *aliasCall, groups []kadm.ListedGroup) {
 		lines = append(lines, line)
 	}
 	printGroupTable(a, lines)
+	return nil
 }
 
 // printGroupTable prints columns as wide as their widest cell, at least 15 characters, as Kafka's tools do.
@@ -316,8 +333,8 @@ func (t groupTool) deleteOffsets(ctx context.Context, a *aliasCall, l *admin.Cli
 	if err := cmp.Or(err, groupops.CheckWholeTopics(ctx, l.Ops(), group, only)); err != nil {
 		return err
 	}
-	if len(only) == 0 {
-		return exit.Usagef("Option --delete-offsets takes one of these options: --topic")
+	if len(only) == 0 { // that would select all
+		return toolError("group %s has no input topics", group)
 	}
 	rows, err := partitionops.ChosenPartitions(ctx, l.Ops(), only)
 	if err != nil {

@@ -25,19 +25,13 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 	if err != nil {
 		return err
 	}
-	if t.kind != groupops.Streams && !a.has("topic") && !a.has("all-topics") && !a.has("from-file") {
-		return exit.Usagef("Option --reset-offsets takes one of these options: --topic, --all-topics, --from-file")
-	}
 	if !a.has("execute") && !a.has("dry-run") && !a.has("export") {
 		a.s.Say("WARN: No action will be performed as the --execute option is missing. In a future major release, " +
 			"the default behavior of this command will be to prompt the user before executing the reset rather than doing a dry run. " +
 			"You should add the --dry-run option explicitly if you are scripting this command and want to keep " +
 			"the current default behavior without prompting.")
 	}
-	if a.has("execute") && a.has("dry-run") {
-		return exit.Usagef("Option --reset-offsets only accepts one of --execute and --dry-run")
-	}
-	all, err := planResets(ctx, a, l, names, target, topics)
+	all, err := t.planResets(ctx, a, l, names, target, topics)
 	if err != nil {
 		return err
 	}
@@ -67,7 +61,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 
 // planResets plans the offset resets of all groups, so that errors show before any group is
 // changed.
-func planResets(
+func (t groupTool) planResets(
 	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
 ) (all []groupops.OffsetMove, err error) {
 	var file groupops.OffsetsFile
@@ -87,8 +81,16 @@ func planResets(
 	}
 	r := groupops.Reset{Target: target, AllowNew: true}
 	for _, r.Group = range names {
-		if r.Only, err = admin.ParseTopicPartitions(topics(r.Group)); err != nil {
+		r.Only, err = admin.ParseTopicPartitions(topics(r.Group))
+		if err == nil && a.hasAny("all-topics all-input-topics") {
+			r.Only, err = t.committedPartitions(ctx, l, r.Group, r.Only)
+		}
+		if err != nil {
 			return nil, err
+		}
+		if len(r.Only) == 0 {
+			a.s.Warn("group %s has no offsets to reset; name its topics", r.Group)
+			continue
 		}
 		moves, err := groupops.PlanReset(ctx, l.Ops(), r)
 		if err != nil {
@@ -97,6 +99,23 @@ func planResets(
 		all = append(all, moves...)
 	}
 	return all, nil
+}
+
+// committedPartitions is what "all topics" means to Kafka's tools: the partitions in which a group
+// has an offset, or a share group's whole topics. Some topics, if there are any, limit the result.
+func (t groupTool) committedPartitions(ctx context.Context, l *admin.Client, group string, some map[string][]int32,
+) (map[string][]int32, error) {
+	have, err := groupops.CommittedOffsets(ctx, l.Ops(), group)
+	only := map[string][]int32{}
+	for tp := range have {
+		_, wanted := some[tp.Topic]
+		if t.kind == groupops.Share {
+			only[tp.Topic] = nil
+		} else if wanted || len(some) == 0 {
+			only[tp.Topic] = append(only[tp.Topic], tp.Partition)
+		}
+	}
+	return only, err
 }
 
 // groupsInFile chooses the groups that a file resets. Unlike group import, Kafka's tool never copies between groups.

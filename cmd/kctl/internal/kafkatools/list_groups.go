@@ -25,9 +25,6 @@ func groupsAlias() Alias {
 			"kctl kafka-groups --bootstrap-server localhost:9092 --list --consumer",
 		},
 		run: func(a *aliasCall) error {
-			if _, err := a.exactlyOneOf("list"); err != nil {
-				return err
-			}
 			if kind := a.value("group-type"); kind != "" && !groupops.IsOneOf(kind, groupops.Types) {
 				return exit.Usagef("--group-type %s: want classic, consumer, share or streams", kind)
 			}

@@ -52,36 +52,23 @@ func mirrorsAlias() Alias {
 	}
 }
 
-type mirrorAction struct {
-	needs []string // options
-	run   func(context.Context, *aliasCall, mirrorops.Client) error
-}
-
 func runMirrors(a *aliasCall) error {
-	name, err := a.exactlyOneOf("create", "start", "stop", "pause", "resume", "recover", "delete", "list", "describe")
-	if err != nil {
-		return err
-	}
-	onTopics := []string{"mirror", "topics"}
-	action := map[string]mirrorAction{
-		"create":   {[]string{"mirror", "mirror-config"}, createMirror},
-		"start":    {onTopics, startMirrorTopics},
-		"stop":     {onTopics, stopMirrorTopics},
-		"pause":    {onTopics, changeMirrorTopics(private.MirrorPause, "Paused")},
-		"resume":   {onTopics, changeMirrorTopics(private.MirrorResume, "Resumed")},
-		"recover":  {onTopics, recoverMirrorTopics},
-		"delete":   {[]string{"mirror"}, deleteMirror},
-		"list":     {nil, listMirrors},
-		"describe": {nil, describeMirrors},
-	}[name]
-	if err := a.requireOptions(action.needs...); err != nil {
-		return err
-	}
-	if a.has("topics") && (!slices.Contains(action.needs, "topics") || len(a.mirrorRequest("").Topics) == 0) {
-		return exit.Usagef("--topics needs a pattern, and one of --start, --stop, --pause, --resume and --recover")
+	run := map[string]func(context.Context, *aliasCall, mirrorops.Client) error{
+		"create":   createMirror,
+		"start":    startMirrorTopics,
+		"stop":     stopMirrorTopics,
+		"pause":    changeMirrorTopics(private.MirrorPause, "Paused"),
+		"resume":   changeMirrorTopics(private.MirrorResume, "Resumed"),
+		"recover":  recoverMirrorTopics,
+		"delete":   deleteMirror,
+		"list":     listMirrors,
+		"describe": describeMirrors,
+	}[a.action]
+	if a.has("topics") && len(a.mirrorRequest("").Topics) == 0 {
+		return exit.Usagef("--topics needs a pattern")
 	}
 	return a.withClient(func(ctx context.Context, a *aliasCall, l *admin.Client) error {
-		return action.run(ctx, a, mirrorops.Client{Client: l.Ops()})
+		return run(ctx, a, mirrorops.Client{Client: l.Ops()})
 	})
 }
 

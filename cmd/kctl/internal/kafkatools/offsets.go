@@ -28,7 +28,11 @@ func getOffsetsAlias(*ui.Session) Alias {
 			aliasOption{"topic", valueOption, "`REGEX` of topics"},
 			aliasOption{"partitions", valueOption, "`P,P`: only these"},
 			aliasOption{"topic-partitions", valueOption, "`TOPIC:P-P,TOPIC:P`: only these; P- and -P are open, the end is exclusive"},
-			aliasOption{"time", valueOption, "`TIME`: milliseconds since 1970, -1 or latest, -2 or earliest, -3 or max-timestamp"},
+			aliasOption{
+				"time", valueOption,
+				"`TIME`: milliseconds since 1970, -1 or latest, -2 or earliest, -3 or max-timestamp, " +
+					"-4 or earliest-local, -5 or latest-tiered",
+			},
 			aliasOption{"exclude-internal-topics", switchOption, "without the brokers' own topics"},
 		),
 		examples: []string{
@@ -99,6 +103,10 @@ func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []s
 		return l.Admin.ListStartOffsets(ctx, names...)
 	case "max-timestamp", "-3":
 		return l.Admin.ListMaxTimestampOffsets(ctx, names...)
+	case "earliest-local", "-4":
+		return l.Admin.ListLocalLogStartOffsets(ctx, names...)
+	case "latest-tiered", "-5":
+		return l.Admin.ListLatestRemoteOffsets(ctx, names...)
 	default:
 		ms, err := strconv.ParseInt(at, 10, 64)
 		if err != nil || ms < 0 {
@@ -219,8 +227,11 @@ func runDeleteRecords(a *aliasCall) error {
 			Offset    int64  `json:"offset" required:"true"`
 		} `json:"partitions" required:"true"`
 	}
-	if err := readJSONOption(a, "offset-json-file", &file); err != nil {
+	if err := ui.ReadJSONFile(a.s, a.value("offset-json-file"), &file); err != nil {
 		return err
+	}
+	if file.Version > 1 {
+		return toolError("Not supported version field value %d", file.Version)
 	}
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
@@ -288,14 +299,10 @@ type logDirPartition struct {
 }
 
 func runLogDirs(a *aliasCall) error {
-	if a.value("bootstrap-server") == "" {
-		return exit.Usagef("--bootstrap-server must be specified")
-	}
 	brokers, err := admin.ParsePartitions(a.value("broker-list"))
 	if err != nil {
 		return err
 	}
-	delete(a.values, "broker-list") // not a bootstrap server here
 	l, ctx, closeClient, err := a.open()
 	if err != nil {
 		return err

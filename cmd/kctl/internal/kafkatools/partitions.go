@@ -54,10 +54,6 @@ func reassignAlias(*ui.Session) Alias {
 }
 
 func runReassign(a *aliasCall) error {
-	action, err := a.exactlyOneOf("generate", "execute", "verify", "cancel", "list")
-	if err != nil {
-		return err
-	}
 	for _, option := range []string{"throttle", "replica-alter-log-dirs-throttle", "timeout"} { // before anything changes
 		if _, err := a.int(option, 0); err != nil {
 			return err
@@ -70,24 +66,24 @@ func runReassign(a *aliasCall) error {
 		return err
 	}
 	defer closeClient()
-	switch action {
+	switch a.action {
 	case "list":
 		return listReassignments(ctx, a, l)
 	case "generate":
 		return generateReassignment(ctx, a, l, brokers)
 	}
 	var file partitionops.ReassignmentFile
-	if err := readJSONOption(a, "reassignment-json-file", &file); err != nil {
+	if err := ui.ReadJSONFile(a.s, a.value("reassignment-json-file"), &file); err != nil {
 		return err
 	}
 	wanted := file.Plan()
 	var rows []partitionops.PartitionRow
-	if action == "execute" || len(wanted.Mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
+	if a.action == "execute" || len(wanted.Mistakes) > 0 { // --verify and --cancel accept topics and brokers that are gone
 		if rows, err = partitionops.CheckPlan(ctx, l.Ops(), wanted); err != nil {
 			return &exit.Error{Status: exit.Failed, Err: err}
 		}
 	}
-	switch action {
+	switch a.action {
 	case "execute":
 		return executeReassignment(ctx, a, l, wanted, rows)
 	case "verify":
@@ -131,7 +127,7 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 			Topic string `json:"topic" required:"true"`
 		} `json:"topics" required:"true"`
 	}
-	if err := readJSONOption(a, "topics-to-move-json-file", &file); err != nil {
+	if err := ui.ReadJSONFile(a.s, a.value("topics-to-move-json-file"), &file); err != nil {
 		return err
 	}
 	if len(file.Topics) == 0 {
@@ -394,7 +390,7 @@ func (a *aliasCall) partitionsToElect() (kadm.TopicsSet, error) {
 				Partition int32  `json:"partition" required:"true"`
 			} `json:"partitions" required:"true"`
 		}
-		if err := readJSONOption(a, "path-to-json-file", &file); err != nil {
+		if err := ui.ReadJSONFile(a.s, a.value("path-to-json-file"), &file); err != nil {
 			return nil, err
 		}
 		if len(file.Partitions) == 0 { // an empty set would mean all partitions
@@ -405,8 +401,8 @@ func (a *aliasCall) partitionsToElect() (kadm.TopicsSet, error) {
 		}
 		return set, nil
 	case a.value("topic") != "" && a.value("partition") != "":
-		p, err := a.int("partition", -1)
-		set.Add(a.value("topic"), int32(p))
+		p, err := requiredNumber[int32](a, "partition")
+		set.Add(a.value("topic"), p)
 		return set, err
 	}
 	return nil, exit.Usagef("One and only one of the following options is required: topic, all-topic-partitions, path-to-json-file")

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/groupstart"
 )
 
 func consumerPerfAlias() Alias {
@@ -34,7 +36,9 @@ func consumerPerfAlias() Alias {
 			aliasOption{"hide-header", switchOption, "print no headings"},
 			aliasOption{"command-property", listOption, "`KEY=VALUE` of the consumer"},
 			aliasOption{"consumer.config", valueOption, "`FILE`, as --command-config"},
-			aliasOption{"threads", valueOption, "`N`, ignored as by Kafka's tool"},
+			aliasOption{"threads", valueOption, "`N`, accepted without effect"},
+			aliasOption{"socket-buffer-size", valueOption, "`BYTES`, accepted without effect"},
+			aliasOption{"date-format", refusedOption, "times are always printed as yyyy-MM-dd HH:mm:ss:SSS"},
 			printMetrics,
 		),
 		examples: []string{
@@ -63,15 +67,22 @@ func runConsumerPerf(a *aliasCall) error {
 	records, errRecords := requiredNumber[int64](a, "num-records")
 	timeout, errTimeout := a.int("timeout", 10_000)
 	report, errReport := a.int("reporting-interval", 5000)
-	opts, errOptions := p.clientOptions()
-	if err := cmp.Or(errRecords, errTimeout, errReport, errOptions); err != nil {
+	rest, err := a.clientProperties(ofProducers, properties{"max.partition.fetch.bytes": a.value("fetch-size")})
+	if err := cmp.Or(errRecords, errTimeout, errReport, err); err != nil {
 		return err
 	}
-	l, err := a.perfConnect(opts...)
+	a.warnOfRest(rest)
+	var q recordio.Subscription
+	l, err := a.connectConsumer(&q)
 	if err != nil {
 		return err
 	}
 	defer l.Close()
+	cl, err := l.Derive(p.clientOptions(q)...)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
 	head := "start.time, end.time"
 	if !a.has("hide-header") {
 		if a.has("show-detailed-stats") {
@@ -80,34 +91,25 @@ func runConsumerPerf(a *aliasCall) error {
 		a.print("%s, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, "+
 			"fetch.MB.sec, fetch.nMsg.sec", head)
 	}
-	if err := p.read(l.Kafka, records, units.Millis(timeout), units.Millis(report)); err != nil {
+	if err := p.read(cl, records, units.Millis(timeout), units.Millis(report)); err != nil {
 		return err
 	}
-	return l.Kafka.CommitUncommittedOffsets(a.ctx)
+	return cl.CommitUncommittedOffsets(a.ctx)
 }
 
-func (p *consumerPerf) clientOptions() ([]kgo.Opt, error) {
-	source, errSource := p.exactlyOneOf("topic", "include")
-	props, err := p.aliasCall.perfProperties()
+func (p *consumerPerf) clientOptions(q recordio.Subscription) []kgo.Opt {
 	opts := []kgo.Opt{
+		kgo.FetchIsolationLevel(q.Isolation), kgo.AllowAutoTopicCreation(),
 		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),
-	}
-	if source == "include" {
-		opts = append(opts, kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:"+p.value(source)+")$"))
-	} else {
-		opts = append(opts, kgo.ConsumeTopics(p.value(source)))
 	}
 	if p.has("from-latest") {
 		opts = append(opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 	}
-	if props["isolation.level"] == "read_committed" {
-		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	commitStarts := func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
+		recordio.CommitStarts(ctx, p.s, cl, starts, err)
 	}
-	if p.has("fetch-size") {
-		p.values["command-property"] = append(p.values["command-property"], "max.partition.fetch.bytes="+p.value("fetch-size"))
-	}
-	return opts, cmp.Or(errSource, err)
+	return slices.Concat(opts, q.Options, groupstart.Hook(commitStarts))
 }
 
 func (p *consumerPerf) read(cl *kgo.Client, want int64, timeout, report time.Duration) error {

@@ -40,19 +40,21 @@ func runLatency(a *aliasCall) error {
 	}
 	records, errRecords := requiredNumber[int64](a, "num-records")
 	payload, errPayload := perfValues(a)
-	if err := cmp.Or(a.requireOptions(names[:5]...), errRecords, errPayload); err != nil {
+	if err := cmp.Or(errRecords, errPayload); err != nil {
 		return err
+	}
+	if a.value("topic") == "" {
+		return exit.Usagef("argument --topic is required")
 	}
 	acks := a.value("producer-acks")
 	if acks != "1" && acks != "all" || records < 1 {
 		return exit.Usagef("--producer-acks must be 1 or all, and --num-records at least 1")
 	}
-	opts, err := producerOptions(a, map[string]string{"acks": acks})
+	rest, err := a.clientProperties("", properties{"acks": acks, "linger.ms": "0"})
 	if err != nil {
 		return err
 	}
-	opts = append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	l, err := a.perfConnect(opts...)
+	l, err := a.perfProducer(rest, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		return err
 	}
@@ -60,7 +62,7 @@ func runLatency(a *aliasCall) error {
 	var stats sendStats
 	for i := range records {
 		sent := time.Now()
-		if err := roundTrip(a.ctx, l, payload(i), i == 0); err != nil {
+		if err := roundTrip(a.ctx, l.Client, payload(i), i == 0); err != nil {
 			return err
 		}
 		stats.add(sent, time.Now(), 0)
@@ -77,7 +79,7 @@ func runLatency(a *aliasCall) error {
 func roundTrip(ctx context.Context, l *admin.Client, value []byte, first bool) error {
 	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
 	defer cancel()
-	sent, err := l.Kafka.ProduceSync(ctx, kgo.SliceRecord(value)).First()
+	sent, err := l.Kafka.ProduceSync(ctx, kgo.KeySliceRecord([]byte{}, value)).First()
 	if err != nil {
 		return err
 	}

@@ -6,16 +6,13 @@ import (
 	"context"
 	"crypto/rand"
 	"fmt"
-	"maps"
 	mathrand "math/rand/v2"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
@@ -25,9 +22,10 @@ import (
 
 const perfAbout = "As Apache Kafka's tool of this name. The client is franz-go: compare its figures only with those of this same tool."
 
-var printMetrics = aliasOption{"print-metrics", switchOption, "only warns: these are metrics of the Java client"}
+var printMetrics = aliasOption{"print-metrics", switchOption, "accepted without effect"}
 
 func producerPerfAlias() Alias {
+	const noKeys = "its records have no keys; `kctl produce --gen` writes some that do"
 	return Alias{
 		name: "kafka-producer-perf-test", usage: "as Kafka's tool: measure a producer", about: perfAbout,
 		options: commonOptions(
@@ -45,6 +43,9 @@ func producerPerfAlias() Alias {
 			aliasOption{"transaction-duration-ms", valueOption, "commit every `MILLISECONDS` (default: 3000)"},
 			aliasOption{"warmup-records", valueOption, "print a second summary without the first `N` records"},
 			aliasOption{"reporting-interval", valueOption, "`MILLISECONDS` between progress lines (default: 5000)"},
+			aliasOption{"record-key-range", refusedOption, noKeys},
+			aliasOption{"key-distribution", refusedOption, noKeys},
+			aliasOption{"random-seed", valueOption, "`N`, accepted without effect"},
 			printMetrics,
 		),
 		examples: []string{
@@ -54,38 +55,6 @@ func producerPerfAlias() Alias {
 		},
 		run: runProducerPerf,
 	}
-}
-
-// perfProperties merges the client properties of the file and the command line. It warns of
-// properties that affect a benchmark with the Java client but have no effect here.
-func (a *aliasCall) perfProperties() (map[string]string, error) {
-	props, err := admin.ReadClientFile(a.s, a.firstValue("command-config", "producer.config", "consumer.config"))
-	if err != nil {
-		return nil, err
-	}
-	given, err := a.optionPairs("producer-props", "command-property")
-	for name, value := range given {
-		props[admin.PropertyName(name)] = value
-	}
-	for _, name := range slices.Sorted(maps.Keys(props)) {
-		if _, known := admin.ClientProperties[name]; !known && name != "transactional.id" {
-			a.s.Warn("%s has no effect on this client", name)
-		}
-	}
-	if a.has("print-metrics") {
-		a.s.Warn("--print-metrics has no effect on this client")
-	}
-	a.setDefault("bootstrap-server", cmp.Or(a.value("broker-list"), props["bootstrap.servers"]))
-	return props, err
-}
-
-// perfConnect connects with the properties of the command line over those of the file.
-func (a *aliasCall) perfConnect(opts ...kgo.Opt) (*admin.Client, error) {
-	c, err := a.context(slices.Concat(a.values["producer-props"], a.values["command-property"])...)
-	if err != nil {
-		return nil, err
-	}
-	return admin.Connect(a.s, c, admin.With(append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))...))
 }
 
 // randomLetters returns a generator of record values of one size. The values are slices of a random
@@ -144,8 +113,7 @@ func newProducerPerf(a *aliasCall) (*producerPerf, error) {
 	report, errReport := a.int("reporting-interval", 5000)
 	txn, errTxn := a.int("transaction-duration-ms", 0)
 	payload, errPayload := perfValues(a)
-	if err := cmp.Or(a.requireOptions("topic", "throughput"), errRecords, errWarmup, errReport, errTxn,
-		errPayload); err != nil {
+	if err := cmp.Or(errRecords, errWarmup, errReport, errTxn, errPayload); err != nil {
 		return nil, err
 	}
 	perSecond, err := strconv.ParseFloat(a.value("throughput"), 64)
@@ -166,16 +134,11 @@ func runProducerPerf(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	props, err := a.perfProperties()
+	rest, err := a.clientProperties(ofConsumers, properties{"transactional.id": a.value("transactional-id")})
 	if err != nil {
 		return err
 	}
-	opts, err := p.clientOptions(props)
-	if err != nil {
-		return err
-	}
-	opts = append(opts, kgo.DefaultProduceTopic(a.value("topic")), kgo.RecordDeliveryTimeout(2*time.Minute))
-	l, err := a.perfConnect(opts...)
+	l, err := a.perfProducer(rest, p.useTransactions(rest.take("transactional.id", ""))...)
 	if err != nil {
 		return err
 	}
@@ -190,18 +153,26 @@ func runProducerPerf(a *aliasCall) error {
 	return nil
 }
 
-// clientOptions returns the producer's options. It also decides whether the run uses transactions.
-func (p *producerPerf) clientOptions(props map[string]string) ([]kgo.Opt, error) {
-	id := cmp.Or(p.value("transactional-id"), props["transactional.id"])
-	if id == "" && p.txnDuration == 0 {
-		return producerOptions(p.aliasCall, props)
+// perfProducer opens a producer whose client a benchmark uses directly.
+func (a *aliasCall) perfProducer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
+	timeout, _ := deliveryTimeout(rest) // producer reports a bad value
+	opts = append(opts, kgo.RecordDeliveryTimeout(timeout),
+		kgo.DefaultProduceTopic(a.value("topic")), kgo.MaxBufferedRecords(10_000))
+	p, err := a.producer(rest, opts...)
+	if err == nil {
+		_, _ = p.Prepare(true) // the records fail with the same error
 	}
-	if props["acks"] == "0" || props["acks"] == "1" {
-		return nil, exit.Usagef("transactions need acks=all")
+	return p, err
+}
+
+// useTransactions decides whether the run uses transactions, and returns the options for them.
+func (p *producerPerf) useTransactions(id string) []kgo.Opt {
+	if id == "" && p.txnDuration == 0 {
+		return nil
 	}
 	p.txnDuration = cmp.Or(p.txnDuration, 3*time.Second)
-	codec, err := recordio.CompressionCodec(cmp.Or(props["compression.type"], "none"))
-	return []kgo.Opt{kgo.TransactionalID(cmp.Or(id, "performance-producer-"+rand.Text())), kgo.ProducerBatchCompression(codec)}, err
+	p.setFlag("transaction", p.txnDuration.String())
+	return []kgo.Opt{kgo.TransactionalID(cmp.Or(id, "performance-producer-"+rand.Text()))}
 }
 
 // send produces all records, and stops at the first that fails.

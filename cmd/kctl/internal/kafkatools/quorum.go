@@ -76,15 +76,11 @@ func fetchQuorum(ctx context.Context, l *admin.Client) (*describedQuorum, error)
 }
 
 func describeQuorum(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	view, err := a.exactlyOneOf("status", "replication")
-	if err != nil {
-		return err
-	}
 	q, err := fetchQuorum(ctx, l)
 	if err != nil {
 		return err
 	}
-	if view == "replication" {
+	if a.has("replication") {
 		quorumReplication(a, q)
 		return nil
 	}

@@ -18,7 +18,7 @@ import (
 )
 
 func storageAlias() Alias {
-	const unused = "accepted and not needed"
+	const unused = "accepted without effect"
 	return Alias{
 		name: "kafka-storage", usage: "make a cluster id, format log directories, show their ids",
 		about: "Kafka's tool of this name, with the commands random-uuid, format and info. A broker starts without formatting; format " +
@@ -47,24 +47,18 @@ func storageAlias() Alias {
 }
 
 func storageTool(a *aliasCall) error {
-	command := strings.Join(a.operands, " ")
-	switch {
-	case command == "random-uuid":
+	if a.action == "random-uuid" {
 		id, err := uuid.New(rand.Reader)
 		if err == nil {
 			a.print("%s", id)
 		}
 		return err
-	case command != "format" && command != "info":
-		return exit.Usagef("kafka-storage has the commands random-uuid, format and info, not %q", command)
-	case !a.has("config"):
-		return exit.Usagef("argument --config/-c is required")
 	}
 	loaded, err := launch.LoadBroker(a.s, settings.Options{File: a.value("config"), Environ: os.Environ(), AsKafka: true})
 	if err != nil {
 		return err
 	}
-	if command == "info" {
+	if a.action == "info" {
 		return showLogDirIDs(a, loaded.Broker)
 	}
 	return formatLogDirs(a, loaded.Broker)

@@ -32,9 +32,6 @@ func streamsGroupsAlias() Alias {
 // changeStreamsGroups adds the options that depend on the topology to groupTool.change. Internal topics are deleted only
 // after the change has succeeded for all groups.
 func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *admin.Client, action string, names []string) error {
-	if action != "delete" && !a.has("input-topic") && !a.has("all-input-topics") && !a.has("from-file") {
-		return exit.Usagef("Option --%s takes one of these options: --input-topic, --all-input-topics", action)
-	}
 	if len(names) == 0 {
 		return nil
 	}
@@ -57,7 +54,7 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 			return !strings.HasPrefix(name, g.ID+"-") || slices.Contains(g.Topology.Missing, name)
 		})...)
 	}
-	if internal, err = chosenInternalTopics(a, action, internal); err != nil {
+	if internal, err = chosenInternalTopics(a, internal); err != nil {
 		return err
 	}
 	if err := t.change(ctx, a, l, action, names, func(group string) []string { return topics[group] }); err != nil || len(internal) == 0 {
@@ -76,11 +73,8 @@ func (t groupTool) changeStreamsGroups(ctx context.Context, a *aliasCall, l *adm
 	return nil
 }
 
-func chosenInternalTopics(a *aliasCall, action string, internal []string) ([]string, error) {
+func chosenInternalTopics(a *aliasCall, internal []string) ([]string, error) {
 	named, all := a.values["delete-internal-topic"], a.has("delete-all-internal-topics")
-	if action == "delete-offsets" && (all || named != nil) {
-		return nil, exit.Usagef("Internal topics are deleted only with --reset-offsets or --delete")
-	}
 	for _, name := range named {
 		if !slices.Contains(internal, name) {
 			return nil, toolError("%s is not among the internal topics %s", name, javaList(internal))

@@ -45,11 +45,7 @@ func streamsResetAlias() Alias {
 			"kctl kafka-streams-application-reset --bootstrap-server localhost:9092 --application-id totals --input-topics orders",
 		},
 		run: func(a *aliasCall) error {
-			if err := a.requireOptions("application-id"); err != nil {
-				return err
-			}
 			a.setDefault("bootstrap-server", cmp.Or(a.value("bootstrap-servers"), admin.DefaultBootstrap))
-			a.setDefault("command-config", a.value("config-file"))
 			r := &streamsReset{
 				aliasCall: a, app: a.value("application-id"), input: a.commaList("input-topics"), through: a.commaList("intermediate-topics"),
 			}

@@ -38,11 +38,9 @@ func tokensAlias() Alias {
 			"kctl kafka-delegation-tokens --bootstrap-server localhost:9092 --describe --owner-principal User:app",
 		},
 		run: func(a *aliasCall) error {
-			action, err := a.exactlyOneOf("create", "renew", "expire", "describe")
-			if err != nil {
-				return err
-			}
-			return a.withClient(subcommands{"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens}[action])
+			return a.dispatch(subcommands{
+				"create": createToken, "renew": changeToken, "expire": changeToken, "describe": describeTokens,
+			})
 		},
 	}
 }
@@ -60,6 +58,9 @@ func createToken(ctx context.Context, a *aliasCall, l *admin.Client) (err error)
 	}
 	if owners := aclrules.TokenPrincipals(a.trimmedValues("owner-principal")...); len(owners) > 0 {
 		req.Owner = &owners[0]
+		if len(owners) > 1 {
+			a.s.Warn("a token has one owner, so only the first --owner-principal has an effect")
+		}
 	}
 	a.print("Calling create token operation with renewers :%s , max-life-time-period :%s",
 		principalList(req.Renewers), a.value("max-life-time-period"))

@@ -40,6 +40,7 @@ func topicsAlias(*ui.Session) Alias {
 			aliasOption{"replication-factor", valueOption, "`N` replicas of each partition"},
 			aliasOption{"replica-assignment", valueOption, "`B:B,B:B`: the brokers of each partition"},
 			aliasOption{"config", valueOption, "`KEY=VALUE` of a new topic; repeatable"},
+			aliasOption{"delete-config", valueOption, "`KEY`, accepted without effect; use kafka-configs"},
 			aliasOption{"if-not-exists", switchOption, "no error when the topic is there"},
 			aliasOption{"if-exists", switchOption, "no error when there is no such topic"},
 			aliasOption{"exclude-internal", switchOption, "without the brokers' own topics"},
@@ -59,58 +60,36 @@ func topicsAlias(*ui.Session) Alias {
 }
 
 func runTopics(a *aliasCall) error {
-	action, err := a.exactlyOneOf("create", "list", "describe", "alter", "delete")
-	if err != nil {
-		return err
+	return a.dispatch(subcommands{
+		"create": createTopic, "list": listTopics, "describe": describeTopics, "alter": alterTopics,
+		"delete": deleteTopics,
+	})
+}
+
+func listTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
+	topics, err := selectedTopics(ctx, a, l, false)
+	for _, t := range topics {
+		a.print("%s", *t.Topic)
 	}
-	if action != "list" && action != "describe" && a.value("topic") == "" {
-		return exit.Usagef("Missing required argument \"[topic]\"")
-	}
-	if len(a.values["topic"]) > 1 {
-		return exit.Usagef("Found multiple arguments for option topic, but you asked for only one")
-	}
-	if action == "alter" && (a.has("config") || a.has("replication-factor")) {
-		return exit.Usagef("--alter only adds partitions; kafka-configs changes settings, and kafka-reassign-partitions the replication factor")
-	}
-	l, ctx, closeClient, err := a.open()
-	if err != nil {
-		return err
-	}
-	defer closeClient()
-	switch action {
-	case "create":
-		return createTopic(ctx, a, l)
-	case "list":
-		topics, err := selectedTopics(ctx, a, l, false)
-		for _, t := range topics {
-			a.print("%s", *t.Topic)
-		}
-		return err
-	case "describe":
-		return describeTopics(ctx, a, l)
-	case "alter":
-		return alterTopics(ctx, a, l)
-	}
-	return deleteTopics(ctx, a, l)
+	return err
 }
 
 func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	t := kmsg.NewCreateTopicsRequestTopic()
 	t.Topic = a.value("topic")
-	partitions, err := a.int("partitions", -1)
+	partitions, err := numberOr[int32](a, "partitions", -1)
 	if err != nil {
 		return err
 	}
-	replicas, err := a.int("replication-factor", -1)
+	replicas, err := numberOr[int16](a, "replication-factor", -1)
 	if err != nil {
 		return err
 	}
-	t.NumPartitions, t.ReplicationFactor = int32(partitions), int16(replicas)
+	t.NumPartitions, t.ReplicationFactor = partitions, replicas
 	if v := a.value("replica-assignment"); v != "" {
 		if t.ReplicaAssignment, err = kafkaAssignment(v); err != nil {
 			return err
 		}
-		t.NumPartitions, t.ReplicationFactor = -1, -1
 	}
 	for _, c := range a.values["config"] {
 		key, value, ok := strings.Cut(c, "=")
@@ -218,8 +197,7 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		names = append(names, *t.Topic)
 	}
 	elr, moving := l.EligibleLeaders(ctx, names), partitionops.KnownReassignments(ctx, l.Ops())
-	some := a.has("under-replicated-partitions") || a.has("unavailable-partitions") || a.has("under-min-isr-partitions") ||
-		a.has("at-min-isr-partitions")
+	some := a.hasAny(partitionFilters)
 	for _, t := range topics {
 		if a.has("topics-with-overrides") && len(own[*t.Topic]) == 0 {
 			continue
@@ -262,17 +240,16 @@ func describeTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	return nil
 }
 
+const partitionFilters words = "under-replicated-partitions unavailable-partitions under-min-isr-partitions " +
+	"at-min-isr-partitions"
+
+// wantsPartition reports whether a partition fits any of the filters that are given.
 func (a *aliasCall) wantsPartition(p kmsg.MetadataResponseTopicPartition, adding []int32, minISR int) bool {
 	live := len(p.Replicas) - len(p.OfflineReplicas)
-	switch {
-	case a.has("under-replicated-partitions"):
-		return len(p.ISR) < len(partitionops.Without(p.Replicas, adding))
-	case a.has("unavailable-partitions"):
-		return p.Leader < 0 || live == 0
-	case a.has("under-min-isr-partitions"):
-		return len(p.ISR) < minISR
-	}
-	return len(p.ISR) == minISR
+	return a.has("under-replicated-partitions") && len(p.ISR) < len(partitionops.Without(p.Replicas, adding)) ||
+		a.has("unavailable-partitions") && (p.Leader < 0 || live == 0) ||
+		a.has("under-min-isr-partitions") && (p.Leader < 0 || len(p.ISR) < minISR) ||
+		a.has("at-min-isr-partitions") && len(p.ISR) == minISR
 }
 
 // topicOverrides returns each topic's non-default settings, and always min.insync.replicas, as
@@ -310,12 +287,9 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 }
 
 func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	to, err := a.int("partitions", -1)
+	to, err := requiredNumber[int32](a, "partitions")
 	if err != nil {
 		return err
-	}
-	if to < 1 {
-		return exit.Usagef("Missing required argument \"[partitions]\"")
 	}
 	topics, err := selectedTopics(ctx, a, l, true)
 	if err != nil || len(topics) == 0 {
@@ -325,7 +299,7 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	var names []string
 	for _, t := range topics {
 		r := kmsg.NewCreatePartitionsRequestTopic()
-		r.Topic, r.Count = *t.Topic, int32(to)
+		r.Topic, r.Count = *t.Topic, to
 		names = append(names, *t.Topic)
 		if v := a.value("replica-assignment"); v != "" {
 			all, err := kafkaAssignment(v)
@@ -343,7 +317,7 @@ func alterTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	if err := ops.AllTopics(l.AddPartitions(ctx, false, grown...)); err != nil {
 		return err
 	}
-	return l.WaitForTopics(ctx, names, to)
+	return l.WaitForTopics(ctx, names, int(to))
 }
 
 func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {

@@ -77,9 +77,6 @@ func listTransactions(ctx context.Context, a *aliasCall, l *admin.Client) error 
 }
 
 func describeTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	if err := a.requireOptions("transactional-id"); err != nil {
-		return err
-	}
 	id := a.value("transactional-id")
 	described, err := l.Admin.DescribeTransactions(ctx, id)
 	t := described[id]
@@ -112,7 +109,7 @@ func numberOrNone(n int64) string {
 // namedPartition reads --topic and --partition.
 func (a *aliasCall) namedPartition() (ops.TopicPartition, error) {
 	p, err := requiredNumber[int32](a, "partition")
-	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, cmp.Or(a.requireOptions("topic"), err)
+	return ops.TopicPartition{Topic: a.value("topic"), Partition: p}, err
 }
 
 func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error {
@@ -140,9 +137,6 @@ func describeProducers(ctx context.Context, a *aliasCall, l *admin.Client) error
 }
 
 func findHanging(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	if !a.has("topic") && !a.has("broker-id") {
-		return exit.Usagef("The `find-hanging` command requires either --topic or --broker-id to limit the scope of the search")
-	}
 	broker, errBroker := a.int("broker-id", -1)
 	partition, errPartition := a.int("partition", -1)
 	minutes, errMinutes := a.int("max-transaction-timeout", 15)
@@ -190,7 +184,7 @@ func abortTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error 
 func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
 	at ops.TopicPartition,
 ) (p kadm.DescribedProducer, err error) {
-	if a.has("producer-id") && !a.has("start-offset") {
+	if a.has("producer-id") {
 		var errEpoch, errCoordinator error
 		p.ProducerID, err = requiredNumber[int64](a, "producer-id")
 		p.ProducerEpoch, errEpoch = requiredNumber[int16](a, "producer-epoch")
@@ -211,9 +205,6 @@ func producerToAbort(ctx context.Context, a *aliasCall, l *admin.Client,
 }
 
 func terminateTransaction(ctx context.Context, a *aliasCall, l *admin.Client) error {
-	if err := a.requireOptions("transactional-id"); err != nil {
-		return err
-	}
 	found, err := txnops.Describe(ctx, l.Ops(), []string{a.value("transactional-id")})
 	if err != nil {
 		return err

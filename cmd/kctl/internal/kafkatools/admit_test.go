@@ -1,0 +1,61 @@
+package kafkatools
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	session "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+)
+
+func TestEveryOptionHasAnActionOrSaysThatItHasNoEffect(t *testing.T) {
+	for _, tool := range aliases(nil) {
+		g, known := grammars[tool.name], []string{}
+		for _, o := range tool.options {
+			known = append(known, o.name)
+			if tool.raw || o.kind == refusedOption || o.name == "version" {
+				continue
+			}
+			read := slices.ContainsFunc(g.actions, func(act action) bool { return act.reads(o.name) })
+			if read == strings.Contains(o.doc, "without effect") {
+				t.Errorf("%s --%s: an action reads it: %v; its help: %s", tool.name, o.name, read, o.doc)
+			}
+		}
+		for _, act := range g.actions {
+			for _, name := range slices.Concat(act.needs.list(), act.takes.list(), act.refuses.list()) {
+				if !slices.Contains(known, name) {
+					t.Errorf("%s has no option --%s", tool.name, name)
+				}
+			}
+		}
+	}
+}
+
+// No line names a broker, so all of this is said before a connection.
+func TestNothingIsDroppedWithoutAWord(t *testing.T) {
+	const producer, consumer = "kafka-console-producer --topic t ", "kafka-console-consumer --topic t "
+	for _, c := range []struct{ line, want string }{
+		{"kafka-topics --delete --topic t --config a", "error: --config has no effect with --delete"},
+		{"kafka-topics --list --config a", "warning: --config has no effect with --list"},
+		{"kafka-topics --create --topic t --partitions 1 --partitions 2", "warning: --partitions has multiple"},
+		{"kafka-consumer-groups --delete --all-groups --group g", "error: --group has no effect with --all-groups"},
+		{"kafka-consumer-groups --delete --group g --execute", "warning: --execute has no effect"},
+		{"kafka-cluster-mirrors --stop --mirror m --topics t --failed", "error: --failed has no effect"},
+		{"kafka-acls --remove --topic t --operation Read", "warning: --operation has no effect without"},
+		{producer + "--batch-size 1", "warning: --batch-size has no effect"},
+		{producer + "--property parse.keys=true", "parse.keys has no effect"},
+		{producer + "--producer-property partitioner.class=P", "partitioner.class has no effect"},
+		{producer + "--producer-property max.request.size=10", "max.request.size has no effect"},
+		{consumer + "--offset 3", "warning: --offset has no effect without --partition"},
+		{consumer + "--consumer-property acks=1", "acks has no effect"},
+		{consumer + "--property print.keys=true", "print.keys has no effect"},
+		{consumer + "--value-deserializer my.LongDeserializer", "my.LongDeserializer has no effect"},
+	} {
+		s, _, stderr := session.Session("", nil)
+		argv := strings.Fields(c.line)
+		s.Exit(Find(s, argv).Execute(t.Context(), s, argv[1:]))
+		if !strings.Contains(stderr.String(), c.want) {
+			t.Errorf("%s: %q, want %q", c.line, stderr, c.want)
+		}
+	}
+}

@@ -1,0 +1,210 @@
+package kafkatools
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+func consoleConsumerAlias(*ui.Session) Alias {
+	return Alias{
+		name: "kafka-console-consumer", usage: "as Kafka's tool: records to stdout",
+		options: commonOptions(
+			aliasOption{"topic", valueOption, "`TOPIC` to read"},
+			aliasOption{"include", valueOption, "`REGEX` of topics to read"},
+			aliasOption{"whitelist", valueOption, "`REGEX`, as --include"},
+			aliasOption{"partition", valueOption, "`N`: only this partition"},
+			aliasOption{"offset", valueOption, "`OFFSET` to begin at with --partition: a number, earliest or latest (default)"},
+			aliasOption{"from-beginning", switchOption, "begin with the oldest record where the group has no offset"},
+			aliasOption{"max-messages", valueOption, "stop after `N` records"},
+			aliasOption{"timeout-ms", valueOption, "stop when no record comes for `MILLISECONDS`"},
+			aliasOption{"group", valueOption, "as a member of `GROUP`"},
+			aliasOption{"isolation-level", valueOption, "`LEVEL`: read_uncommitted (default) or read_committed"},
+			aliasOption{
+				"formatter-property", valueOption,
+				"`KEY=VALUE`: print.key, print.value, print.timestamp, print.partition, print.offset, print.epoch, print.headers, key.separator, " +
+					"line.separator, headers.separator, null.literal, key.deserializer, value.deserializer, " +
+					"headers.deserializer",
+			},
+			aliasOption{"property", valueOption, "`KEY=VALUE`, as --formatter-property"},
+			aliasOption{"formatter", valueOption, "`CLASS`: Kafka's DefaultMessageFormatter or NoOpMessageFormatter"},
+			aliasOption{"formatter-config", valueOption, "`FILE` of formatter properties"},
+			aliasOption{"consumer-property", listOption, "`KEY=VALUE` of the consumer"},
+			aliasOption{"command-property", listOption, "`KEY=VALUE` of the consumer"},
+			aliasOption{"consumer.config", valueOption, "properties `FILE` of the consumer"},
+			aliasOption{"key-deserializer", valueOption, "`CLASS` for keys: one of Kafka's, such as LongDeserializer"},
+			aliasOption{"value-deserializer", valueOption, "`CLASS` for values, likewise"},
+			aliasOption{"skip-message-on-error", switchOption, "go on after a record that cannot be deserialized"},
+			aliasOption{"enable-systest-events", switchOption, "accepted without effect"},
+		),
+		examples: []string{
+			"kctl kafka-console-consumer --bootstrap-server localhost:9092 --topic orders --from-beginning --max-messages 10",
+			"kctl kafka-console-consumer --bootstrap-server localhost:9092 --topic orders --group billing --formatter-property print.key=true",
+		},
+		run: runConsoleConsumer,
+	}
+}
+
+func runConsoleConsumer(a *aliasCall) error {
+	format, errFormat := a.consoleFormat()
+	most, errMost := a.int("max-messages", -1)
+	q, err := a.subscription()
+	if err := cmp.Or(errFormat, errMost, err); err != nil {
+		return err
+	}
+	l, err := a.connectConsumer(&q)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	n := 0
+	if most != 0 {
+		err = q.Read(a.ctx, l, func(_ *kgo.FetchPartition, r *kgo.Record) (bool, error) {
+			n++
+			return n != most, a.printRecord(format, r)
+		})
+	}
+	if errors.Is(err, recordio.ErrIdle) {
+		a.s.Say("ERROR Error processing message, terminating consumer process: " +
+			"org.apache.kafka.common.errors.TimeoutException")
+	}
+	a.s.Say("Processed a total of %d messages", n)
+	if errors.Is(err, recordio.ErrIdle) || errors.Is(err, context.Canceled) { // Ctrl-C is how it ends
+		return nil
+	}
+	return err
+}
+
+func (a *aliasCall) printRecord(f *consoleFormat, r *kgo.Record) error {
+	text, err := f.format(r)
+	if err == nil {
+		return a.s.WriteRecord(r, text)
+	}
+	err = fmt.Errorf("%s-%d@%d: %w", r.Topic, r.Partition, r.Offset, err)
+	if a.has("skip-message-on-error") {
+		a.s.Say("ERROR Error processing message, skipping this message: %s", err)
+		return nil
+	}
+	return err
+}
+
+// subscription reads the options and properties that say how the console consumer reads.
+func (a *aliasCall) subscription() (q recordio.Subscription, err error) {
+	options := properties{"isolation.level": a.value("isolation-level"), "group.id": a.value("group")}
+	if a.has("from-beginning") {
+		options["auto.offset.reset"] = "earliest"
+	}
+	rest, err := a.clientProperties(ofProducers, options)
+	if err != nil {
+		return q, err
+	}
+	timeout, errTimeout := a.int("timeout-ms", -1)
+	if timeout >= 0 {
+		q.Idle = units.Millis(max(timeout, 1))
+	}
+	q.Start, err = a.resetOffset(rest.take("auto.offset.reset", ""))
+	q.Options = []kgo.Opt{kgo.ConsumeResetOffset(q.Start)}
+	if !rest.takeSwitch("enable.auto.commit", true) {
+		q.Commit = recordio.CommitNone
+	}
+	if !a.has("partition") {
+		q.Group = rest.take("group.id", "")
+	}
+	if q.Group != "" && rest["group.instance.id"] != "" {
+		q.Options = append(q.Options, kgo.InstanceID(rest.take("group.instance.id", "")))
+	}
+	if rest.takeSwitch("allow.auto.create.topics", true) {
+		q.Options = append(q.Options, kgo.AllowAutoTopicCreation())
+	}
+	a.warnOfRest(rest)
+	return q, cmp.Or(errTimeout, err)
+}
+
+// connectConsumer connects, and completes a subscription with its isolation level and its topics.
+func (a *aliasCall) connectConsumer(q *recordio.Subscription) (*admin.Client, error) {
+	c, err := a.context()
+	if err != nil {
+		return nil, err
+	}
+	l, err := admin.Connect(a.s, c)
+	if err != nil {
+		return nil, err
+	}
+	q.Isolation, err = recordio.IsolationLevel(c, l.Props)
+	topics, errTopics := a.consumedTopics(l, q.Start)
+	if err := cmp.Or(err, errTopics); err != nil {
+		l.Close()
+		return nil, err
+	}
+	q.Options = append(q.Options, topics...)
+	return l, nil
+}
+
+func (a *aliasCall) consumedTopics(l *admin.Client, reset kgo.Offset) ([]kgo.Opt, error) {
+	topic := a.value("topic")
+	if topic == "" {
+		pattern := strings.ReplaceAll(a.firstValue("include", "whitelist"), ",", "|")
+		return []kgo.Opt{kgo.ConsumeRegex(), kgo.ConsumeTopics("^(?:" + pattern + ")$")}, nil
+	}
+	if !a.has("partition") {
+		return []kgo.Opt{kgo.ConsumeTopics(topic)}, nil
+	}
+	partition, errPartition := requiredNumber[int32](a, "partition")
+	start, err := a.partitionStart(l, partition, reset)
+	only := map[string]map[int32]kgo.Offset{topic: {partition: start}}
+	return []kgo.Opt{kgo.ConsumePartitions(only)}, cmp.Or(errPartition, err)
+}
+
+// partitionStart reads --offset. One outside the log moves to the log's nearer end, unless
+// auto.offset.reset asks for something else.
+func (a *aliasCall) partitionStart(l *admin.Client, partition int32, reset kgo.Offset) (kgo.Offset, error) {
+	text := strings.ToLower(a.value("offset"))
+	switch text {
+	case "":
+		return reset, nil
+	case "earliest", "latest":
+		return a.resetOffset(text)
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil || n < 0 {
+		return reset, exit.Usagef("The provided offset value '%s' is incorrect. Valid values are 'earliest', "+
+			"'latest', or a non-negative long.", text)
+	}
+	ctx, cancel := context.WithTimeout(a.ctx, l.Timeout)
+	defer cancel()
+	logs, _ := l.Logs(ctx, []string{a.value("topic")}, kgo.ReadUncommitted()) // the consumer waits or fails
+	for _, g := range logs {
+		if g.Partition == partition && reset == kgo.NewOffset().AtEnd() {
+			n = recordio.Within(a.s, g, n)
+		}
+	}
+	return kgo.NewOffset().At(n), nil
+}
+
+// resetOffset reads auto.offset.reset, with the values of Java and of librdkafka.
+func (a *aliasCall) resetOffset(policy string) (kgo.Offset, error) {
+	if text, ok := strings.CutPrefix(policy, "by_duration:"); ok {
+		d, err := units.ParseISODuration(text)
+		return kgo.NewOffset().AfterMilli(max(0, a.s.Now().Add(-d).UnixMilli())), err
+	}
+	switch strings.ToLower(policy) {
+	case "earliest", "smallest", "beginning":
+		return kgo.NewOffset().AtStart(), nil
+	case "", "latest", "largest", "end":
+		return kgo.NewOffset().AtEnd(), nil
+	case "none", "error":
+		return kgo.NewOffset().AtCommitted(), nil
+	}
+	return kgo.Offset{}, exit.Usagef("auto.offset.reset=%s: want earliest, latest, none or by_duration:PnDTnHnMnS", policy)
+}

@@ -1,0 +1,197 @@
+package kafkatools
+
+import (
+	"bufio"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+func consoleProducerAlias(*ui.Session) Alias {
+	return Alias{
+		name: "kafka-console-producer", usage: "as Kafka's tool: a record for each line of stdin",
+		options: commonOptions(
+			aliasOption{"broker-list", valueOption, "`HOST:PORT`, as --bootstrap-server"},
+			aliasOption{"topic", valueOption, "`TOPIC` to write to"},
+			aliasOption{
+				"reader-property", valueOption,
+				"`KEY=VALUE`: parse.key, key.separator, parse.headers, headers.delimiter, headers.separator, headers.key.separator, " +
+					"null.marker, ignore.error",
+			},
+			aliasOption{"property", valueOption, "`KEY=VALUE`, as --reader-property"},
+			aliasOption{"reader-config", valueOption, "`FILE` of reader properties"},
+			aliasOption{"producer-property", listOption, "`KEY=VALUE` of the producer"},
+			aliasOption{"command-property", listOption, "`KEY=VALUE` of the producer"},
+			aliasOption{"producer.config", valueOption, "properties `FILE` of the producer"},
+			aliasOption{"request-required-acks", valueOption, "`ACKS`: all, 1 or 0"},
+			aliasOption{"compression-codec", optionalOption, "`CODEC`: none, gzip (default), snappy, lz4, zstd"},
+			aliasOption{"sync", switchOption, "wait for each record"},
+			aliasOption{"batch-size", valueOption, "`N` bytes, accepted without effect"},
+			aliasOption{"timeout", valueOption, "`MILLISECONDS` a batch waits for more"},
+			aliasOption{"message-send-max-retries", valueOption, "`N` retries, accepted without effect"},
+			aliasOption{"retry-backoff-ms", valueOption, "accepted without effect"},
+			aliasOption{"request-timeout-ms", valueOption, "accepted without effect"},
+			aliasOption{"metadata-expiry-ms", valueOption, "accepted without effect"},
+			aliasOption{"max-block-ms", valueOption, "accepted without effect"},
+			aliasOption{"max-memory-bytes", valueOption, "accepted without effect"},
+			aliasOption{"max-partition-memory-bytes", valueOption, "accepted without effect"},
+			aliasOption{"socket-buffer-size", valueOption, "accepted without effect"},
+			aliasOption{"line-reader", valueOption, "`CLASS`: only Kafka's LineMessageReader"},
+		),
+		examples: []string{
+			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders",
+			"kctl kafka-console-producer --bootstrap-server localhost:9092 --topic orders --reader-property parse.key=true --reader-property " +
+				"key.separator=:",
+		},
+		run: runConsoleProducer,
+	}
+}
+
+func runConsoleProducer(a *aliasCall) error {
+	props, err := a.readProperties(a.value("reader-config"), "property", "reader-property")
+	if err != nil {
+		return err
+	}
+	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props)
+	a.warnOfRest(props)
+	if class := a.value("line-reader"); class != "" && className(class) != "LineMessageReader" {
+		a.warnOfClass("--line-reader", class)
+	}
+	options := properties{"acks": a.value("request-required-acks"), "linger.ms": a.value("timeout")}
+	if a.has("compression-codec") {
+		options["compression.type"] = cmp.Or(a.value("compression-codec"), "gzip")
+	}
+	rest, err := a.clientProperties(ofConsumers, options)
+	if err != nil {
+		return err
+	}
+	p, err := a.producer(rest)
+	if err != nil {
+		return err
+	}
+	defer p.Close()
+	return errors.Join(sendLines(a, read, p), p.Flush())
+}
+
+// sendLines goes on after a record that has failed, as Kafka's tool does, unless --sync is given.
+func sendLines(a *aliasCall, read *consoleReader, p *recordio.Producer) error {
+	oneByOne, outcome := a.has("sync"), make(chan error, 1)
+	for n := 1; ; n++ {
+		if a.s.InTTY {
+			fmt.Fprint(a.s.Stderr, ">")
+		}
+		r, err := read.next(n)
+		err = cmp.Or(a.ctx.Err(), err) // an interrupt may have cut the line short
+		if errors.Is(err, io.EOF) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if n == 1 { // without input, no topic is created
+			_, _ = p.Prepare(true) // the records fail with the same error
+		}
+		p.Resume()
+		p.Send(r, func(r *kgo.Record, err error) {
+			if err != nil {
+				a.s.Say("ERROR Error when sending message to topic %s: %s (line %d)", r.Topic, kafkaText(err), n)
+			}
+			if oneByOne {
+				outcome <- err
+			}
+		})
+		if oneByOne {
+			if err := cmp.Or(p.Flush(), <-outcome); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// consoleReader parses the console producer's input lines into records. A line has the form
+// [headers TAB] [key TAB] value.
+type consoleReader struct {
+	in                                 *bufio.Reader
+	parseKey, parseHeaders, ignore     bool
+	keySep, headersSep, headerSep, hkv string
+	null                               string
+	hasNull                            bool
+}
+
+func newConsoleReader(in io.Reader, p properties) *consoleReader {
+	separator := func(name, otherwise string) string { return cmp.Or(p.take(name, ""), otherwise) }
+	_, hasNull := p["null.marker"]
+	return &consoleReader{
+		in: bufio.NewReader(in), ignore: p.takeSwitch("ignore.error", false),
+		parseKey: p.takeSwitch("parse.key", false), parseHeaders: p.takeSwitch("parse.headers", false),
+		keySep: separator("key.separator", "\t"), headersSep: separator("headers.delimiter", "\t"),
+		headerSep: separator("headers.separator", ","), hkv: separator("headers.key.separator", ":"),
+		null: p.take("null.marker", ""), hasNull: hasNull,
+	}
+}
+
+func (c *consoleReader) next(n int) (*kgo.Record, error) {
+	line, err := c.in.ReadString('\n')
+	if line == "" && err != nil {
+		return nil, err
+	}
+	line = strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r")
+	r := &kgo.Record{}
+	if c.parseHeaders {
+		head, rest, ok := strings.Cut(line, c.headersSep)
+		switch {
+		case ok:
+			line = rest
+			if r.Headers, err = c.splitHeaders(head, n); err != nil {
+				return nil, err
+			}
+		case !c.ignore:
+			return nil, toolError("No header delimiter found on line number %d: '%s'", n, line)
+		}
+	}
+	if c.parseKey {
+		key, rest, ok := strings.Cut(line, c.keySep)
+		switch {
+		case ok:
+			line = rest
+			r.Key = c.bytes(key)
+		case !c.ignore:
+			return nil, toolError("No key separator found on line number %d: '%s'", n, line)
+		}
+	}
+	r.Value = c.bytes(line)
+	return r, nil
+}
+
+func (c *consoleReader) bytes(s string) []byte {
+	if c.hasNull && s == c.null {
+		return nil
+	}
+	return []byte(s)
+}
+
+func (c *consoleReader) splitHeaders(text string, n int) ([]kgo.RecordHeader, error) {
+	if c.hasNull && text == c.null {
+		return nil, nil
+	}
+	var out []kgo.RecordHeader
+	for _, h := range strings.Split(text, c.headerSep) {
+		key, value, ok := strings.Cut(h, c.hkv)
+		if !ok && !c.ignore {
+			return nil, toolError("No header key separator found in pair '%s' on line number %d", h, n)
+		}
+		header := kgo.RecordHeader{Key: key}
+		if ok {
+			header.Value = c.bytes(value)
+		}
+		out = append(out, header)
+	}
+	return out, nil
+}

@@ -1,0 +1,139 @@
+package kafkatools
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+)
+
+// properties are the KEY=VALUE settings of a client, a reader or a formatter. Whoever obeys one
+// takes it out, so that what is left can be named as having no effect.
+type properties map[string]string
+
+func (p properties) take(name, otherwise string) string {
+	value, given := p[name]
+	if !given {
+		return otherwise
+	}
+	delete(p, name)
+	return value
+}
+
+func (p properties) takeSwitch(name string, otherwise bool) bool {
+	return strings.EqualFold(strings.TrimSpace(p.take(name, strconv.FormatBool(otherwise))), "true")
+}
+
+func (a *aliasCall) warnOfRest(p properties) {
+	for _, name := range slices.Sorted(maps.Keys(p)) {
+		a.s.Warn("the property %s has no effect in this %s", name, a.tool.name)
+	}
+}
+
+// readProperties merges KEY=VALUE options over a file, if one is named.
+func (a *aliasCall) readProperties(file string, options ...string) (p properties, err error) {
+	p = properties{}
+	if file != "" {
+		if p, err = a.s.ReadProperties(file); err != nil {
+			return nil, err
+		}
+	}
+	for _, option := range options {
+		for _, pair := range a.values[option] {
+			if key, value, ok := strings.Cut(pair, "="); ok {
+				p[key] = value
+			} else if pair != "" {
+				return nil, exit.Usagef("--%s %s: want KEY=VALUE", option, pair)
+			}
+		}
+	}
+	return p, nil
+}
+
+// The properties that kctl's client obeys in only one of its roles.
+const (
+	ofProducers words = "acks compression.type enable.idempotence linger.ms"
+	ofConsumers words = "isolation.level fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms"
+)
+
+// clientProperties merges those of the file, of the command line, and of the tool's options, of
+// which the later win. It passes on what kctl's client obeys, and returns the rest and the idle ones.
+func (a *aliasCall) clientProperties(idle words, ofOptions properties) (properties, error) {
+	all, errFile := admin.ReadClientFile(a.s, cmp.Or(a.clientFile(), a.s.Getenv("KCTL_COMMAND_CONFIG")))
+	given, err := a.readProperties("", "producer-property", "consumer-property", "producer-props", "command-property")
+	if err := cmp.Or(errFile, err); err != nil {
+		return nil, err
+	}
+	maps.DeleteFunc(all, func(name, _ string) bool { // the file's reader has named or used them
+		return !admin.IsClientProperty(name) || strings.HasPrefix(name, "config.providers")
+	})
+	obeyed := func(name, _ string) bool {
+		_, known := admin.ClientProperties[name]
+		return known && !idle.has(name)
+	}
+	maps.DeleteFunc(ofOptions, func(_, value string) bool { return value == "" })
+	for name, value := range ofOptions {
+		if other, ok := given[name]; ok && other != value {
+			a.s.Warn("the property %s=%s has no effect, since an option sets it to %s", name, other, value)
+		}
+	}
+	for _, layer := range []properties{given, ofOptions} {
+		for _, written := range slices.Sorted(maps.Keys(layer)) {
+			name, value := admin.PropertyName(written), layer[written]
+			all[name] = value
+			if obeyed(name, value) {
+				a.setFlag("property", name+"="+value)
+			}
+		}
+	}
+	a.setDefault("bootstrap-server", cmp.Or(a.value("broker-list"), all["bootstrap.servers"]))
+	maps.DeleteFunc(all, obeyed)
+	return all, nil
+}
+
+// producer opens the producer of `kctl produce` for --topic, with the defaults of Kafka's tools.
+func (a *aliasCall) producer(rest properties, opts ...kgo.Opt) (*recordio.Producer, error) {
+	timeout, err := deliveryTimeout(rest)
+	if err != nil {
+		return nil, err
+	}
+	delete(rest, "delivery.timeout.ms")
+	a.setFlag("timeout", fmt.Sprint(timeout.Milliseconds(), "ms"))
+	if size, _ := strconv.Atoi(rest["max.request.size"]); size >= 1<<20 {
+		delete(rest, "max.request.size") // it raises a limit that this producer leaves to the broker
+	}
+	a.warnOfRest(rest)
+	c, err := a.context()
+	if err != nil {
+		return nil, err
+	}
+	opts = append(opts, kgo.AllowAutoTopicCreation(), kgo.UnknownTopicRetries(10))
+	return recordio.NewProducer(a.s, c, a.value("topic"), opts...)
+}
+
+func deliveryTimeout(p properties) (time.Duration, error) {
+	timeout, err := units.ParseDuration(cmp.Or(p["delivery.timeout.ms"], "2m"))
+	return max(timeout, time.Second), exit.About("delivery.timeout.ms", err)
+}
+
+// className returns the name of a Java class without its package, if it is one of Kafka's own.
+func className(class string) string {
+	if class = strings.TrimSpace(class); !strings.HasPrefix(strings.TrimPrefix(class, "org.apache."), "kafka.") {
+		return class
+	}
+	return class[strings.LastIndexAny(class, ".$")+1:]
+}
+
+func (a *aliasCall) warnOfClass(setting, class string) {
+	a.s.Warn("%s %s has no effect, since kctl runs no Java", setting, class)
+}

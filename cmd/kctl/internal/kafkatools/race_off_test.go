@@ -1,0 +1,5 @@
+//go:build !race
+
+package kafkatools
+
+const raceEnabled = false
