@@ -2,6 +2,7 @@ package process
 
 import (
 	"context"
+	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -87,6 +88,17 @@ func (q *workQueue) cpuOf(work func()) float64 {
 	return q.Broker(1).Metric("process_cpu_seconds_total") - before
 }
 
+// liveHeap collects garbage twice, which also empties the pools of buffers.
+func (q *workQueue) liveHeap() int64 {
+	for range 2 {
+		resp, err := http.Get("http://" + q.Broker(1).HTTP + "/debug/pprof/heap?gc=1")
+		if err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
+			q.b.Fatal(resp, err)
+		}
+	}
+	return int64(q.Broker(1).Metric("go_memstats_heap_alloc_bytes"))
+}
+
 func BenchmarkQueueWithFailingJobs(b *testing.B) {
 	const perSecond, seconds, steps = 20_000, 300, 50
 	q := startWorkQueue(b, proc.Binary(b), "karst.share.retry.backoff.ms=10s")
@@ -117,7 +129,7 @@ func BenchmarkQueueWithDelayedJobs(b *testing.B) {
 	q := startWorkQueue(b, proc.Binary(b), "karst.share.delivery.delay.ms=1h")
 	q.startWorkers(0)
 	rest := func() (cores float64, memory int64) {
-		return q.cpuOf(func() { time.Sleep(seconds * time.Second) }) / seconds, q.Broker(1).Memory("RssAnon")
+		return q.cpuOf(func() { time.Sleep(seconds * time.Second) }) / seconds, q.liveHeap()
 	}
 	add := func() {
 		q.produce(jobs)
@@ -133,7 +145,7 @@ func BenchmarkQueueWithDelayedJobs(b *testing.B) {
 	b.ReportMetric(idle, "cores-empty")
 	b.ReportMetric(waiting, "cores-waiting")
 	b.ReportMetric(float64(after-before)/jobs, "B/job")
-	if waiting > idle+0.02 || after-before >= 8*jobs || q.seen.Load() > 0 {
+	if waiting > idle+0.02 || after-before >= 2*jobs || q.seen.Load() > 0 {
 		b.Errorf("cores %.3f to %.3f, bytes %d to %d, %d jobs came early", idle, waiting, before, after, q.seen.Load())
 	}
 	q.MustKctl("config", "unset", "group", "workers", "karst.share.delivery.delay.ms")
