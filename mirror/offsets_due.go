@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"iter"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
@@ -69,4 +70,17 @@ func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress Pro
 		after.copies[c] = wait
 	}
 	return now, after
+}
+
+// CutsOffsets reports whether a copy is so far behind that a round leaves old offsets in it. Once
+// such a lag is over, the offsets are due again. They are not due while it lasts, because a user
+// may accept a steady lag, and no round could then end the wait.
+func CutsOffsets(im *metadata.Image, m *metadata.Mirror, progress Progresses) bool {
+	for c := range runningCopies(im, m) {
+		p := progress[c.PartitionName]
+		if p.Lag > time.Second || p.Lag < 0 && p.LagRecords > p.Lacking {
+			return true
+		}
+	}
+	return false
 }

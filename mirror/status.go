@@ -28,6 +28,7 @@ type Findings struct {
 	PolledMs    int64 // milliseconds since the last poll that succeeded; -1 if none has
 	Extras      private.MirrorExtras
 	OffsetsDue  bool // see OffsetsDue
+	OffsetsCut  bool // see CutsOffsets
 	Waiting     []private.MirrorNote
 	// Late has the offsets that the source has gained since the cut-over, by topic. It also names
 	// the topics that were created there since.
@@ -55,7 +56,7 @@ func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions)
 	}
 	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting
-	s.MirrorExtras, s.OffsetsDue = found.Extras, found.OffsetsDue
+	s.MirrorExtras, s.OffsetsDue = found.Extras, found.OffsetsDue || found.OffsetsCut && !CutsOffsets(im, m, g.Progress)
 	for _, name := range slices.Sorted(maps.Keys(found.Late)) {
 		if _, known := m.Topic(name); !known {
 			s.LateTopics = append(s.LateTopics, name)

@@ -421,6 +421,7 @@ type PbMirrorFindings struct {
 	Waiting       []*PbMirrorNote        `protobuf:"bytes,9,rep,name=waiting" json:"waiting,omitempty"`
 	Late          map[string]int64       `protobuf:"bytes,10,rep,name=late" json:"late,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	OffsetsDue    bool                   `protobuf:"varint,11,opt,name=offsets_due,json=offsetsDue" json:"offsets_due,omitempty"` // brokers of level 3 do not send it
+	OffsetsCut    bool                   `protobuf:"varint,12,opt,name=offsets_cut,json=offsetsCut" json:"offsets_cut,omitempty"` // brokers of level 4 do not send it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -528,6 +529,13 @@ func (x *PbMirrorFindings) GetLate() map[string]int64 {
 func (x *PbMirrorFindings) GetOffsetsDue() bool {
 	if x != nil {
 		return x.OffsetsDue
+	}
+	return false
+}
+
+func (x *PbMirrorFindings) GetOffsetsCut() bool {
+	if x != nil {
+		return x.OffsetsCut
 	}
 	return false
 }
@@ -647,7 +655,7 @@ const file_mirror_report_proto_rawDesc = "" +
 	"\vproducer_id\x18\x01 \x01(\x03R\n" +
 	"producerId\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x05R\x05epoch\x12\x14\n" +
-	"\x05start\x18\x03 \x01(\x03R\x05start\"\xfd\x03\n" +
+	"\x05start\x18\x03 \x01(\x03R\x05start\"\x9e\x04\n" +
 	"\x10PbMirrorFindings\x12!\n" +
 	"\fsource_error\x18\x01 \x01(\tR\vsourceError\x12\x1b\n" +
 	"\tpolled_ms\x18\x02 \x01(\x03R\bpolledMs\x12\x16\n" +
@@ -661,7 +669,9 @@ const file_mirror_report_proto_rawDesc = "" +
 	"\x04late\x18\n" +
 	" \x03(\v2&.karst.wire.PbMirrorFindings.LateEntryR\x04late\x12\x1f\n" +
 	"\voffsets_due\x18\v \x01(\bR\n" +
-	"offsetsDue\x1a7\n" +
+	"offsetsDue\x12\x1f\n" +
+	"\voffsets_cut\x18\f \x01(\bR\n" +
+	"offsetsCut\x1a7\n" +
 	"\tLateEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"b\n" +

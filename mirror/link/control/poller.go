@@ -50,8 +50,9 @@ type poller struct {
 	// while the mirror fetches, and thawing while the mirror still has to unblock writes at the
 	// source. Both end with the poller.
 	copying, thawing failing.Owner
-	// offsetsDue is written only by the second goroutine.
+	// offsetsDue and offsetsCut are written only by the second goroutine.
 	offsetsDue atomic.Pointer[mirror.OffsetsDue]
+	offsetsCut atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -314,7 +315,7 @@ func (p *poller) setWaiting(notes []private.MirrorNote) {
 // longer applies to the mirror in its present state.
 func (p *poller) findings(m *metadata.Mirror) *mirror.Findings {
 	due := p.offsetsDue.Load().Any(p.s.o.Quorum.Image(), m)
-	f := &mirror.Findings{PolledMs: -1, OffsetsDue: due, Extras: p.copier.Report()}
+	f := &mirror.Findings{PolledMs: -1, OffsetsDue: due, OffsetsCut: p.offsetsCut.Load(), Extras: p.copier.Report()}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.mu.polledAt.IsZero() {

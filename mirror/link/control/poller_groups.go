@@ -20,11 +20,14 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	defer users.Wait()
 	for round, failures := 0, 0; ctx.Err() == nil; round++ {
 		after, _, _ := p.observeDueOffsets(ctx)
-		if m, exists := p.currentMirror(); !exists || !m.State.Fetches() {
+		m, exists := p.currentMirror()
+		if !exists || !m.State.Fetches() {
 			waitForNotice(ctx, p.groupsChanged)
 			round = -1
 			continue
 		}
+		cuts := p.cutsOffsets(ctx, m)
+		p.offsetsCut.CompareAndSwap(false, cuts)
 		bounded, cancel := context.WithTimeout(ctx, pollTimeout)
 		err := p.source.checkAnswer(remote.ClusterID(bounded, p.source.client))
 		failures++
@@ -35,6 +38,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 			}
 			if err = p.copier.CopyGroups(bounded, p.source.client); err == nil && !p.copier.Retries() {
 				p.offsetsDue.Store(&after)
+				p.offsetsCut.Store(cuts)
 				failures = 0
 			}
 			err = errors.Join(accessErr, err)
@@ -46,6 +50,12 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 		p.reportOutcome("group offsets, ACLs and quotas", p.copying, err)
 		p.awaitNextRound(ctx, failures)
 	}
+}
+
+func (p *poller) cutsOffsets(ctx context.Context, m *metadata.Mirror) bool {
+	im := p.s.o.Quorum.Image()
+	gathered, _ := p.s.gatherBrokerReports(ctx, im, m, false)
+	return mirror.CutsOffsets(im, m, gathered.Progress)
 }
 
 // awaitNextRound waits for half of the refresh interval, or until a round would end the wait of all

@@ -174,6 +174,7 @@ func findingsToProto(f *mirror.Findings) *wire.PbMirrorFindings {
 		SourceError: f.SourceError, PolledMs: f.PolledMs, Waiting: notes(f.Waiting), Late: f.Late,
 		Groups: int64(e.Groups), Acls: int64(e.ACLs), Quotas: int64(e.Quotas), UsersToCreate: e.UsersToCreate,
 		Skipped: notes(e.Skipped), MissingRights: notes(e.MissingRights), OffsetsDue: f.OffsetsDue,
+		OffsetsCut: f.OffsetsCut,
 	}
 }
 
@@ -187,7 +188,7 @@ func findingsFromProto(f *wire.PbMirrorFindings) *mirror.Findings {
 	}
 	return &mirror.Findings{
 		SourceError: f.GetSourceError(), PolledMs: f.GetPolledMs(), Waiting: notes(f.GetWaiting()), Late: f.GetLate(),
-		OffsetsDue: f.GetOffsetsDue(),
+		OffsetsDue: f.GetOffsetsDue(), OffsetsCut: f.GetOffsetsCut(),
 		Extras: private.MirrorExtras{
 			Groups: int(f.GetGroups()), ACLs: int(f.GetAcls()), Quotas: int(f.GetQuotas()),
 			UsersToCreate: f.GetUsersToCreate(), Skipped: notes(f.GetSkipped()), MissingRights: notes(f.GetMissingRights()),

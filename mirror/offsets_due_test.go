@@ -1,0 +1,30 @@
+package mirror
+
+import (
+	"testing"
+	"time"
+)
+
+func TestOffsetsAreDueAgainAfterALag(t *testing.T) {
+	c := newControlled(t, sourceTopic("a", 1))
+	c.poll()
+	m := c.target().Mirror
+	level, behind := Progress{}, Progress{Lag: time.Minute, LagRecords: 9}
+	for what, x := range map[string]struct {
+		atLastRound, now Progress
+		due              bool
+	}{
+		"no lag":                    {level, level, false},
+		"records on their way":      {Progress{Lag: time.Millisecond, LagRecords: 9}, level, false},
+		"a steady lag":              {behind, behind, false},
+		"a lag that is over":        {behind, level, true},
+		"the same, of unknown age":  {Progress{Lag: -1, LagRecords: 9}, level, true},
+		"only older records lacked": {Progress{Lag: -1, LagRecords: 9, Lacking: 9}, level, false},
+	} {
+		found := &Findings{OffsetsCut: CutsOffsets(c.im, m, Progresses{a0: x.atLastRound})}
+		s := Status(c.im, m, Gathered{Progress: Progresses{a0: x.now}, Findings: found}, StatusOptions{})
+		if s.OffsetsDue != x.due {
+			t.Errorf("%s: due is %t", what, s.OffsetsDue)
+		}
+	}
+}
