@@ -46,6 +46,8 @@ type modelLog struct {
 	start, end int64
 	// keepsOlder says that the log has records which its source had trimmed before the adoption.
 	keepsOlder bool
+	// lacksBelow is the offset below which only the source has records, until `recover` fetches them.
+	lacksBelow int64
 	// inDoubt says that the site was lost with records or an open transaction from the offset
 	// agreedEnd on, which the other site may not share.
 	inDoubt   bool
@@ -90,14 +92,7 @@ type modelTopic struct {
 	compacted bool
 	logs      [modelPartitions]modelLog
 
-	retention, maxMessageBytes int64
-	// sourceRetention is the retention that the source had when this topic was adopted. It is 0 once
-	// the topic follows the source's retention.
-	sourceRetention int64
-}
-
-func (t *modelTopic) followsRetention(source *modelTopic) bool {
-	return t.sourceRetention == 0 || source.retention < t.sourceRetention || source.retention >= t.retention
+	modelSettings
 }
 
 type factKind string
@@ -169,11 +164,13 @@ type pairModel struct {
 	revokedUnseen map[fact]bool
 	// keptAtCut has the offsets that only the other site has, if they are where its log was cut.
 	keptAtCut map[fact]int64
+	// ownRetention says that the mirror excludes the retention, and so ignores deletions.
+	ownRetention bool
 }
 
 func newPairModel() pairModel {
 	return pairModel{
-		newSiteModel(), newSiteModel(), map[int]bool{}, map[fact]bool{}, map[fact]bool{}, map[fact]int64{},
+		newSiteModel(), newSiteModel(), map[int]bool{}, map[fact]bool{}, map[fact]bool{}, map[fact]int64{}, false,
 	}
 }
 
@@ -192,13 +189,11 @@ func (m *pairModel) adopt() {
 		if source == nil || source.birth != t.birth {
 			continue
 		}
-		t.sourceRetention = source.retention
+		t.adopt(source.modelSettings)
 		for p := range t.logs {
 			l := &t.logs[p]
 			l.keepsOlder = l.start < min(l.end, source.logs[p].start)
-			if l.start > source.logs[p].start {
-				m.restartKeptOffsets(name, int32(p))
-			}
+			l.lacksBelow = l.start
 		}
 	}
 }
@@ -248,6 +243,7 @@ func (m *pairModel) giveUp(loss listedLoss) error {
 	l.drop(loss.From, loss.To)
 	l.keepsOlder = l.keepsOlder && !loss.Anew
 	if loss.Anew {
+		l.lacksBelow = 0
 		m.restartKeptOffsets(loss.Topic, loss.Partition)
 		return nil
 	}
@@ -303,14 +299,14 @@ func (m *pairModel) caughtUp() (siteModel, error) {
 			old = &modelTopic{}
 		}
 		t := *source
-		t.retention, t.sourceRetention = max(source.retention, old.retention), old.sourceRetention
-		if old.followsRetention(source) {
-			t.sourceRetention = 0
-		}
+		t.modelSettings = old.following(source.modelSettings, m.ownRetention)
 		for p, l := range source.logs {
+			had := old.logs[p]
 			t.logs[p] = modelLog{
-				records: append(old.logs[p].below(l.start), l.records...), keepsOlder: old.logs[p].keepsOlder,
+				records: append(had.below(l.start), l.records...), keepsOlder: had.keepsOlder || m.ownRetention,
+				lacksBelow: had.lacksBelow,
 			}
+			t.logs[p].drop(0, had.lacksBelow)
 		}
 		next.topics[name] = &t
 	}
@@ -380,7 +376,7 @@ func (m *pairModel) hasEmptyPartition() bool {
 func (m *pairModel) shortensRetention() bool {
 	for name, source := range m.live.topics {
 		t := m.other.topics[name]
-		if t != nil && source.retention < t.retention && t.followsRetention(source) {
+		if t != nil && source.retention < t.retention && t.followsRetention(source.modelSettings) {
 			return true
 		}
 	}
@@ -396,8 +392,8 @@ func (m *pairModel) cutOver(keepRecords bool) error {
 	m.noteCopy(next)
 	for name, source := range m.live.topics {
 		t := next.topics[name]
-		if t.followsRetention(source) {
-			t.retention = source.retention
+		if t.followsRetention(source.modelSettings) && !m.ownRetention {
+			t.takeRetention(source.modelSettings)
 		}
 		for p := range t.logs {
 			if !keepRecords && !t.logs[p].keepsOlder {
@@ -414,6 +410,9 @@ func (m *pairModel) cutOver(keepRecords bool) error {
 // hides a transaction that is aborted, or claims that nothing is missing where something is.
 func (m *pairModel) failOver(listed []listedLoss) error {
 	for _, name := range m.other.topicNames() {
+		if m.live.topics[name] != nil {
+			m.other.topics[name].changed = map[string]bool{}
+		}
 		for p, l := range m.other.topics[name].logs {
 			var row listedLoss
 			for _, loss := range listed {
@@ -469,11 +468,7 @@ func (m siteModel) differences(found siteContent) (wrong []string) {
 }
 
 func (t *modelTopic) differences(name string, found topicContent) (wrong []string) {
-	for setting, want := range map[string]int64{"retention.ms": t.retention, "max.message.bytes": t.maxMessageBytes} {
-		if got := found.settings[setting]; got != fmt.Sprint(want) {
-			wrong = append(wrong, fmt.Sprintf("%s of %s is %s, want %d", setting, name, got, want))
-		}
-	}
+	wrong = t.modelSettings.differences(name, found)
 	for p := range t.logs {
 		for _, text := range t.logs[p].differences(found.logs[p], t.compacted) {
 			wrong = append(wrong, fmt.Sprintf("%s-%d (offsets %d to %d) %s",

@@ -2,6 +2,7 @@ package process
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -21,6 +22,8 @@ import (
 type seededRun struct {
 	t      *testing.T
 	random *rand.Rand
+	seed   int
+	store  string // a directory for an object store, which outlives the brokers
 	steps  int
 	sites  [2]namedSite
 }
@@ -35,7 +38,7 @@ type namedSite struct {
 func forEachSeed(t *testing.T, first, second string, test func(*seededRun)) {
 	for seed := 1; seed <= repeats(1); seed++ {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
-			brokers := 1
+			brokers, store := 1, t.TempDir()
 			if seed%3 == 0 {
 				brokers = 3
 			}
@@ -46,6 +49,7 @@ func forEachSeed(t *testing.T, first, second string, test func(*seededRun)) {
 			a.awaitLevel(b)
 			test(&seededRun{
 				t: t, random: rand.New(rand.NewPCG(uint64(seed), 0)), sites: [2]namedSite{{a, first}, {b, second}},
+				seed: seed, store: store,
 			})
 		})
 	}
@@ -114,6 +118,9 @@ func mirrorJSON[T any](site namedSite, args ...string) (result T, err error) {
 type service struct {
 	*seededRun
 	pairModel
+	siteTraits
+	defaults map[string]map[string]string // of topics, by site, where they differ
+
 	prefix      string   // of the names of its topics, groups, users and client ids
 	filters     []string // the flags of `kctl mirror create` that select it
 	commonTopic string   // if not empty, a name that the filters of both directions select
@@ -196,14 +203,10 @@ func (s *service) catchUp() {
 	s.deleteFailedCopies()
 	s.stepAt(s.otherSite, "wait until the mirror %s has caught up", s.mirrorName())
 	testkit.AwaitCostly(s.t, func() error {
-		if err := s.recoverFailed(); err != nil {
-			return err
+		if _, err := mirrorJSON[struct{}](s.otherSite, "status", s.mirrorName(), "--wait", "--timeout", "10s"); err != nil {
+			return errors.Join(err, s.recoverIfAdvised(err.Error()))
 		}
 		next, err := s.caughtUp()
-		if err != nil {
-			return err
-		}
-		_, err = mirrorJSON[struct{}](s.otherSite, "status", s.mirrorName(), "--wait", "--timeout", "10s")
 		if err != nil {
 			return err
 		}
@@ -245,10 +248,10 @@ func (s *service) demandRefusal(why string, args ...string) {
 	}
 }
 
-// recoverFailed runs `recover` if a partition has failed, and tells the model what it has listed.
-func (s *service) recoverFailed() error {
+// recoverIfAdvised runs `recover` if the status says so, and tells the model what it has listed.
+func (s *service) recoverIfAdvised(status string) error {
 	s.t.Helper()
-	if failed, err := s.failedTopics(); len(failed) == 0 {
+	if failed, err := s.failedTopics(); len(failed) == 0 && !strings.Contains(status, "kctl mirror recover") {
 		return err
 	}
 	for _, flag := range []string{"--dry-run", "--yes"} {
@@ -269,7 +272,11 @@ func (s *service) recoverFailed() error {
 
 // createMirror makes the other site a copy of the live one.
 func (s *service) createMirror() {
-	s.operate(s.otherSite, append([]string{"create", s.mirrorName(), "--from", s.liveSite.address()}, s.filters...)...)
+	args := append([]string{"create", s.mirrorName(), "--from", s.liveSite.address()}, s.filters...)
+	if s.ownRetention = s.smallStandby && s.atHome(); s.ownRetention {
+		args = append(args, "-c", "topic.properties.exclude=retention.*")
+	}
+	s.operate(s.otherSite, args...)
 	s.adopt()
 	s.mirrored = true
 	s.maybeKill()
@@ -317,6 +324,7 @@ func (s *service) switchPlanned() {
 		s.restartBroker(s.liveSite)
 	}
 	s.judge()
+	s.judgeOwnSettings()
 }
 
 // cutOverOrRecover runs a cut-over. A compacted partition may fail at any time, because it keeps
@@ -340,11 +348,12 @@ func (s *service) cutOverOrRecover(args []string) {
 // switchUnplanned loses the live site with changes that were never copied, and fails over. The
 // other site is down while users make them. The lost site stays down.
 func (s *service) switchUnplanned() {
-	s.play(s.trim, s.beginTransaction)
+	s.play(s.trim, s.writeOrders, s.beginTransaction)
 	s.catchUp()
 	s.killSite(s.otherSite)
 	s.mirrored = false
 	s.workUncopied()
+	s.upload()
 	s.killSite(s.liveSite)
 	s.producer.Close()
 	s.startSite(s.otherSite)
@@ -359,4 +368,6 @@ func (s *service) switchUnplanned() {
 	s.liveSite, s.otherSite = s.otherSite, s.liveSite
 	s.maybeKill()
 	s.judge()
+	s.judgeOwnSettings()
+	s.play(s.trimOldest)
 }

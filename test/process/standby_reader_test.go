@@ -23,6 +23,7 @@ type siteContent struct {
 
 type topicContent struct {
 	settings map[string]string
+	own      []string // the names of those that are set on the topic
 	logs     [modelPartitions]logContent
 }
 
@@ -74,6 +75,9 @@ func (r contentReader) readTopic(ctx context.Context, topic kadm.TopicDetail) (t
 	}
 	for _, c := range configs[0].Configs {
 		t.settings[c.Key] = c.MaybeValue()
+		if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			t.own = append(t.own, c.Key)
+		}
 	}
 	starts, err := r.admin.ListStartOffsets(ctx, topic.Topic)
 	if err := errors.Join(err, configs[0].Err, starts.Error()); err != nil {

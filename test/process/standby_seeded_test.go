@@ -8,15 +8,24 @@ import (
 )
 
 // TestStandbyThereAndBackTwice moves the clients from the main site to the standby and back, twice.
-// Two of the switches are planned. Users work before and after each new mirror is created.
+// Two of the switches are planned, and the main site is lost at least once. Users work before and
+// after each new mirror is created.
 func TestStandbyThereAndBackTwice(t *testing.T) {
 	testkit.SlowParallel(t)
 	forEachSeed(t, "main", "standby", func(r *seededRun) {
 		s := r.newService(r.sites[0], r.sites[1], "standby")
 		s.hasQuotas = true
+		s.drawTraits()
 		s.setUp()
 		s.createMirror()
-		for _, planned := range shuffled(r.random, []bool{true, true, false, false}) {
+		if s.smallStandby {
+			s.dropHistory()
+		}
+		switches := []bool{false, true, false, true} // whether each is planned
+		for again := r.seed > 1; again; again = switches[0] && switches[2] {
+			shuffled(r.random, switches)
+		}
+		for i, planned := range switches {
 			workOn(s)
 			if planned {
 				s.switchPlanned()
@@ -25,6 +34,9 @@ func TestStandbyThereAndBackTwice(t *testing.T) {
 				s.switchUnplanned()
 				workOn(s)
 				s.play(s.eraseKey)
+				if s.restored && (i == 2 || i == 0 && switches[2]) {
+					s.restoreHome()
+				}
 				r.startSite(s.otherSite)
 			}
 			s.reverseMirror()

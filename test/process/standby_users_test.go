@@ -28,6 +28,7 @@ func (s *service) quickSteps() []func() {
 	return []func(){
 		s.write, s.write, s.transact, s.updateTable, s.trim, s.changeRetention, s.changeMessageLimit, s.createTopic,
 		s.consume, s.consume, s.rewindGroup, s.deleteGroup, s.grant, s.revoke, s.grantAgain, s.changeQuota,
+		s.changeDurability,
 	}
 }
 
@@ -80,16 +81,23 @@ func (s *service) setUp() {
 // create makes a topic with some records. Its retention is longer than any earlier one.
 func (s *service) create(name string, compacted bool) {
 	birth := s.step("create the topic %s", name)
-	t := &modelTopic{birth: birth, compacted: compacted, retention: (1000 + int64(birth)) * dayMillis}
-	t.maxMessageBytes = 1_000_000 + int64(birth)
-	settings := map[string]*string{
-		"retention.ms": new(fmt.Sprint(t.retention)), "max.message.bytes": new(fmt.Sprint(t.maxMessageBytes)),
-	}
+	t := &modelTopic{birth: birth, compacted: compacted}
+	t.bornAt, t.chosen = s.liveSite.name, map[string]string{"max.message.bytes": fmt.Sprint(1_000_000 + birth)}
+	t.setRetention((1000 + int64(birth)) * dayMillis)
+	own := map[string]string{"retention.ms": fmt.Sprint(t.retention)}
 	if compacted {
-		maps.Copy(settings, map[string]*string{
-			"cleanup.policy": new("compact"), "delete.retention.ms": new("1000"), "segment.ms": new("200"),
-			"min.cleanable.dirty.ratio": new("0.01"),
+		maps.Copy(t.chosen, map[string]string{
+			"cleanup.policy": "compact", "delete.retention.ms": "1000", "segment.ms": "200",
+			"min.cleanable.dirty.ratio": "0.01",
 		})
+	} else if s.tiered && s.atHome() {
+		t.chosen["segment.ms"] = "200"
+		maps.Copy(own, tiering)
+	}
+	maps.Copy(own, t.chosen)
+	settings := map[string]*string{}
+	for name, value := range own {
+		settings[name] = &value
 	}
 	s.administer(func(ctx context.Context, admin *kadm.Client) error {
 		_, err := admin.CreateTopic(ctx, modelPartitions, int16(len(s.liveSite.Brokers)), settings, name)
@@ -149,7 +157,7 @@ func (s *service) newRecords(topic string, step int) (records []*kgo.Record) {
 	for p := range int32(modelPartitions) {
 		for i := range 2 + s.random.IntN(4) {
 			r := kgo.KeyStringRecord(fmt.Sprint("key", s.random.IntN(6)), fmt.Sprintf("step%d.%d", step, i))
-			r.Topic, r.Partition = topic, p
+			r.Topic, r.Partition, r.Timestamp = topic, p, time.Now().Add(-s.age())
 			if s.live.topics[topic].compacted && s.random.IntN(3) == 0 {
 				r.Value = nil
 			}
@@ -160,6 +168,7 @@ func (s *service) newRecords(topic string, step int) (records []*kgo.Record) {
 }
 
 func (s *service) write()       { s.writeTo(pickOne(s.random, s.plainTopics())) }
+func (s *service) writeOrders() { s.writeTo(s.prefix + "orders") }
 func (s *service) updateTable() { s.writeTo(s.prefix + "table") }
 
 func (s *service) writeTo(topic string) {
@@ -240,7 +249,20 @@ func (s *service) trim() {
 	if len(choices) == 0 {
 		return
 	}
-	before := pickOne(s.random, choices)
+	s.trimBefore(topic, p, pickOne(s.random, choices))
+}
+
+// trimOldest leaves the other site with the only copy of a record.
+func (s *service) trimOldest() {
+	topic := s.prefix + "orders"
+	l, other := &s.live.topics[topic].logs[0], s.other.topics[topic].logs[0]
+	if records := l.readable(); len(records) > 1 && records[1].offset < other.agreedEnd {
+		s.trimBefore(topic, 0, records[1].offset)
+	}
+}
+
+func (s *service) trimBefore(topic string, p int32, before int64) {
+	l := &s.live.topics[topic].logs[p]
 	s.step("trim %s-%d before offset %d; it ends at %d", topic, p, before, l.end)
 	s.administer(func(ctx context.Context, admin *kadm.Client) error {
 		var offsets kadm.Offsets
@@ -253,29 +275,53 @@ func (s *service) trim() {
 
 // changeRetention never chooses a retention that is short enough to delete a record.
 func (s *service) changeRetention() {
+	if s.smallStandby && !s.atHome() {
+		return
+	}
 	topic, days := pickOne(s.random, s.plainTopics()), 30+s.random.Int64N(900)
 	s.catchUp()
-	s.live.topics[topic].retention = s.alterTopic(topic, "retention.ms", days*dayMillis)
+	millis := days*dayMillis + int64(s.steps)
+	s.alterTopic(topic, "retention.ms", fmt.Sprint(millis))
+	s.live.topics[topic].setRetention(millis)
 }
 
 func (s *service) changeMessageLimit() {
-	topic := pickOne(s.random, s.live.topicNames())
-	s.live.topics[topic].maxMessageBytes = s.alterTopic(topic, "max.message.bytes", 1_000_000)
+	s.choose(pickOne(s.random, s.live.topicNames()), "max.message.bytes", fmt.Sprint(1_000_000+s.steps))
 }
 
-// alterTopic gives a setting a value that no other step uses, just above the given one.
-func (s *service) alterTopic(topic, setting string, near int64) int64 {
-	value := near + int64(s.steps)
-	s.step("set %s=%d on %s", setting, value, topic)
+// changeDurability sets and unsets one of Karst's own settings in turn.
+func (s *service) changeDurability() {
+	topic, value := s.prefix+"orders", "fsync"
+	if s.live.topics[topic].chosen["karst.durability"] != "" {
+		value = ""
+	}
+	s.choose(topic, "karst.durability", value)
+}
+
+func (s *service) choose(topic, setting, value string) {
+	s.alterTopic(topic, setting, value)
+	t := s.live.topics[topic]
+	t.noteChange(setting)
+	t.chosen[setting] = value
+	if value == "" {
+		delete(t.chosen, setting)
+	}
+}
+
+// alterTopic unsets the setting if the value is empty.
+func (s *service) alterTopic(topic, setting, value string) {
+	s.step("set %s=%s on %s", setting, value, topic)
+	change := kadm.AlterConfig{Name: setting, Value: &value}
+	if value == "" {
+		change.Op = kadm.DeleteConfig
+	}
 	s.administer(func(ctx context.Context, admin *kadm.Client) error {
-		altered, err := admin.AlterTopicConfigs(ctx,
-			[]kadm.AlterConfig{{Name: setting, Value: new(fmt.Sprint(value))}}, topic)
+		altered, err := admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, topic)
 		if err != nil {
 			return err
 		}
 		return altered[0].Err
 	})
-	return value
 }
 
 // commit stores a group's offsets in all partitions, after the records that choose selects.
@@ -430,6 +476,7 @@ func (s *service) workUncopied() {
 	if s.random.IntN(2) == 0 {
 		s.play(s.endTransaction)
 	}
+	s.play(s.writeOrders)
 	if offsets := s.factsOf(factOffset); len(offsets) > 0 {
 		// The group that was never copied must not point at records that will be given up.
 		f := pickOne(s.random, offsets)
