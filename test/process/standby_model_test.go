@@ -213,7 +213,7 @@ type listedLoss struct {
 }
 
 // giveUp removes what `recover` has listed from the other site. It objects to a needless loss.
-func (m *pairModel) giveUp(loss listedLoss) error {
+func (m *pairModel) giveUp(loss listedLoss) (err error) {
 	what := fmt.Sprintf("recover gives up the offsets from %d to %d of %s-%d (%s)",
 		loss.From, loss.To, loss.Topic, loss.Partition, loss.Reason)
 	t, source := m.other.topics[loss.Topic], m.live.topics[loss.Topic]
@@ -236,7 +236,7 @@ func (m *pairModel) giveUp(loss listedLoss) error {
 		}
 		for _, r := range l.below(source.logs[loss.Partition].start) {
 			if loss.From <= r.offset && r.offset < loss.To {
-				return fmt.Errorf("%s, and with them the last copy of the older record %s", what, r)
+				err = fmt.Errorf("%s, and with them the last copy of the older record %s", what, r)
 			}
 		}
 	}
@@ -245,14 +245,14 @@ func (m *pairModel) giveUp(loss listedLoss) error {
 	if loss.Anew {
 		l.lacksBelow = 0
 		m.restartKeptOffsets(loss.Topic, loss.Partition)
-		return nil
+		return err
 	}
 	for _, f := range m.keptOffsets(loss.Topic, loss.Partition) {
 		if strings.HasPrefix(m.other.facts[f], fmt.Sprint(loss.From, " ")) {
 			m.keptAtCut[f] = loss.From
 		}
 	}
-	return nil
+	return err
 }
 
 // keptOffsets returns the offsets in a partition that only the other site has.

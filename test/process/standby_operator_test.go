@@ -203,7 +203,8 @@ func (s *service) catchUp() {
 	s.deleteFailedCopies()
 	s.stepAt(s.otherSite, "wait until the mirror %s has caught up", s.mirrorName())
 	testkit.AwaitCostly(s.t, func() error {
-		if _, err := mirrorJSON[struct{}](s.otherSite, "status", s.mirrorName(), "--wait", "--timeout", "10s"); err != nil {
+		_, err := mirrorJSON[struct{}](s.otherSite, "status", s.mirrorName(), "--wait", "--timeout", "10s")
+		if err != nil {
 			return errors.Join(err, s.recoverIfAdvised(err.Error()))
 		}
 		next, err := s.caughtUp()
@@ -263,7 +264,7 @@ func (s *service) recoverIfAdvised(status string) error {
 			s.t.Logf("%s: kctl mirror recover %s lists %s-%d from %d to %d, anew %t: %s",
 				s.otherSite.name, flag, l.Topic, l.Partition, l.From, l.To, l.Anew, l.Reason)
 			if err := s.giveUp(l); err != nil {
-				s.t.Fatalf("after step %d, %v", s.steps, err)
+				s.t.Errorf("after step %d, %v", s.steps, err)
 			}
 		}
 	}
@@ -273,7 +274,8 @@ func (s *service) recoverIfAdvised(status string) error {
 // createMirror makes the other site a copy of the live one.
 func (s *service) createMirror() {
 	args := append([]string{"create", s.mirrorName(), "--from", s.liveSite.address()}, s.filters...)
-	if s.ownRetention = s.smallStandby && s.atHome(); s.ownRetention {
+	s.ownRetention = s.smallStandby && s.atHome()
+	if s.ownRetention {
 		args = append(args, "-c", "topic.properties.exclude=retention.*")
 	}
 	s.operate(s.otherSite, args...)

@@ -79,7 +79,7 @@ func (t *modelSettings) following(source modelSettings, ownRetention bool) model
 }
 
 func (t *modelSettings) differences(topic string, found topicContent) (wrong []string) {
-	want := map[string]string{"retention.ms": fmt.Sprint(t.retention), "karst.durability": "cache"}
+	want := map[string]string{"retention.ms": fmt.Sprint(t.retention)}
 	maps.Copy(want, t.chosen)
 	for name, value := range want {
 		if got := found.settings[name]; got != value {
@@ -91,10 +91,13 @@ func (t *modelSettings) differences(topic string, found topicContent) (wrong []s
 
 // unasked lists what is wrong with the own settings of a topic that is no copy. Besides those of
 // its users, it has just the defaults of its first site that this site does not share.
-func (t *modelSettings) unasked(found topicContent, site string, defaults map[string]map[string]string) (wrong []string) {
+func (t *modelSettings) unasked(found topicContent, site string,
+	defaults map[string]map[string]string,
+) (wrong []string) {
 	for _, name := range found.own {
 		inherited := defaults[t.bornAt][name] != defaults[site][name]
-		if t.chosen[name] == "" && name != "retention.ms" && tiering[name] == "" && !inherited {
+		placed := name == "min.insync.replicas" && site != t.bornAt // Karst chooses it with the replicas
+		if t.chosen[name] == "" && name != "retention.ms" && tiering[name] == "" && !inherited && !placed {
 			wrong = append(wrong, name+"="+found.settings[name])
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -32,14 +33,15 @@ func (s *service) drawTraits() {
 	s.t.Logf("the sites: %+v", s.siteTraits)
 	s.defaults = map[string]map[string]string{}
 	for i, site := range s.sites {
-		settings := []string{"log.retention.check.interval.ms=500", "log.initial.task.delay.ms=0"}
+		settings := []string{"log.retention.check.interval.ms=500"}
 		if site.name == s.home.name && (s.tiered || s.backedUp) {
 			settings = append(settings, "karst.store=file://"+s.store, fmt.Sprint("karst.backup=", s.backedUp),
 				"karst.store.upload.interval.ms=200")
 		}
 		if s.otherDefaults {
 			limit := fmt.Sprint(int64(i+1) * dayMillis)
-			settings = append(settings, "log.message.timestamp.after.max.ms="+limit, fmt.Sprint("log.retention.hours=", 48>>i))
+			settings = append(settings, "log.message.timestamp.after.max.ms="+limit,
+				fmt.Sprint("log.retention.hours=", 48>>i))
 			s.defaults[site.name] = map[string]string{"message.timestamp.after.max.ms": limit}
 		}
 		for _, b := range site.Brokers {
@@ -82,7 +84,8 @@ func (s *service) upload() {
 			uploaded, err := admin.ListLatestRemoteOffsets(ctx, "orders")
 			got := uploaded["orders"][0].Offset
 			if records := s.live.topics["orders"].logs[0].readable(); len(records) > 0 {
-				err = errors.Join(err, testkit.Unless(got >= newestRecord(records).offset, "orders-0 is uploaded up to %d", got))
+				done := got >= newestRecord(records).offset
+				err = errors.Join(err, testkit.Unless(done, "orders-0 is uploaded up to %d", got))
 			}
 			return err
 		})
@@ -106,6 +109,9 @@ func (s *service) restoreHome() {
 	s.other.endTransaction(recordAborted)
 	// Nothing tells how old the backup is, so what the standby has wins.
 	clear(s.revokedUnseen)
+	for f := range s.other.facts {
+		s.copiedFacts[f] = s.copiedFacts[f] || f.kind != factOffset
+	}
 	for _, t := range s.live.topics {
 		t.changed = nil
 	}
@@ -122,8 +128,12 @@ func (s *service) judgeOwnSettings() {
 		return err
 	})
 	for _, name := range s.live.topicNames() {
-		if wrong := s.live.topics[name].unasked(found.topics[name], s.liveSite.name, s.defaults); len(wrong) > 0 {
-			s.t.Errorf("after step %d, %s has settings on %s that nobody gave it: %v", s.steps, name, s.liveSite.name, wrong)
+		wrong := s.live.topics[name].unasked(found.topics[name], s.liveSite.name, s.defaults)
+		if s.ownRetention { // a copy that excludes the retention has none
+			wrong = slices.DeleteFunc(wrong, func(setting string) bool { return setting == "retention.bytes=-1" })
+		}
+		if len(wrong) > 0 {
+			s.t.Errorf("after step %d, nobody gave %s on %s the settings %v", s.steps, name, s.liveSite.name, wrong)
 			return
 		}
 	}
