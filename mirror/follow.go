@@ -213,6 +213,7 @@ type CheckResponse struct {
 	// FirstKept answers KeptSince: it is the source's first offset with at least that
 	// timestamp. It is nil if the question was not asked, or if the source has no such record.
 	FirstKept *int64
+	KeptOf    *LogState // what KeptSince was given, if the log may have changed since
 }
 
 // errSourceBehind is the reason to wait while the source names an epoch older than the log's.
@@ -246,7 +247,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	case err != nil:
 		return Step{Wait: err}
 	case shared < log.End:
-		return oldestRecordsOf(r, log).addTo(divergedWithin(shared, local, replacedFrom, shared))
+		return f.oldest.after(r, log).addTo(divergedWithin(shared, local, replacedFrom, shared))
 	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return divergedWithin(r.End, local, "the source ends at offset %d, and this copy at %d", r.End, log.End)
 	}
@@ -258,7 +259,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		f.phase = copying
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
-	f.oldest = oldestRecordsOf(r, log)
+	f.oldest = f.oldest.after(r, log)
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}

@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"fmt"
 	"time"
 )
@@ -15,6 +16,10 @@ import (
 type oldestRecords struct {
 	from, to  int64     // the source has the offsets from from up to to, and the copy should have them
 	retention Retention // of the local log, at the check
+	start     int64     // likewise
+	// A check right after a change of the retention is early: a deletion by the old one may follow.
+	// It is outdated once the retention has changed, even if that has changed back.
+	early, outdated bool
 }
 
 // KeptSince returns the timestamp for CheckResponse.FirstKept, if a check must ask for that offset.
@@ -24,8 +29,10 @@ func KeptSince(now time.Time, sourceStart int64, log LogState) (millis int64, as
 	return millis, ask && sourceStart < log.Start
 }
 
-func oldestRecordsOf(r CheckResponse, log LogState) oldestRecords {
-	o := oldestRecords{retention: log.Retention}
+func (o oldestRecords) after(r CheckResponse, log LogState) oldestRecords {
+	asked := cmp.Or(r.KeptOf, &log)
+	early := o.outdated || o.retention != asked.Retention || o.early && o.start == asked.Start
+	o = oldestRecords{retention: asked.Retention, start: asked.Start, early: early}
 	if r.FirstKept != nil {
 		o.from, o.to = *r.FirstKept, log.Start
 	}
@@ -46,9 +53,11 @@ func (o oldestRecords) addTo(s Step) Step {
 func (f *Follower) lacking() int64 { return max(0, f.oldest.to-max(f.oldest.from, f.source.start)) }
 
 // OldestUnchecked reports whether the log must be checked again, because it starts above the
-// source's and its retention has changed since the last check.
+// source's and the last check does not cover a change of its retention.
 func (f *Follower) OldestUnchecked(log LogState) bool {
-	return f.Verified() && f.source.start < log.Start && f.oldest.retention != log.Retention
+	o := &f.oldest
+	o.outdated = o.outdated || o.retention != log.Retention
+	return f.Verified() && f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
 }
 
 // LacksOldest explains Progress.Lacking to the user of the named mirror.

@@ -234,6 +234,9 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	defer p.mu.Unlock()
 	p.syncResponseTimeLocked()
 	out := p.mu.follower.Progress(now, log)
+	if p.mu.follower.OldestUnchecked(log) { // nothing else tells of a deletion by the retention
+		p.source.recorder.notify(p)
+	}
 	p.mu.meter.Describe(now, &out)
 	out.Topic, out.Partition, out.Epoch, out.Missed = p.key.topic, p.key.index, p.epoch, p.mu.missed
 	p.describePendingLocked(now, log, &out)

@@ -139,6 +139,7 @@ func (s *session) askOffsets(ctx context.Context, due []*entry, as checkResults)
 		log, err := e.log() // applyCheckResult handles an error
 		ask := err == nil && as[e.key].err == nil
 		if ask {
+			as[e.key].KeptOf = new(log.state)
 			since[e.key], ask = mirror.KeptSince(now, as[e.key].Start, log.state)
 		}
 		return !ask
