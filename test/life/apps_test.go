@@ -389,6 +389,10 @@ func (s *session) work() {
 		records := cl.PollFetches(s.over).Records()
 		s.w.Lock()
 		for _, r := range records {
+			if r.Offset%50 == 0 && r.DeliveryCount() == 1 {
+				r.Ack(kgo.AckRelease)
+				continue
+			}
 			s.w.delivered[recordOf(r).Value] = true
 		}
 		s.w.Unlock()

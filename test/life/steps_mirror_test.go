@@ -65,7 +65,12 @@ func (w *world) mendMirror(last error) error {
 	}
 	w.tell("%s: kctl mirror recover %s --yes", w.other.name, w.live.name)
 	w.tally.add("steps", "recover a mirror", 1)
-	return w.run(w.other, "mirror", "recover", w.live.name, "--yes").err()
+	args := []string{"mirror", "recover", w.live.name, "--yes"}
+	a := w.run(w.other, args...)
+	if a.status != 0 && strings.Contains(a.said, "--discard-older") {
+		a = w.run(w.other, append(args, "--discard-older")...) // the ledger gives up nothing for it
+	}
+	return a.err()
 }
 
 // catchUp waits until the mirror says that it has caught up and equals its source, and holds the

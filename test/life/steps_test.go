@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -169,8 +171,25 @@ func (w *world) setUp() {
 		w.pass(10 * time.Second) // the release writes some of everything
 		w.take(step{"upgrade", (*world).upgrade})
 	}
+	w.take(step{"delay jobs", (*world).delayJobs})
 	w.mirrorAgain()
 	w.noteYouth()
+}
+
+// delayJobs draws how long the share group's records wait.
+func (w *world) delayJobs() bool {
+	dice := rand.New(rand.NewPCG(w.seed, math.MaxUint64))
+	args := []string{
+		"config", "set", "group", shareGroup, "karst.share.retry.backoff.ms=" + pick(dice, "0", "50", "300"),
+		"karst.share.retry.backoff.max.ms=" + pick(dice, "300", "1000"),
+		"karst.share.delivery.delay.ms=" + pick(dice, "0", "200", "1500"),
+	}
+	if a := w.run(w.live, args...); a.status != 0 && strings.Contains(a.said, "INVALID_CONFIG") &&
+		!strings.Contains(a.said, "cluster level") {
+		panic(lacks(a.command))
+	}
+	w.kctl(w.live, args...)
+	return true
 }
 
 func (w *world) trim() bool {
