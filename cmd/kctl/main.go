@@ -106,6 +106,9 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("write %s first, then its options", name)
 	}
+	for _, f := range inv.DroppedSelections() {
+		s.Warn("--%s %s is left out: this command takes only the last --%[1]s", f.Name, f.Value)
+	}
 	c, err := inv.Context(ctx)
 	if err != nil && inv.Path[0].Name == "check" {
 		return checkcmd.AsUnknown(err)

@@ -15,6 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -30,6 +31,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		accepted(sent)
 		return ops.Partly(len(sent), err)
 	}, func(ctx context.Context) error {
+		WarnOfUnknown(c, sent)
 		defer warnOfLongWaits(ctx, c, sent)
 		return c.WaitForAlterations(ctx, sent)
 	})
@@ -40,6 +42,16 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		ch.Word = first.Name
 	}
 	return ch
+}
+
+// WarnOfUnknown names the values that brokers store without knowing their setting, as Kafka's do.
+func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
+	for _, a := range changes {
+		_, known := config.Lookup(config.ScopeBroker, a.Key)
+		if !known && a.Resource.Kind == kmsg.ConfigResourceTypeBroker && a.Op != kmsg.IncrementalAlterConfigOpDelete {
+			c.Warn("%s is no setting of Karst's brokers, and has no effect on them", a.Key)
+		}
+	}
 }
 
 func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }

@@ -57,3 +57,20 @@ func (inv Invocation) RefuseUnused() error {
 	}
 	return inv.refuseEmpty()
 }
+
+// DroppedSelections returns the topics and groups that a later value of their flag replaces. Some
+// commands take several, so users expect that of all.
+func (inv Invocation) DroppedSelections() (dropped []FlagValue) {
+	for _, flag := range inv.Leaf().Flags {
+		single, ok := flag.(*cli.StringFlag)
+		if !ok || !strings.Contains(single.Name, "topic") && !strings.Contains(single.Name, "group") {
+			continue
+		}
+		for _, f := range inv.Flags {
+			if f.Name == single.Name && f.Value != inv.Value(f.Name) {
+				dropped = append(dropped, f)
+			}
+		}
+	}
+	return dropped
+}

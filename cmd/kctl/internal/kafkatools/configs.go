@@ -256,6 +256,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 		}
 	}
 	printUpdated(a, e)
+	configops.WarnOfUnknown(l.Ops(), changes)
 	if r.Kind == kmsg.ConfigResourceTypeBrokerLogger {
 		return nil
 	}

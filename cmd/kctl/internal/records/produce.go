@@ -243,8 +243,8 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	if c.IsSet("parse") {
 		src, err := parseSource(c.String("parse"), in, warn)
 		q.lines, _ = src.(lineNumberer)
-		if err == nil && !c.Bool("tombstone") {
-			src = warningOfTombstones(src, warn)
+		if err == nil {
+			src = warningOfSurprises(src, c.Bool("tombstone"), c.Bool("keep-partitions"), warn)
 		}
 		return src, err
 	}
@@ -256,14 +256,23 @@ func openSource(s *ui.Session, c *cli.Context, q *produceOptions) (source, error
 	return src, err
 }
 
-// warningOfTombstones is for --parse, where an empty value is the only way to write a tombstone.
-func warningOfTombstones(src source, warn textfile.Warn) source {
+// warningOfSurprises names the fields of --parse that are not written as they read.
+func warningOfSurprises(src source, tombstones, keepPartitions bool, warn textfile.Warn) source {
 	return sourceFunc(func() (*kgo.Record, error) {
 		r, err := src.Next()
-		if err == nil && r.Value == nil {
+		switch {
+		case err != nil:
+			return r, err
+		case r.Value == nil && !tombstones:
 			warn("a record with an empty value is sent as a tombstone, which deletes its key in a compacted topic")
+		case len(r.Value) > 0 && tombstones:
+			warn("--tombstone drops the values of the input")
 		}
-		return r, err
+		if r.Partition > 0 && !keepPartitions {
+			warn("the partitions of the input count only with --keep-partitions")
+		}
+		recordops.WarnOf1970(r.Timestamp, warn)
+		return r, nil
 	})
 }
 
