@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"sync"
 
 	"github.com/karstlog/karst/archive/backup/points"
@@ -54,7 +56,29 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 			notes = append(notes, text)
 		}
 	}
+	if src := a.source.Load(); src != nil {
+		notes = append(notes, missingGroupSettings(*a.groups, src.Main().Image, im)...)
+	}
 	return a.openTopics(ctx, im, r.Topics, notes)
+}
+
+// missingGroupSettings names the settings that groups have in the backup and lack here. They are
+// not restored, because they also apply to the other topics that a group reads.
+func missingGroupSettings(groups []extras.RestoredGroup, backup, here *metadata.Image) (notes []string) {
+	for _, g := range groups {
+		r := metadata.Resource{Type: metadata.ResourceGroup, Name: g.ID}
+		var missing []string
+		for _, name := range slices.Sorted(maps.Keys(backup.Configs(r))) {
+			if _, set := here.Configs(r)[name]; !set {
+				missing = append(missing, name+"="+backup.Configs(r)[name])
+			}
+		}
+		if len(missing) > 0 {
+			notes = append(notes, fmt.Sprintf("The group %q lacks settings that it has in the backup: %s. "+
+				"Set them with `kctl config set group` before its members start.", g.ID, strings.Join(missing, " ")))
+		}
+	}
+	return notes
 }
 
 // offsetsLoss is a gap in one of the topics that hold the offsets of groups.

@@ -117,3 +117,18 @@ func TestLostOffsetsAreLeftOutOnlyWithPartial(t *testing.T) {
 		r.wantLog("t", 0, records.batches)
 	})
 }
+
+func TestMissingSettingsOfGroupsAreNamed(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		old.topic("t", 1)[0].write(6)
+		old.topic(metadata.OffsetsTopic, 1)[0].commit(0, "g", "t", &group.Offset{Offset: 4})
+		old.apply(metadata.SetConfigs{
+			Resource: metadata.Resource{Type: metadata.ResourceGroup, Name: "g"},
+			Set:      map[string]string{"share.isolation.level": "read_committed"},
+		})
+		old.backUp()
+		r.start(topicT)
+		wantNote(t, r.settle(private.RestoreDone).Notes, "share.isolation.level=read_committed")
+	})
+}
