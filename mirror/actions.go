@@ -221,6 +221,7 @@ func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.Cuto
 		mt.State, mt.DeadlineMillis = metadata.MirrorStopping, deadline.UnixMilli()
 		mt.Freeze, mt.Deletions, mt.ApplyDeletions = mt.Freeze || freeze, deletions, false
 	})
+	t.noteGuards(&a, topics)
 	if deletions == metadata.DeleteNothing {
 		t.noteKeptSettings(&a, topics)
 	}

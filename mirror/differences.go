@@ -175,6 +175,7 @@ func (d *differ) addTopicCopy(s *SourceTopic, deleted *metadata.MirrorTopic) err
 	chosen, local := d.Replaced[s.Name], d.View.Layers()
 	local.Topic = firstSettings(chosen.Settings)
 	want, skipped := wantedSettings(s.Settings, d.Settings, local)
+	skipped = append(skipped, dropConflicts(want, local)...)
 	maps.Copy(local.Topic, want)
 	topic := controller.NewTopic{
 		Name: s.Name, ReplicationFactor: cmp.Or(chosen.Replicas, controller.Default),

@@ -104,6 +104,7 @@ func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorT
 	}
 	want, skipped := wantedSettings(source, p.Settings, local)
 	plan := settingsPlan{after: local, declined: decline(want, source, local, mt.Adopted.Declined, a)}
+	skipped = append(skipped, dropConflicts(want, local)...)
 	plan.after.Topic, plan.pending = dueSettings(want, local, mt.Pending, p.Now, p.Delay)
 	plan.skipped = append(skipped, declinedReasons(plan.declined, plan.after)...)
 	return plan
@@ -167,8 +168,12 @@ func wantedSettings(source map[string]SourceSetting, mirror Settings, local conf
 		}
 		want[name] = storedAs(setterOf(s), value)
 	}
-	skipped = append(skipped, liftIneffectiveLimits(want, source, local)...)
-	return want, append(skipped, dropConflicts(want, local)...)
+	if compacts(want[cleanupPolicy]) && local.TopicHas("remote.storage.enable", "true") {
+		skipped = append(skipped, fmt.Sprintf("%s=%s is not copied: the topic is tiered here, so it cannot be "+
+			"compacted", cleanupPolicy, source[cleanupPolicy].Value))
+		delete(want, cleanupPolicy)
+	}
+	return want, append(skipped, liftIneffectiveLimits(want, source, local)...)
 }
 
 // liftIneffectiveLimits sets the retention in want to unlimited if the source's cleanup policy
@@ -193,6 +198,8 @@ func liftIneffectiveLimits(want map[string]string, source map[string]SourceSetti
 	}
 	return skipped
 }
+
+func compacts(policy string) bool { return slices.Contains(policies(policy), "compact") }
 
 func hasRetention(policy string) bool { return slices.Contains(policies(policy), "delete") }
 
@@ -242,7 +249,8 @@ func localValue(name, value string) (string, error) {
 }
 
 // dropConflicts removes from want the values that are valid on their own but conflict with the
-// topic's other settings.
+// topic's other settings. A longer retention stays, and so does the policy, which wantedSettings
+// has checked.
 func dropConflicts(want map[string]string, local config.Layers) (skipped []string) {
 	set := map[string]string{}
 	maps.Copy(set, local.Topic)
@@ -254,7 +262,7 @@ func dropConflicts(want map[string]string, local config.Layers) (skipped []strin
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		tried := maps.Clone(set)
 		tried[name] = want[name]
-		if _, policy := keepAll[name]; policy {
+		if _, keeps := keepAll[name]; name == cleanupPolicy || keeps && !deletesMore(name, want[name], local) {
 			set = tried
 		} else if err := config.CheckTopic(local, tried); err != nil {
 			skipped = append(skipped,
@@ -341,7 +349,7 @@ func deletesMore(name, value string, local config.Layers) bool {
 	option, _ := config.Lookup(config.ScopeTopic, name)
 	value, _ = option.Canonical(value) // localValue has validated the value
 	if name == cleanupPolicy {
-		return slices.Contains(policies(value), "compact") && !slices.Equal(policies(value), policies(have.Value))
+		return compacts(value) && !slices.Equal(policies(value), policies(have.Value))
 	}
 	return retentionLimit(value) < retentionLimit(have.Value)
 }

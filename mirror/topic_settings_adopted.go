@@ -14,6 +14,9 @@ import (
 // changed at the standby. So the adoption declines two kinds of the source's values. One that no
 // user has changed there stays declined for as long as the source has it. A retention that is
 // shorter than the local one stays declined until the source lowers it further.
+//
+// A cleanup policy that ends the local compaction is taken, and yet listed among the declined
+// values. That tells the cut-over that the source may have records which are gone here.
 
 // adoption is what the source says about the end of its copy of a topic that is being adopted. The
 // zero value says nothing.
@@ -60,6 +63,8 @@ func (a *adoption) declines(name, wanted string, source SourceSetting, local con
 		return false
 	case config.Setter(source.As) == config.Guard:
 		return true
+	case want.As == config.Guard: // the local retention would delete what the source's policy keeps
+		return false
 	case !a.FailedOver || local.TopicHas(name, wanted) && chosen == want.As.Chosen():
 		return false
 	case a.restored && (source.Own || chosen):
@@ -88,6 +93,7 @@ func keepsMore(name, value, other string) bool {
 func decline(want map[string]string, source map[string]SourceSetting, local config.Layers,
 	before []metadata.PendingSetting, a *adoption,
 ) (declined []metadata.PendingSetting) {
+	policy, _ := local.TopicValue(cleanupPolicy)
 	for _, name := range slices.Sorted(maps.Keys(source)) { // cleanup.policy sorts before retention.*
 		value, wanted := want[name]
 		then, was := findSetting(before, name)
@@ -103,6 +109,10 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 			(isNew || was && canonicalLimit(name, value) >= canonicalLimit(name, then.Value)):
 			value = storedAs(config.ByUser, value)
 		case !wakes && (value == then.Value || isNew && a.declines(name, value, source[name], local)):
+		case name == cleanupPolicy && !compacts(value) &&
+			(was && !compacts(then.Value) || a != nil && compacts(policy.Value)):
+			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
+			continue
 		default:
 			continue
 		}
@@ -123,6 +133,8 @@ func declinedReasons(declined []metadata.PendingSetting, local config.Layers) (r
 		why := "the topic keeps the longer retention that it had here"
 		if value.As != config.ByUser {
 			why = "no user has changed it at the source, so the topic keeps " + s.Name + "=" + have.Text
+		} else if local.Topic[s.Name] == storedAs(config.Inherited, keepAll[s.Name]) {
+			why = "it could delete records that this site has kept so far, so the topic has no such limit"
 		}
 		if !local.TopicHas(s.Name, s.Value) {
 			reasons = append(reasons, fmt.Sprintf("%s=%s is not copied: %s", s.Name, value.Value, why))

@@ -104,3 +104,22 @@ func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 		}
 	}
 }
+
+// noteGuards names the values that outlast a cut-over although they are there only to keep records.
+func (t Target) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
+	for _, mt := range topics {
+		settings := storedSettings(t.Image, mt.Name)
+		for _, name := range slices.Sorted(maps.Keys(keepAll)) {
+			own := config.ParseStored(settings[name])
+			_, pending := findSetting(mt.Pending, name)
+			theirs, declined := findSetting(mt.Adopted.Declined, name)
+			lifted := declined && isRetentionLimit(name, theirs.Value) &&
+				settings[name] == storedAs(config.Inherited, keepAll[name])
+			if (own.As == config.Guard || lifted) && !pending && t.settings.copiesSetting(name) {
+				a.note(mt.Name, "topic %s keeps %s=%s, which no user has chosen: a mirror has set it to keep records; "+
+					"to change it, run `kctl topic alter %[1]s -c %[2]s=VALUE` after the cut-over",
+					mt.Name, name, own.Value)
+			}
+		}
+	}
+}

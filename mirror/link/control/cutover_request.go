@@ -41,7 +41,13 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		target, deletions = t, t.Deletions(progress, seen.polled)
 		stored, unconfirmed := t.CheckDeletions(q.Deletions, deletions)
 		a, err := t.Cutover(deadline, q.Freeze, stored)
-		a.Answer.Notes = slices.Concat(a.Answer.Notes, t.StartNotes(progress),
+		shortfalls, keepsLess := t.Shortfalls(q.Deletions, progress)
+		if q.DryRun {
+			unconfirmed = cmp.Or(unconfirmed, keepsLess)
+		} else {
+			err = cmp.Or(err, keepsLess) // kctl's question about the deletions does not cover it
+		}
+		a.Answer.Notes = slices.Concat(a.Answer.Notes, shortfalls, t.StartNotes(progress),
 			originsNotes(t.Image, sourceListing{}, stored == metadata.DeleteNothing))
 		switch {
 		case err != nil:

@@ -1,0 +1,100 @@
+package mirror
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// An adopted topic keeps its own settings, and those may be the very mistake from which the standby
+// has saved the records. Equal end offsets do not show that. So a cut-over names each topic that
+// keeps less than its source, and needs the user's consent if that may have cost records already.
+
+// Shortfalls names the adopted topics that keep fewer records than the source. The error says that
+// the user's choice does not cover that.
+func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
+) (notes []private.MirrorNote, _ error) {
+	var unconfirmed []string
+	for _, mt := range t.topicsNotEnded() {
+		if t.isDeletedLocally(mt) {
+			continue
+		}
+		local := t.layersOf(mt)
+		policy, _ := local.TopicValue(cleanupPolicy)
+		theirs, noted := findSetting(mt.Adopted.Declined, cleanupPolicy)
+		compacted := noted && !compacts(theirs.Value)
+		var text string
+		var loses bool
+		switch kept, flags := stricterSettings(mt.Adopted.Declined, local); {
+		case len(kept) > 0:
+			text = fmt.Sprintf("topic %s keeps %s, and so deletes records that the source keeps; to keep them, run "+
+				"`kctl topic alter %[1]s %[3]s` here before the cut-over",
+				mt.Name, strings.Join(kept, " and "), strings.Join(flags, " "))
+			if compacted {
+				text += "; compaction here may have removed some already"
+			}
+			loses = compacted || hasRetention(policy.Value) && t.hasExpiredMore(mt, progress)
+		case compacted:
+			text = fmt.Sprintf("compaction here may have removed records of topic %s that the source still has; if "+
+				"`kctl mirror verify %s --topics %[1]s` finds such records, save those that only this site has, "+
+				"and run `kctl topic delete %[1]s` here before the cut-over, so that it is copied anew",
+				mt.Name, t.Mirror.Name)
+			loses = choice != private.DeleteNothing // no setting ends this doubt, and one choice excludes the other
+		default:
+			continue
+		}
+		notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: text})
+		if loses && choice != private.DeleteAll {
+			unconfirmed = append(unconfirmed, text)
+		}
+	}
+	if len(unconfirmed) == 0 {
+		return notes, nil
+	}
+	return notes, refused("%s; --dry-run lists all such topics, and --yes without --keep-records takes them as "+
+		"they are", unconfirmed[0])
+}
+
+// layersOf returns the settings that apply to a local topic.
+func (t Target) layersOf(mt *metadata.MirrorTopic) (local config.Layers) {
+	if t.Defaults != nil {
+		local = *t.Defaults
+	}
+	local.Topic = storedSettings(t.Image, mt.Name)
+	return local
+}
+
+// stricterSettings returns the local settings that delete what the declined ones keep, and the
+// flags of `kctl topic alter` that set the declined ones.
+func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (kept, flags []string) {
+	policy, _ := local.TopicValue(cleanupPolicy)
+	for _, s := range declined { // cleanup.policy sorts before retention.*
+		have, _ := local.TopicValue(s.Name)
+		value, stricter := config.ParseStored(s.Value).Value, false
+		switch s.Name {
+		case cleanupPolicy:
+			stricter = compacts(have.Value) && !compacts(value) || hasRetention(have.Value) && !hasRetention(value)
+		case retentionMs, retentionBytes:
+			stricter = (hasRetention(policy.Value) || len(kept) > 0) && keepsMore(s.Name, value, have.Value)
+		}
+		if stricter {
+			kept, flags = append(kept, s.Name+"="+have.Value), append(flags, "-c "+s.Name+"="+value)
+		}
+	}
+	return kept, flags
+}
+
+// hasExpiredMore reports whether the local retention has deleted offsets that the source still has.
+func (t Target) hasExpiredMore(mt *metadata.MirrorTopic, progress Progresses) bool {
+	local, exists := t.Image.TopicByID(mt.ID)
+	for i := 0; exists && i < len(local.Partitions); i++ {
+		p := progress[PartitionName{mt.Name, int32(i)}]
+		if p.Known && p.Verified && p.Epoch != 0 && p.Start > p.SourceStart && p.Lacking == 0 {
+			return true
+		}
+	}
+	return false
+}

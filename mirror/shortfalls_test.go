@@ -1,0 +1,91 @@
+package mirror
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// returned returns a main site that has adopted the topic a. Its change mistake was pending at the
+// failover. Then the standby got the change late, and the main site the change corrected.
+func returned(t *testing.T, first, mistake, late, corrected string) *controlled {
+	main, standby := twoSites(t, first)
+	standby.copyFrom(main, "")
+	main.alter(mistake)
+	standby.read(main)
+	standby.poll()
+	standby.end(false)
+	standby.alter(late)
+	main.alter(corrected)
+	main.copyFrom(standby, "")
+	return main
+}
+
+func (c *controlled) wantShortfalls(start int64, refuses bool, want ...string) {
+	c.t.Helper()
+	c.poll()
+	progress := Progresses{a0: {Known: true, Verified: true, Epoch: 1, Start: start}}
+	for _, choice := range []private.DeletionsChoice{private.DeleteUnlessEmpty, private.DeleteAll} {
+		notes, err := c.target().Shortfalls(choice, progress)
+		wantNotes(c.t, notes, want...)
+		if (err != nil) != (refuses && choice != private.DeleteAll) {
+			c.t.Errorf("with the choice %q: %v", choice, err)
+		}
+	}
+}
+
+func TestReturnThatKeepsLessNeedsConsent(t *testing.T) {
+	const compact, plain, doubt = "cleanup.policy=compact", "cleanup.policy=delete", "compaction here may have removed"
+	returned(t, plain, "", "", "").wantShortfalls(3, false)
+	returned(t, compact, "retention.ms=5", "", "").wantShortfalls(3, false)
+	returned(t, "", compact, plain, "").wantShortfalls(0, true, doubt)
+
+	for _, corrected := range []string{"", plain} {
+		main := returned(t, "", compact, "", corrected)
+		main.wantShortfalls(0, true, "-c retention.ms=-1` here before the cut-over; "+doubt)
+		main.alter(plain + " retention.ms=-1")
+		main.wantShortfalls(0, true, doubt)
+	}
+	returned(t, plain+" retention.ms=-1", compact, "", plain).wantShortfalls(0, true, doubt)
+
+	for mistake, advice := range map[string]string{
+		"retention.ms=5": "retention.ms=604800000", "retention.bytes=1": "retention.bytes=-1",
+	} {
+		main := returned(t, "", mistake, "", "")
+		main.wantShortfalls(0, false, "keeps "+mistake)
+		main.wantShortfalls(3, true, "`kctl topic alter a -c "+advice+"`")
+		main.alter(advice)
+		main.wantShortfalls(0, false)
+	}
+}
+
+func TestCutoverNamesTheGuardsThatStay(t *testing.T) {
+	const compact, plain = "cleanup.policy=compact", "cleanup.policy=delete"
+	for _, c := range []*controlled{returned(t, "", compact, plain, ""), returned(t, compact, "", plain, "")} {
+		wantNotes(t, c.do(c.target().Cutover(c.now, false, 0)).Notes, "keeps retention.ms=-1, which no user has chosen")
+	}
+}
+
+func TestReturnMakesNoForbiddenCombination(t *testing.T) {
+	const tiered = "local.retention.ms=50 remote.storage.enable=true"
+	for late, want := range map[string]string{"cleanup.policy=compact": "-1", "retention.ms=5": "100"} {
+		main := returned(t, "retention.ms=100", "", late, tiered)
+		main.end(true)
+		main.wantSettings("a", "cleanup.policy=", "retention.ms="+want)
+	}
+}
+
+func TestOnlyTheRetentionThatConflictsIsSkipped(t *testing.T) {
+	local := config.Layers{
+		Static: map[string]string{"karst.store": "file:///store"},
+		Topic:  map[string]string{"remote.storage.enable": "true", "local.retention.ms": "50"},
+	}
+	for value, conflicts := range map[string]bool{"49": true, "50": false} {
+		want := map[string]string{retentionMs: value, "segment.ms": "7"}
+		skipped := dropConflicts(want, local)
+		if _, copied := want[retentionMs]; copied == conflicts || want["segment.ms"] != "7" {
+			t.Errorf("retention.ms=%s: the copy gets %v, and skips %q", value, want, skipped)
+		}
+	}
+}
