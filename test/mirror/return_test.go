@@ -211,6 +211,7 @@ func TestTopicsAreNotCopiedBackToWhereTheyCameFrom(t *testing.T) {
 	t.Parallel()
 	east, west := startSite(t, 1, karsttest.Topic("e", 1)), startSite(t, 1, karsttest.Topic("w", 1))
 	west.create("east", east)
+	west.awaitEnd("east", "e", 0, 0)
 	if plan := east.create("west", west); len(plan.Topics) != 1 || !mentions(plan.Skipped, "still copying them") {
 		t.Fatalf("the plan: %+v", plan)
 	}
