@@ -49,6 +49,7 @@ func TestAMajorityStartsWithoutItsSeed(t *testing.T) {
 	c.AwaitHealth()
 
 	c.MustKctl("cluster", "decommission", "1", "--yes")
+	testkit.Eventually(t, "the removed broker has ended", func() bool { return !seed.Running() })
 	awaitVoters()
 	c.AwaitHealth()
 	four.Move()
