@@ -101,7 +101,8 @@ func (p *accessPlanner) planOrigins(k ruleKind) {
 		recorded.add(r.Record)
 		followsHere := r.Running || recordIsCurrent && p.made.has[r.Record]
 		newerThanBackup := p.source.Origins.Restored && !hasKey(p.here, r.Record)
-		if adopting && !newerThanBackup || followsHere && p.scope.KeepsOrigins {
+		revokedHere := p.scope.Adopted && p.made.has[r.Record] && !hasKey(p.here, r.Record)
+		if adopting && !newerThanBackup || (followsHere || revokedHere) && p.scope.KeepsOrigins {
 			cameFromHere.add(r.Record)
 		}
 	}

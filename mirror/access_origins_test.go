@@ -418,3 +418,19 @@ func TestARuleThatAReturnHasCopiedStillFollowsItsSite(t *testing.T) {
 		}
 	}
 }
+
+func TestARuleThatIsRevokedAtItsSiteDuringTheReturnStaysRevoked(t *testing.T) {
+	main, standby := newAccessSites(t)
+	rule := mayRead("a", "t")
+	main.grant(rule)
+	standby.createMirror(false)
+	standby.poll()
+	standby.endMirror()
+	main.createMirror(true)
+	main.poll()
+	main.revoke(rule)
+	for range 2 {
+		wantSentences(t, main.poll().Skipped, "is not copied back")
+		main.want()
+	}
+}
