@@ -81,7 +81,7 @@ func TestATombstoneFindsItsKey(t *testing.T) {
 		fmt.Fprintf(&asKcat, "%d:%s:v\n", crc32.ChecksumIEEE([]byte(key))%6, key)
 	}
 	filled, value := ` --parse %p:%k:%v\n --file `+w.file(asKcat.String()), " --file "+w.file("v")
-	w.says("produce java"+filled, 0, "!warning")
+	w.says("produce java"+filled, 0, "warning.*only with --keep-partitions", "!(?s)warning.*warning")
 	w.says("produce java -k u1 --tombstone", 0, "1 record", "!warning")
 	w.says("produce t --keep-partitions"+filled, 0, "!warning")
 	testkit.Eventually(t, "a look that is in time", func() bool {
