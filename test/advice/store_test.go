@@ -101,6 +101,7 @@ func TestBackupsAreMadeAndRestored(t *testing.T) {
 	s.await("backup create", "complete")
 	s.kctl("backup restore --topic t --as sealed")
 	s.awaitRecords("sealed", "a b c")
+	s.FollowAdvice("retention-raised")
 	s.awaitSound()
 }
 
@@ -199,5 +200,6 @@ func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
 	s.kctl("backup restore --topic t --as copy")
 	s.awaitRecords("copy", "c d")
 	s.awaitRecords("old", "e")
+	s.FollowAdvice("retention-raised")
 	s.awaitSound()
 }
