@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -33,10 +35,17 @@ func TestMirrorCutoverNamesWhatWasNeverCopied(t *testing.T) {
 	m.create("")
 	m.source.fill("t", "value", 1)
 	m.awaitEnd("t", 1)
-	m.says("mirror pause old", 0)
-	m.source.fill("t", "value", 4)
-	m.source.says("topic trim t --yes --before-offset 3", 0)
-	m.says("mirror resume old", 0)
-	m.awaitEnd("t", 5)
-	m.says("mirror cutover old --yes", 0, "t lacks 2 offsets, which the source deleted")
+	end, missed := 1, 0
+	m.until("the copy has missed records", func() bool { // a fetch that is under way outlasts a pause
+		m.says("mirror pause old", 0)
+		m.source.fill("t", "value", 4)
+		end += 4
+		m.source.says(fmt.Sprint("topic trim t --yes --before-offset ", end-2), 0)
+		m.says("mirror resume old", 0)
+		m.awaitEnd("t", int64(end))
+		missed = end - strings.Count(m.says("consume t -s start --exit -o jsonl", 0), `"offset":`)
+		t.Logf("%d of %d records are missing", missed, end)
+		return missed > 0
+	})
+	m.says("mirror cutover old --yes", 0, fmt.Sprintf("t lacks %d offsets?, which the source deleted", missed))
 }
