@@ -54,10 +54,13 @@ func (f *Follower) lacking() int64 { return max(0, f.oldest.to-max(f.oldest.from
 
 // OldestUnchecked reports whether the log must be checked again, because it starts above the
 // source's and the last check does not cover a change of its retention.
-func (f *Follower) OldestUnchecked(log LogState) bool {
+func (f *Follower) OldestUnchecked(log LogState) bool { return f.doubtsOldest(log) && f.Verified() }
+
+// doubtsOldest is OldestUnchecked, but also holds while that check is under way.
+func (f *Follower) doubtsOldest(log LogState) bool {
 	o := &f.oldest
 	o.outdated = o.outdated || o.retention != log.Retention
-	return f.Verified() && f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
+	return f.source.start < log.Start && (o.outdated || o.early && o.start < log.Start)
 }
 
 // LacksOldest explains Progress.Lacking to the user of the named mirror.

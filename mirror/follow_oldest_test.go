@@ -19,7 +19,8 @@ func TestDeletionByAnEarlierRetentionIsChecked(t *testing.T) {
 	} {
 		f := &Follower{phase: copying, oldest: oldestRecords{retention: short}}
 		history(f)
-		if !f.OldestUnchecked(log(long, 5)) {
+		f.source.known = true
+		if !f.OldestUnchecked(log(long, 5)) || f.Progress(time.Time{}, log(long, 5)).LagRecords != -1 {
 			t.Errorf("%s: the copy counts as complete", name)
 		}
 		check(f, log(long, 5), log(long, 5))

@@ -93,7 +93,7 @@ type Progress struct {
 	Known                  bool
 	SourceStart, SourceEnd int64
 	AnsweredAt             time.Time
-	LagRecords             int64         // in offsets, so markers and compacted records count
+	LagRecords             int64         // in offsets, with markers and compacted records; -1: unknown
 	Lag                    time.Duration // for how long the source may have had uncopied records; -1 unknown
 	BytesLeft              int64         // an estimate; -1 unknown
 
@@ -155,6 +155,8 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	}
 	if p.Lacking = f.lacking(); p.Lacking > 0 {
 		p.LagRecords, p.Lag = p.LagRecords+p.Lacking, -1
+	} else if f.doubtsOldest(log) {
+		p.LagRecords, p.Lag = -1, -1
 	}
 	return p
 }
@@ -198,6 +200,7 @@ func (m *Meter) Describe(now time.Time, p *Progress) {
 	p.BytesPerSecond = float64(m.current.bytes+m.previous.bytes) / seconds
 	p.RecordsPerSecond = float64(m.current.records+m.previous.records) / seconds
 	switch {
+	case p.LagRecords < 0:
 	case p.Known && p.LagRecords == 0:
 		p.BytesLeft = 0
 	case p.Known && m.total.records > 0:
