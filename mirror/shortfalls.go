@@ -25,7 +25,7 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 		local := t.layersOf(mt)
 		policy, _ := local.TopicValue(cleanupPolicy)
 		theirs, noted := findSetting(mt.Adopted.Declined, cleanupPolicy)
-		compacted := noted && !compacts(theirs.Value)
+		compacted := tellsOfCompaction(theirs) || noted && !compacts(theirs.Value) && compacts(policy.Value)
 		var text string
 		var loses bool
 		switch kept, flags := stricterSettings(mt.Adopted.Declined, local); {

@@ -108,9 +108,14 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 		case isRetentionLimit(name, value) && (wakes || deletesMore(name, value, local)) &&
 			(isNew || was && canonicalLimit(name, value) >= canonicalLimit(name, then.Value)):
 			value = storedAs(config.ByUser, value)
+		case name == cleanupPolicy && was && then.Value == storedAs(config.ByUser, value):
+			value = then.Value
 		case !wakes && (value == then.Value || isNew && a.declines(name, value, source[name], local)):
+			if isNew && name == cleanupPolicy && local.TopicHas(name, value) && setterOf(source[name]) != config.Guard {
+				value = storedAs(config.ByUser, value)
+			}
 		case name == cleanupPolicy && !compacts(value) &&
-			(was && !compacts(then.Value) || a != nil && compacts(policy.Value)):
+			(tellsOfCompaction(then) || a != nil && compacts(policy.Value)):
 			declined = append(declined, metadata.PendingSetting{Name: name, Value: value})
 			continue
 		default:
@@ -125,13 +130,19 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 	return declined
 }
 
+// tellsOfCompaction reports whether a declined cleanup policy says that only this site may have
+// compacted. One that both sites had at the adoption has no mark: only its setter is declined.
+func tellsOfCompaction(policy metadata.PendingSetting) bool {
+	return config.ParseStored(policy.Value).As != config.ByUser && !compacts(policy.Value)
+}
+
 // declinedReasons explains the declined values that differ from the local ones.
 func declinedReasons(declined []metadata.PendingSetting, local config.Layers) (reasons []string) {
 	for _, s := range declined {
 		have, _ := local.TopicValue(s.Name)
 		value := config.ParseStored(s.Value)
 		why := "the topic keeps the longer retention that it had here"
-		if value.As != config.ByUser {
+		if value.As != config.ByUser || s.Name == cleanupPolicy {
 			why = "no user has changed it at the source, so the topic keeps " + s.Name + "=" + have.Text
 		} else if local.Topic[s.Name] == storedAs(config.Inherited, keepAll[s.Name]) {
 			why = "it could delete records that this site has kept so far, so the topic has no such limit"
