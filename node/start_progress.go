@@ -17,7 +17,8 @@ const (
 	// startBytes is enough free space for the metadata log and the checkpoints that a start writes.
 	startBytes = 16 << 20
 
-	fullDiskAdvice = "free 16 MiB: enlarge the volume, or delete other programs' files or directories that end in -delete; " +
+	// FullDiskAdvice says what to do if a start finds no space.
+	FullDiskAdvice = "free 16 MiB: enlarge the volume, or delete other programs' files or directories that end in -delete; " +
 		"do not delete segments or raft/ by hand. Once the broker runs, `kctl topic trim` and `kctl topic delete` free more"
 )
 
@@ -35,7 +36,7 @@ func (n *Node) reportProgress(ctx context.Context) error {
 		}
 		for _, dir := range slices.Concat([]string{n.o.Config.Data}, n.o.Config.LogDirs) {
 			if total, free, err := n.o.FS.Space(dir); err == nil && total > 0 && free < startBytes {
-				n.log.Error("the disk is full and the start needs to write to it; "+fullDiskAdvice, "dir", dir, "free_bytes", free)
+				n.log.Error("the disk is full and the start needs to write to it; "+FullDiskAdvice, "dir", dir, "free_bytes", free)
 				break
 			}
 		}
@@ -46,7 +47,7 @@ func (n *Node) reportProgress(ctx context.Context) error {
 // withAdvice adds the remedy to an error that ended the start.
 func withAdvice(err error) error {
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) {
-		return fmt.Errorf("%w; %s", err, fullDiskAdvice)
+		return fmt.Errorf("%w; %s", err, FullDiskAdvice)
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"syscall"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -54,7 +55,9 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 			return err
 		}
 	}
-	if err := loaded.RecordReading(vfs.OS()); err != nil {
+	if err := loaded.RecordReading(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
+		return &exit.Error{Err: err, Advice: node.FullDiskAdvice}
+	} else if err != nil {
 		return explainStartError(err, loaded)
 	}
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
