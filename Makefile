@@ -22,7 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
-.PHONY: life zones zonespage govulncheck systemdtest kubernetestest
+.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
 
 all: build
 
@@ -132,13 +132,18 @@ powercuts: ## power cuts of a disk in memory, again and again
 kills: build ## kill -9 under load, again and again
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
 
-TIME ?= 10m
-
+REQUIRE ?= full
+TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)
 # The story and the brokers' logs of the last run stay in build/life.
-life: $(if $(KCTL),,build) ## the whole product under faults, for TIME; SEED=n repeats a story, KCTL=path tests that binary
-	@rm -rf build/life && mkdir -p build/life
-	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 0 -v -run TestLife -artifacts -outputdir $(CURDIR)/build/life \
-		./test/life -args -seed=$(or $(SEED),0) -time=$(TIME)
+LIFE = rm -rf build/life && mkdir -p build/life && KCTL=$(abspath $(or $(KCTL),bin/kctl)) \
+	go test -count=1 -timeout 0 -v -artifacts -outputdir $(CURDIR)/build/life ./test/life -seed=$(or $(SEED),0)
+
+# REQUIRE=short requires less; it can also name steps and faults, with commas.
+life: $(if $(KCTL),,build) ## the whole product under faults, for at least TIME; SEED=n repeats a story, KCTL=path tests that binary
+	@$(LIFE) -run TestLife -time=$(TIME) -require='$(REQUIRE)'
+
+wronglife: build ## each binary that is wrong on purpose must be refuted by its life; RUN=Wrong/always picks some
+	@$(LIFE) -run '$(or $(RUN),TestWrong|TestFaults)' -parallel 2 -wrong
 
 # The brokers' logs of the last run stay in build/zones. FLAGS=-brokers=9 runs fewer clusters at once.
 zones: $(if $(KCTL),,build) ## faults in three zones; RUN=Karst/nine/mtu picks cases, KCTL=path tests that binary
@@ -159,7 +164,7 @@ netchaos: build ## cut networks for the duration CHAOS; as root, with nft and ip
 	KCTL=$(CURDIR)/bin/kctl go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
 
 clustertest: build ## clusters of processes under kill -9, SIGSTOP, restarts and moves, in many rounds
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestAllKilled|TestClusterScript' ./test/process -args -rounds=20
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/process -args -rounds=20
 
 GROUPS ?= 200
 MEMBERS ?= 5

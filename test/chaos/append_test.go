@@ -25,7 +25,7 @@ func TestListAppendUnderKills(t *testing.T) {
 	testkit.Slow(t)
 	h, a := underKills(t, 4, func(l *load, i int, seed uint64) worker {
 		return &appender{load: l, id: fmt.Sprint("append-", i), process: i + 1, random: rand.New(rand.NewPCG(seed, uint64(i)))}
-	}, (*assailant).inRounds)
+	})
 	judgeTransactions(t, h, a.kills)
 }
 

@@ -40,7 +40,7 @@ func transactional(t *testing.T, partitions int32, settings ...string) (*proc.Cl
 type worker interface{ run(ctx context.Context) }
 
 // underKills lets four workers run while brokers are killed. It returns what they saw, with what is committed in the end.
-func underKills(t *testing.T, partitions int32, start func(l *load, i int, seed uint64) worker, kill func(*assailant)) (check.History, *assailant) {
+func underKills(t *testing.T, partitions int32, start func(l *load, i int, seed uint64) worker) (check.History, *assailant) {
 	t.Helper()
 	c, l := transactional(t, partitions)
 	ctx, stop := context.WithCancel(t.Context())
@@ -52,7 +52,7 @@ func underKills(t *testing.T, partitions int32, start func(l *load, i int, seed 
 		workers.Go(func() { w.run(ctx) })
 	}
 	a := newAssailant(t, c, l, seed)
-	kill(a)
+	a.inRounds()
 	calm()
 	stop()
 	workers.Wait()
@@ -83,17 +83,6 @@ func (a *assailant) inRounds() {
 		a.kill(a.coordinator)
 		a.kill(a.one)
 		a.kill(a.all)
-	}
-}
-
-// forAWhile kills one broker at random after the other, and all at once each fifth time.
-func (a *assailant) forAWhile() {
-	for end := time.Now().Add(*duration); time.Now().Before(end); {
-		if a.kills%5 == 4 {
-			a.kill(a.all)
-		} else {
-			a.kill(a.one)
-		}
 	}
 }
 

@@ -102,9 +102,10 @@ func (n *nemesis) strike() (string, func()) {
 	}
 }
 
-func chaos(t *testing.T, brokers int) {
+// TestOSChaosOfFive has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
+func TestOSChaosOfFive(t *testing.T) {
 	testkit.NeedsRoot(t)
-	c := networked(t, brokers)
+	c := networked(t, 5)
 	l := newLoad(t, c.Bootstrap(), 6)
 	l.createTopic(3)
 	c.AwaitHealth()
@@ -126,10 +127,6 @@ func chaos(t *testing.T, brokers int) {
 	judge(t, l.history(), faults)
 	compareReplicas(t, c.Brokers)
 }
-
-func TestOSChaosOfThree(t *testing.T) { chaos(t, 3) }
-
-func TestOSChaosOfFive(t *testing.T) { chaos(t, 5) }
 
 // TestOSCutLeaderIsReplaced measures how long writers wait when a leader is cut off from everybody.
 func TestOSCutLeaderIsReplaced(t *testing.T) {

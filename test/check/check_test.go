@@ -78,17 +78,6 @@ func decided(t Txn, s int64) Txn {
 
 func logs(a, b []Entry) map[Partition][]Entry { return map[Partition][]Entry{pa: a, pb: b} }
 
-func amount(v int64) int64 {
-	if v%2 == 0 {
-		return -10
-	}
-	return 10
-}
-
-func bank(h History) []Anomaly {
-	return Bank(h, BankOptions{Amount: amount, Whole: 5 * time.Second})
-}
-
 func set(h History) []Anomaly { return Set(h, SetOptions{}) }
 
 func stage(h History) []Anomaly {
@@ -340,24 +329,6 @@ func TestAnomalies(t *testing.T) {
 			"an acknowledged record of a committed transaction", set, Lost,
 			History{Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
 			History{Txns: []Txn{ended(1, OK, false)}, Writes: []Write{wrote(1, 0, in(1))}, Final: logs(nil, nil)},
-		},
-		{
-			"half a transfer", bank, TotalChanged,
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), nil)},
-			History{Txns: []Txn{ended(1, Unknown, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))}, Final: logs(final(1), final(2))},
-		},
-		{
-			"the other half stays hidden", bank, HalfVisible,
-			History{
-				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
-				Reads:  []Read{saw(1, 0, 1)},
-				Sights: []Sight{told(StableOffset, pb, 0, 1006*time.Second)}, Final: logs(final(1), final(2)),
-			},
-			History{
-				Txns: []Txn{ended(1, OK, true)}, Writes: []Write{wrote(1, 0, in(1)), wrote(2, 0, in(1), to(pb))},
-				Reads:  []Read{saw(1, 0, 1)},
-				Sights: []Sight{told(StableOffset, pb, 0, 1004*time.Second), told(StableOffset, pb, 1, 1006*time.Second)}, Final: logs(final(1), final(2)),
-			},
 		},
 		{
 			"an input has no output", stage, NotProcessed,

@@ -67,8 +67,6 @@ const (
 	Overtaken        Kind = "overtaken"       // records lie before those of a transaction that had ended before; never legal
 	Torn             Kind = "torn"            // only a part of a transaction is in the final logs
 	OpenTransaction  Kind = "open"            // still undecided after the workload has ended
-	HalfVisible      Kind = "half visible"
-	TotalChanged     Kind = "total changed"
 )
 
 // The anomalies of pipelines and of progress.

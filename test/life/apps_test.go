@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"math"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -20,15 +21,17 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
-// These are the topics. The operator leaves the first three as they are.
+// These are the topics. The operator leaves the first three as they are, and is alone in writing
+// the notes, for which one replica in sync is enough.
 const (
 	payments, copies, jobs                 = "payments", "copies", "jobs"
+	notes                                  = "notes"
 	orders, clicks, table, state, webTopic = "orders", "clicks", "table", "state", "web"
 )
 
 const (
 	shareGroup = "workers"
-	pace       = 250 * time.Millisecond // between two writes of an application
+	pace       = 400 * time.Millisecond // between two writes of an application
 )
 
 // app is an application. It works in sessions, each with a new client, and is idle between them.
@@ -62,18 +65,22 @@ func (w *world) newApps() {
 		dice := rand.New(rand.NewPCG(w.seed, uint64(2+len(w.apps))))
 		w.apps = append(w.apps, &app{name: name, topics: topics, idle: idle, session: run, dice: dice})
 	}
+	w.clerk = &app{name: "clerk", dice: rand.New(rand.NewPCG(w.seed, math.MaxUint32))}
 	add("shop", 1, (*session).produce, orders, table, jobs)
 	add("sensors", 1, (*session).produce, clicks)
 	add("nightly", 60, (*session).produce, orders, table)
+	add("loader", 1, (*session).load, orders, clicks, state)
+	add("meter", 1, (*session).measure, jobs)
+	add("pulse", 0.3, (*session).beat)
+	w.pulse = w.apps[len(w.apps)-1]
 	add("bank", 1, (*session).transact, payments, state)
 	add("monthly", 60, (*session).transact, payments, clicks)
-	if w.hasCopier {
-		add("copier", 8, (*session).copy, payments, copies)
-	}
+	add("copier", 8, (*session).copy, payments, copies)
 	add(shareGroup, 10, (*session).work, jobs)
 	add("browser", 5, (*session).post, webTopic)
 	add("classic-steady", 1, (*session).consume, orders, clicks)
-	for i, idle := range []float64{30, 60, 90, 1000} {
+	add("classic-once", 1e6, (*session).consume, jobs)
+	for i, idle := range []float64{20, 40, 60} {
 		protocol := pick(w.dice, "classic", "consumer")
 		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
 	}
@@ -84,7 +91,9 @@ func (w *world) newApps() {
 func (w *world) startApps() {
 	var urls []string
 	for _, b := range w.live.brokers {
-		urls = append(urls, b.HTTP)
+		if b.isSeed() {
+			urls = append(urls, b.HTTP)
+		}
 	}
 	for _, a := range w.apps {
 		if a.stop != nil {
@@ -133,7 +142,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 
 func (s session) run(stopped context.Context) {
 	length := seconds(s.dice, 10, 40)
-	if s.idle >= 30 {
+	if s.idle >= 20 {
 		length = seconds(s.dice, 2, 5)
 	}
 	var end, abort context.CancelFunc
@@ -212,56 +221,122 @@ func (s *session) draw(name string, outcome check.Outcome) *write {
 	return w
 }
 
-// send produces a record and notes its offset. A tombstone has its payload in a header.
-func (s *session) send(cl *kgo.Client, w *write) bool {
+// record gives a tombstone its payload in a header.
+func (w *write) record() *kgo.Record {
 	r := &kgo.Record{Topic: w.Partition.Topic, Partition: w.Partition.Index, Key: []byte(w.key), Timestamp: w.stamp}
 	r.Value = check.Payload(w.Value)
 	if w.tombstone {
 		r.Value, r.Headers = nil, []kgo.RecordHeader{{Key: "payload", Value: r.Value}}
 	}
-	if produce(s.ctx, cl, r) != nil {
-		return false
+	return r
+}
+
+// send produces records at once, and notes their offsets.
+func (s *session) send(cl *kgo.Client, writes ...*write) error {
+	var records []*kgo.Record
+	for _, w := range writes {
+		records = append(records, w.record())
+	}
+	if err := produce(s.ctx, cl, records...); err != nil {
+		return err
 	}
 	s.w.Lock()
 	defer s.w.Unlock()
-	// A broker that has forgotten the producer may store a retry again.
-	w.Offset, w.Idempotent = r.Offset, time.Since(w.stamp) < producersLast
-	return true
+	for i, w := range writes {
+		// A broker that has forgotten the producer may store a retry again.
+		w.Offset, w.Idempotent = records[i].Offset, time.Since(w.stamp) < producersLast
+	}
+	return nil
+}
+
+// store writes some new records to a topic, outside a transaction.
+func (s *session) store(cl *kgo.Client, name string, n int) error {
+	writes := make([]*write, n)
+	for i := range writes {
+		writes[i] = s.draw(name, check.Unknown)
+	}
+	err := s.send(cl, writes...)
+	if err == nil {
+		s.confirm(writes...)
+	}
+	return err
 }
 
 // produce is ProduceSync that gives up with ctx, also on a record that is on its way.
-func produce(ctx context.Context, cl *kgo.Client, r *kgo.Record) error {
-	outcome := make(chan error, 1)
-	cl.Produce(ctx, r, func(_ *kgo.Record, err error) { outcome <- err })
-	select {
-	case err := <-outcome:
-		return err
-	case <-ctx.Done():
-		return ctx.Err()
+func produce(ctx context.Context, cl *kgo.Client, records ...*kgo.Record) error {
+	outcomes := make(chan error, len(records))
+	for _, r := range records {
+		cl.Produce(ctx, r, func(r *kgo.Record, err error) {
+			if err != nil {
+				err = fmt.Errorf("a write to %s-%d: %w", r.Topic, r.Partition, err)
+			}
+			outcomes <- err
+		})
 	}
+	for left := len(records); left > 0; left-- {
+		select {
+		case err := <-outcomes:
+			if err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return fmt.Errorf("%d writes get no answer", left)
+		}
+	}
+	return nil
 }
 
-func (s *session) confirm(w *write) {
+func (s *session) confirm(writes ...*write) {
 	s.w.Lock()
 	defer s.w.Unlock()
-	w.confirm(time.Now())
-	s.w.tally.add("acknowledged", s.name, 1)
+	for _, w := range writes {
+		w.confirm(time.Now())
+	}
+	s.w.tally.add("acknowledged", s.name, len(writes))
 }
 
-// produce is an idempotent producer. Now and then it is silent until the brokers have forgotten it.
+// produce is an idempotent producer of single records.
 func (s *session) produce() {
 	cl := newClient(s.options())
 	defer cl.Close()
-	for sleep(s.over, pace/time.Duration(len(s.topics))) {
-		w := s.draw(pick(s.dice, s.topics...), check.Unknown)
-		if !s.send(cl, w) {
-			return
-		}
-		s.confirm(w)
-		if s.name == "sensors" && s.dice.IntN(200) == 0 && sleep(s.over, producersLast+5*time.Second) {
-			s.w.period("a producer expires", w.Value)
-		}
+	for sleep(s.over, pace/time.Duration(len(s.topics))) && s.store(cl, pick(s.dice, s.topics...), 1) == nil {
 	}
+}
+
+// load sends bursts that fill several compressed batches, of which some are on their way at once.
+func (s *session) load() {
+	codec := pick(s.dice, kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression())
+	cl := newClient(append(s.options(), kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(4096),
+		kgo.ProducerLinger(20*time.Millisecond)))
+	defer cl.Close()
+	for s.store(cl, pick(s.dice, s.topics...), 200) == nil && sleep(s.over, 15*pace) {
+	}
+}
+
+// measure writes again after the brokers have forgotten its producer.
+func (s *session) measure() {
+	cl := newClient(s.options())
+	defer cl.Close()
+	if s.store(cl, jobs, 8) == nil && sleep(s.over, producersLast+5*time.Second) && s.store(cl, jobs, 8) == nil {
+		s.w.period("a producer expires", s.id)
+	}
+}
+
+// beat writes to each partition of the probe's topic on its own, and notes when that has succeeded.
+func (s *session) beat() {
+	cl := newClient(s.options())
+	defer cl.Close()
+	var lanes []func()
+	for p := range int32(probePartitions) {
+		lanes = append(lanes, func() {
+			for sleep(s.over, 4*pace) && produce(s.ctx, cl, &kgo.Record{Topic: probeTopic, Partition: p}) == nil {
+				s.w.Lock()
+				s.w.beats[p] = time.Now()
+				s.w.Unlock()
+			}
+		})
+	}
+	together(lanes...)
 }
 
 // commit sends the records of a transaction that has begun, and ends it. It reports whether the
@@ -269,7 +344,7 @@ func (s *session) produce() {
 func (s *session) commit(cl *kgo.Client, writes []*write, end func(commit bool) (bool, error)) (ended, committed bool) {
 	wanted := s.dice.IntN(5) > 0
 	for _, w := range writes {
-		wanted = s.send(cl, w) && wanted
+		wanted = s.send(cl, w) == nil && wanted
 	}
 	s.w.Lock()
 	for _, w := range writes {

@@ -2,12 +2,9 @@ package life
 
 import (
 	"fmt"
-	"maps"
 	"os"
 	"regexp"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 )
 
@@ -15,18 +12,27 @@ import (
 type claim string
 
 const (
-	keeps     claim = "1: records, offsets, tables, transactions, schemas and permissions are as acknowledged"
-	truthful  claim = "2: what a command calls done, caught up or good is so"
-	usable    claim = "3: a healthy cluster lets a new client write, read, commit and transact"
-	explained claim = "4: a fault explains each error, critical finding and alert"
-	recovers  claim = "5: the cluster becomes healthy by itself or by its own advice, and does not grow with age"
+	keeps    claim = "1: records, offsets, transactions, schemas, permissions and settings are as acknowledged"
+	truthful claim = "2: what a command calls done, caught up or good is so"
+	usable   claim = "3: a healthy cluster lets a new client write, read, commit and transact"
+	alarms   claim = "4: an alarm names each long fault, none remains after healing, and none tells of a false loss"
+	recovers claim = "5: the cluster becomes healthy by itself or by its own advice, and commands then succeed"
+	bounded  claim = "6: what has expired or was replaced goes, and nothing grows with age"
+	flows    claim = "7: a fault within one zone, or between two, stalls writers only for seconds"
 )
+
+var claims = []claim{keeps, truthful, usable, alarms, recovers, bounded, flows}
+
+type refutation struct {
+	claim claim
+	text  string
+}
 
 // storyLines is how much of the story a failure prints. `go test -artifacts` keeps all of it, with
 // every command's output and the brokers' logs.
 const storyLines = 12
 
-// report tells the story of a life, and what was false in it.
+// report tells the story of a world, and what was false in it.
 type report struct {
 	story    []string
 	reported map[string]bool
@@ -60,66 +66,39 @@ func (w *world) write(text string) {
 
 var figures = regexp.MustCompile(`\d+`)
 
-// refute fails the test, and lets the life go on. Of failures that begin alike but for their
-// figures, it prints the first.
+// refute fails the life, and lets it go on. Of failures that begin alike but for their figures, it
+// keeps the first.
 func (w *world) refute(c claim, where string, wrong ...string) {
 	for _, text := range wrong {
 		w.write("FALSE " + text)
-		kind := fmt.Sprintf("%.70s", figures.ReplaceAllString(text, ""))
-		if w.reported[kind] {
+		kind := fmt.Sprintf("%.60s", figures.ReplaceAllString(text, ""))
+		if w.reported[kind] || w.over() {
 			continue
 		}
 		w.reported[kind] = true
-		w.t.Errorf("seed %d, after %s:\n%s\nFALSE is claim %s\n  %s: %s", w.seed, w.age(),
+		w.refuted = append(w.refuted, refutation{c, where + ": " + text})
+		w.t.Logf("seed %d, after %s:\n%s\nFALSE is claim %s\n  %s: %s", w.seed, w.age(),
 			strings.Join(w.story[max(0, len(w.story)-storyLines):], "\n"), c, where, text)
 	}
 }
 
-// deadEnd refutes a claim without which this life cannot go on.
+// tooLate refutes a claim because something has not happened in time, unless the machine has
+// starved the test meanwhile.
+func (w *world) tooLate(c claim, where string, err error) {
+	if w.starved(time.Now().Add(-patience)) {
+		w.notJudged = fmt.Sprintf("%s: %v", where, err)
+		panic(worldEnds{})
+	}
+	w.refute(c, where, err.Error())
+}
+
+// deadEnd refutes a claim without which this world cannot go on.
 func (w *world) deadEnd(c claim, format string, args ...any) {
 	w.refute(c, "a dead end", fmt.Sprintf(format, args...))
-	w.judgeErrors()
-	w.t.FailNow()
+	w.end()
 }
 
-// tally counts what has occurred in all lives of a run. Applications count too.
-type tally struct {
-	mu     sync.Mutex
-	counts map[string]map[string]int // by heading and name
-	seen   map[string]bool
-}
-
-func (t *tally) add(heading, name string, n int) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.counts[heading] == nil {
-		t.counts[heading] = map[string]int{}
-	}
-	t.counts[heading][name] += n
-}
-
-// period counts an occurrence of a period, unless it has been counted under that key.
-func (w *world) period(name string, key ...any) {
-	id := fmt.Sprint(w.seed, name, key)
-	w.tally.mu.Lock()
-	seen := w.tally.seen[id]
-	w.tally.seen[id] = true
-	w.tally.mu.Unlock()
-	if !seen {
-		w.tally.add("periods", name, 1)
-	}
-}
-
-func (t *tally) String() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var text strings.Builder
-	for _, heading := range slices.Sorted(maps.Keys(t.counts)) {
-		var counts []string
-		for _, name := range slices.Sorted(maps.Keys(t.counts[heading])) {
-			counts = append(counts, fmt.Sprint(name, " ", t.counts[heading][name]))
-		}
-		fmt.Fprintf(&text, "\n%s: %s", heading, strings.Join(counts, ", "))
-	}
-	return text.String()
+func (w *world) end() {
+	w.judgeLogs()
+	panic(worldEnds{})
 }

@@ -13,9 +13,14 @@ import (
 // an id. Its name begins with its kind. The empty value says that it does not exist.
 type fact struct {
 	changes []*change
-	// doubtful says that a lost site has a change which the other one never got. The manual lets
-	// the return keep either value.
-	doubtful bool
+	// rival is a value that only a lost site has. The manual lets that site keep it when it returns,
+	// so it is allowed there until clients use that site again.
+	rival *rival
+}
+
+type rival struct {
+	site   string
+	values []string
 }
 
 // change is a request to set a fact. Without an answer, known stays zero.
@@ -50,7 +55,6 @@ func (l *ledger) ask(name, value string) (confirm func()) {
 		l.Lock()
 		defer l.Unlock()
 		c.known = time.Now()
-		f.doubtful = f.doubtful && (value == "" || !strings.HasPrefix(name, offsetKind))
 	}
 }
 
@@ -87,16 +91,17 @@ func (f *fact) possible(since time.Time) []*change {
 // judgeFacts lists what is wrong with the facts of a site that must have all that was known at
 // since. A copy may cut an offset to the records that it has. expired names the offsets that are
 // gone by their age.
-func (l *ledger) judgeFacts(seen map[string]string, since, now time.Time, isCopy bool) (wrong, expired []string) {
+func (l *ledger) judgeFacts(site string, seen map[string]string, since, now time.Time, isCopy bool) (
+	wrong, expired []string,
+) {
 	for _, name := range slices.Sorted(maps.Keys(l.facts)) {
 		f, value := l.facts[name], seen[name]
-		var values []string
-		for _, c := range f.possible(since) {
-			values = append(values, c.value)
-		}
-		isOffset := strings.HasPrefix(name, offsetKind)
+		values, isOffset := f.values(since), strings.HasPrefix(name, offsetKind)
 		switch {
-		case f.doubtful || slices.Contains(values, value) || isOffset && isCopy && between(value, values):
+		case slices.Contains(values, value) || isOffset && isCopy && between(value, values):
+		// The return may cut a site's own offset to the records that it keeps.
+		case f.rival != nil && f.rival.site == site && (slices.Contains(f.rival.values, value) ||
+			isOffset && slices.Contains(values, "")):
 		case isOffset && value == "" && now.Sub(f.possible(since)[0].sent) > offsetsLast:
 			expired = append(expired, name)
 		default:
@@ -104,6 +109,13 @@ func (l *ledger) judgeFacts(seen map[string]string, since, now time.Time, isCopy
 		}
 	}
 	return wrong, expired
+}
+
+func (f *fact) values(since time.Time) (values []string) {
+	for _, c := range f.possible(since) {
+		values = append(values, c.value)
+	}
+	return values
 }
 
 // between reports whether an offset lies between two of the others. No offset counts as 0.
@@ -118,14 +130,29 @@ func between(offset string, others []string) bool {
 }
 
 // failOverFacts makes what a copy shows the truth, where the lost site has changed a fact since the
-// copy had last caught up.
-func (l *ledger) failOverFacts(seen map[string]string, caughtUp, now time.Time) {
+// copy had last caught up. If the two differ, the lost site's value becomes a rival.
+func (l *ledger) failOverFacts(lost string, seen map[string]string, caughtUp, now time.Time) {
 	for name, f := range l.facts {
 		possible := f.possible(caughtUp)
 		if len(possible) == 1 {
 			continue
 		}
-		f.doubtful = f.doubtful || strings.HasPrefix(name, permissionKind) || seen[name] == ""
+		there := slices.DeleteFunc(f.values(now), func(value string) bool { return value == seen[name] })
 		f.changes = []*change{{value: seen[name], sent: possible[0].sent, known: now}}
+		if len(there) > 0 && (strings.HasPrefix(name, permissionKind) || seen[name] == "") {
+			f.rival = &rival{lost, there}
+		}
+	}
+}
+
+// endRivals follows the clients' move to a site. What it shows, and has been judged, is the truth.
+func (l *ledger) endRivals(site string, seen map[string]string, now time.Time) {
+	for name, f := range l.facts {
+		if f.rival == nil || f.rival.site != site {
+			continue
+		}
+		if f.rival = nil; !slices.Contains(f.values(now), seen[name]) {
+			f.changes = append(f.changes, &change{value: seen[name], sent: f.changes[0].sent, known: now})
+		}
 	}
 }

@@ -1,17 +1,21 @@
 package life
 
 import (
+	"context"
 	"fmt"
 	"io/fs"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 // periodCounters are the metrics that count periods.
 var periodCounters = map[string]string{
-	"karst_storage_cleaner_passes_total":  "compaction",
 	"karst_txn_expired_ids_total":         "a transactional id expires",
 	"karst_archive_uploaded_pieces_total": "an upload",
 	"karst_backup_deleted_objects_total":  "garbage collection deletes an object",
@@ -48,10 +52,19 @@ func (w *world) countPeriods() {
 			continue
 		}
 		sums := w.metrics(b)
-		for metric, name := range periodCounters {
+		increase := func(metric string) int {
 			key := fmt.Sprint(b.PID(), metric)
-			w.tally.add("periods", name, int(max(0, sums[metric]-w.counters[key])))
-			w.counters[key] = max(w.counters[key], sums[metric])
+			before := w.counters[key]
+			w.counters[key] = max(before, sums[metric])
+			return int(w.counters[key] - before)
+		}
+		for metric, name := range periodCounters {
+			w.tally.add(periodsHeading, name, increase(metric))
+		}
+		for _, metric := range lossCounters {
+			if increase(metric) > 0 {
+				w.judgeLoss(b.site, interval{w.counted, time.Now()}, fmt.Sprint(metric, " of ", b))
+			}
 		}
 		walk(b.Data, func(path string, _ int64) {
 			if strings.HasSuffix(path, ".log") {
@@ -61,6 +74,7 @@ func (w *world) countPeriods() {
 			}
 		})
 	}
+	w.counted = time.Now()
 	present := map[string]bool{}
 	for _, o := range w.listStore() {
 		if strings.HasPrefix(o.Name, "points/") {
@@ -98,16 +112,52 @@ func (w *world) noteYouth() {
 	}
 }
 
-// judgeGrowth deletes the topics. Once the periods have passed, little may be left of the life.
+// churn lets many short-lived clients come and go. The same processes must then be as small as
+// before.
+func (w *world) churn() {
+	const clients, allowance = 150, 75
+	w.makeHealthy(w.live)
+	before := map[*broker]map[string]float64{}
+	for _, b := range w.live.brokers {
+		before[b] = w.metrics(b)
+	}
+	for range clients {
+		w.until(usable, func() error {
+			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+				_, err := kadm.NewClient(cl).ListEndOffsets(ctx, probeTopic)
+				return err
+			})
+		})
+	}
+	w.until(bounded, func() error {
+		for b, then := range before {
+			now := w.metrics(b)
+			for _, metric := range []string{"go_goroutines", "process_open_fds"} {
+				if now[metric] == 0 || now[metric] > then[metric]+allowance {
+					return fmt.Errorf("%s of %s has grown from %.0f to %.0f", metric, b, then[metric], now[metric])
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// judgeGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
+// left of the life.
 func (w *world) judgeGrowth() {
-	w.explain(switching)
+	w.stopApps()
+	w.catchUp()
+	if w.mirrored {
+		w.cutOver()
+	}
+	w.settle()
 	w.deleteMirror(w.main, w.standby.name)
 	w.deleteMirror(w.standby, w.main.name)
 	for _, s := range []*site{w.main, w.standby} {
 		w.kctl(s, append([]string{"topic", "delete", "--yes"}, w.topicNames()...)...)
 	}
-	w.attempt(step{"prune", (*world).prune})
-	w.until(recovers, func() error {
+	w.attempt(finaleHeading, step{name: "prune", take: (*world).prune})
+	w.until(bounded, func() error {
 		var stored int64
 		for _, o := range w.listStore() {
 			stored += o.Size
@@ -125,11 +175,10 @@ func (w *world) judgeGrowth() {
 }
 
 // prune deletes the logs that are set aside. Doctor advises that, but warns only of large ones.
-func (w *world) prune() bool {
+func (w *world) prune() {
 	for _, b := range w.brokers() {
 		w.kctl(b.site, "broker", "prune", fmt.Sprint(b.id), "--yes", "--kept")
 	}
-	return true
 }
 
 func (w *world) outgrown(b *broker) error {

@@ -1,63 +1,56 @@
 package life
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 const (
-	probePartitions = 5 // so that each broker can lead one
+	probePartitions = 6 // so that each broker can lead one
 	// selfHealing is how long the operator gives a finding to go by itself.
 	selfHealing = 12 * time.Second
 )
-
-// intended are the findings that tell of what the operator has done on purpose, or of what the
-// applications do. They need no fix.
-var intended = []string{"mirror-deletion-pending", "mirror-missed-records", "group-trouble", "retention-held"}
 
 // settle follows every round of steps: the faults end, the sites become healthy, and the judge
 // looks at the live one.
 func (w *world) settle() {
 	w.endFault()
-	for _, s := range []*site{w.live, w.other} {
-		if !s.lost {
-			w.makeHealthy(s)
-		}
-	}
+	w.makeHealthy(w.live)
 	w.demandUsable()
-	w.judgeLiveSite(keeps)
-	w.judgeLastBackup()
-	w.judgeErrors()
-	w.judgeAlerts()
+	if !w.other.lost {
+		w.makeHealthy(w.other)
+	}
+	w.judgeExpiry(w.judgeLiveSite(keeps))
+	w.judgeSettings()
+	w.judgeLogs()
 	w.countPeriods()
-	w.closeExplanations()
 }
 
-// examine asks for a site's health and for doctor's findings. The error says that something is to
-// do, and open has the findings that say what.
+// examine returns doctor's warnings and critical findings.
 func (w *world) examine(s *site) (open []proc.Finding, err error) {
-	health, doctor := w.run(s, "cluster", "health"), w.run(s, "doctor", "-o", "json")
+	doctor := w.run(s, "doctor", "-o", "json")
 	if doctor.status != 0 && doctor.status != unhealthyStatus || doctor.out == "" {
 		return nil, refusal{doctor}
 	}
 	for _, f := range decode[[]proc.Finding](w, doctor) {
-		if f.Severity == "critical" {
-			w.judgeAlarm(s.name, time.Now(), "the finding "+f.ID+": "+f.Evidence)
+		if f.ID == lossFinding {
+			w.judgeLoss(s, interval{doctor.began, doctor.began}, f.Subject+": "+f.Evidence)
 		}
-		if f.Severity != "info" && !slices.Contains(intended, f.ID) && !slices.Contains(w.borne, f.ID) {
+		if f.Severity != "info" && !isIntended(f) && !slices.Contains(w.borne, f.ID) {
 			open = append(open, f)
 		}
 	}
-	if len(open) > 0 {
-		return open, fmt.Errorf("doctor on %s keeps finding %+v", s.name, open)
-	}
-	return nil, health.err()
+	return open, nil
 }
 
 // awaitBrokers waits until a site says that all its brokers are there and in sync.
@@ -65,32 +58,37 @@ func (w *world) awaitBrokers(s *site) error {
 	return w.run(s, "cluster", "health", "--wait", "--brokers", fmt.Sprint(len(s.brokers)), "--timeout", "10s").err()
 }
 
-// makeHealthy waits for a site, and runs the fixes of the findings that stay.
+// makeHealthy waits until a site calls itself healthy and doctor has nothing to do. It runs the
+// fixes of the findings that stay.
 func (w *world) makeHealthy(s *site) {
 	since, followed := map[string]time.Time{}, map[string]int{}
-	w.until(recovers, func() error {
-		waited := w.awaitBrokers(s)
+	attempt := func() (unhealthy, remaining error) {
+		unhealthy = w.awaitBrokers(s)
 		open, err := w.examine(s)
 		for _, f := range open {
 			id := f.ID + f.Subject
 			if since[id].IsZero() {
 				since[id] = time.Now()
 			}
-			if f.ID != "mirror-failed" && time.Since(since[id]) < selfHealing {
+			if f.ID != "mirror-failed" && f.ID != lossFinding && time.Since(since[id]) < selfHealing {
 				continue
 			}
 			delete(since, id)
 			if followed[id]++; followed[id] > 3 {
-				w.refute(recovers, s.name, fmt.Sprintf("a finding outlasts its fix: %+v", f))
+				w.tooLate(alarms, s.name, fmt.Errorf("a finding outlasts its fix: %+v", f))
 				w.borne = append(w.borne, f.ID)
 				continue
 			}
 			w.follow(s, f)
 		}
-		if err == nil {
-			return waited
-		}
-		return err
+		return unhealthy, cmp.Or(err, unless(len(open) == 0, "doctor on %s keeps finding %+v", s.name, open))
+	}
+	w.until(alarms, func() (remaining error) {
+		w.until(recovers, func() (unhealthy error) {
+			unhealthy, remaining = attempt()
+			return unhealthy
+		})
+		return remaining
 	})
 }
 
@@ -110,15 +108,45 @@ func (w *world) follow(s *site, f proc.Finding) {
 
 // demandUsable holds a live site that has just called itself healthy to claim 3.
 func (w *world) demandUsable() {
-	var err error
-	for range 2 { // a busy machine may have held the first client up
-		if err = w.probe(w.live); err == nil {
-			w.tally.add("judged", "probes", 1)
-			return
-		}
+	err := w.probe(w.live)
+	if err != nil { // a leader that returned just then may have ended the first transaction
+		w.write(fmt.Sprint("the first probe fails: ", err))
+		err = w.probe(w.live)
 	}
-	if _, unhealthy := w.examine(w.live); unhealthy == nil {
-		w.deadEnd(usable, "%s is healthy, and doctor has nothing to do, but %v", w.live.name, err)
+	if err != nil {
+		w.tooLate(usable, w.live.name, fmt.Errorf("it calls itself healthy, but a new client fails: %w", err))
+	}
+	w.tally.add("judged", "probes", 1)
+}
+
+// judgeExpiry demands that records go which were expired or replaced long before a view.
+func (w *world) judgeExpiry(v view) {
+	then, first := time.Now().Add(-patience/2), true
+	w.until(bounded, func() (err error) {
+		if !first {
+			w.pass(time.Second)
+			v, err = w.look(w.live)
+		}
+		first = false
+		w.Lock()
+		defer w.Unlock()
+		for name, logs := range v.logs {
+			err = cmp.Or(err, w.topics[name].overdue(logs, then))
+		}
+		return err
+	})
+}
+
+func (w *world) judgeSettings() {
+	for _, name := range w.topicNames() {
+		var own map[string]string
+		w.until(usable, func() error {
+			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+				own, err = readSettings(ctx, cl, name)
+				return err
+			})
+		})
+		w.refute(keeps, w.live.name, w.topics[name].judgeSettings(own, atMain(w))...)
 	}
 }
 
@@ -146,7 +174,7 @@ func (w *world) judgeView(c claim, where string, v view, since time.Time, isCopy
 	if v.facts == nil {
 		return
 	}
-	wrong, expired := w.judgeFacts(v.facts, since, time.Now(), isCopy)
+	wrong, expired := w.judgeFacts(v.site, v.facts, since, time.Now(), isCopy)
 	w.refute(c, where, wrong...)
 	for _, name := range expired {
 		w.period("an offset expires", name, w.facts[name].possible(since)[0].sent)
@@ -186,8 +214,13 @@ func (w *world) judgeLiveView(c claim, v view, since time.Time) {
 			}
 		}
 		for _, sent := range t.writes {
-			if sent.tombstone && sent.Outcome == check.OK && !sent.goneAt.IsZero() {
+			if sent.Outcome != check.OK || sent.goneAt.IsZero() || !t.policy().compact || sent.expired {
+				continue
+			}
+			if sent.tombstone {
 				w.period("a tombstone goes", sent.Value)
+			} else {
+				w.period("compaction", sent.Value)
 			}
 		}
 	}
@@ -199,7 +232,7 @@ func (w *world) judgeLiveView(c claim, v view, since time.Time) {
 // that no transaction stays open.
 func (w *world) drain() {
 	w.tell("the producers stop")
-	w.stopApps("shop", "sensors", "nightly", "bank", "monthly", "browser")
+	w.stopApps("shop", "sensors", "nightly", "loader", "meter", "bank", "monthly", "browser")
 	w.until(keeps, func() error {
 		v, _ := w.see(w.live)
 		w.Lock()
@@ -216,7 +249,7 @@ func (w *world) drain() {
 				}
 			}
 		}
-		wrong := w.judgeCopier(v.logs[payments], v.logs[copies], w.hasCopier)
+		wrong := w.judgeCopier(v.logs[payments], v.logs[copies], true)
 		return unless(len(wrong) == 0, "the copier does not finish: %.500s", strings.Join(wrong, "; "))
 	})
 	w.stopApps()

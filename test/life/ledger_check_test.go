@@ -68,6 +68,59 @@ func TestRecordsGoOnlyByTheirPolicy(t *testing.T) {
 	}
 }
 
+func TestWriteWithoutAnAnswerExcusesNoMissingKey(t *testing.T) {
+	topic := written(policy{compact: true}, "a", "a")
+	topic.writes[2].Outcome = check.Unknown
+	wantWrong(t, "the first value", topic.judge(holding(topic, 0, 2, 0), at(60), at(60)), "")
+	wantWrong(t, "the second value", topic.judge(holding(topic, 0, 2, 1), at(60), at(60)), "")
+	wantWrong(t, "no value", topic.judge(holding(topic, 0, 2), at(60), at(60)), "lost")
+}
+
+func TestLiftedPolicyExcusesOnlyWhatItCouldRemove(t *testing.T) {
+	for _, p := range []policy{{retention: time.Second}, {compact: true}} {
+		topic := written(p, "a", "a", "a", "a")
+		topic.policies = append(topic.policies, reign{})
+		topic.noteCopy(at(1).Add(500 * time.Millisecond))
+		wantWrong(t, "the first is gone", topic.judge(holding(topic, 1, 4, 1, 2, 3), at(60), at(60)), "")
+		wantWrong(t, "later ones are gone", topic.judge(holding(topic, 3, 4, 3), at(60), at(60)), "lost")
+	}
+}
+
+func TestPermissionMayDifferOnlyAtTheLostSiteUntilItsReturn(t *testing.T) {
+	const name = permissionKind + "t"
+	judge := func(l *ledger, site string) []string {
+		wrong, _ := l.judgeFacts(site, map[string]string{name: granted}, at(9), at(9), false)
+		return wrong
+	}
+	grantedLate := func(copied string) *ledger {
+		l := &ledger{facts: map[string]*fact{name: {changes: []*change{{granted, at(2), at(2)}}}}}
+		l.failOverFacts(mainSite, map[string]string{name: copied}, at(1), at(3))
+		l.facts[name].changes = append(l.facts[name].changes, &change{"", at(4), at(4)})
+		return l
+	}
+	wantWrong(t, "copied, revoked and back", judge(grantedLate(granted), mainSite), "not one of")
+	l := grantedLate("")
+	wantWrong(t, "never copied, at its site", judge(l, mainSite), "")
+	wantWrong(t, "never copied, at the other", judge(l, standbySite), "not one of")
+	l.endRivals(mainSite, nil, at(5))
+	wantWrong(t, "after the return", judge(l, mainSite), "not one of")
+}
+
+func TestPlanMissesWhatHasNotOccurred(t *testing.T) {
+	p, err := newPlan("trim,kill all,kill,compaction")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.tally.add(stepsHeading, "trim", 1)
+	p.leaveOut("without root", "kill all")
+	if got, want := p.missing().String(), "\nfaults during steps: kill\nperiods: compaction"; got != want {
+		t.Errorf("missing is %q, want %q", got, want)
+	}
+	if _, err := newPlan("trim,kil"); err == nil {
+		t.Error("a plan takes an unknown name")
+	}
+}
+
 func TestFailoverGivesUpOnlyWhatWasNotCaughtUp(t *testing.T) {
 	topic := written(policy{}, "a", "b", "c")
 	topic.mayStart[0], topic.mustStart[0] = 2, 2 // a trim that the copy has not followed
@@ -97,7 +150,7 @@ func TestFactsMayLagOnlyBehindTheirTime(t *testing.T) {
 		{"13", 5, 5, "not one of"},
 		{"", 5, 5, "not one of"},
 	} {
-		wrong, _ := l.judgeFacts(map[string]string{name: c.seen}, at(c.since), at(c.now), false)
+		wrong, _ := l.judgeFacts(mainSite, map[string]string{name: c.seen}, at(c.since), at(c.now), false)
 		wantWrong(t, "offset "+c.seen, wrong, c.want)
 	}
 }

@@ -27,28 +27,57 @@ type policy struct {
 	compact   bool
 }
 
+// reign is a policy with the time at which every site is known to have left it.
+type reign struct {
+	policy
+	end time.Time // zero while it may be in force
+}
+
 // topic is one incarnation of a topic.
 type topic struct {
 	name       string
 	partitions int32
-	// policies may be in force at some site, because a copy follows late. The last is the newest.
-	policies []policy
+	policies   []reign           // the last is the newest
+	settings   map[string]string // that the operator has given it
 	// mayStart and mustStart are, by partition, the offsets below which records may be gone and
 	// must be gone because the operator has trimmed them.
 	mayStart, mustStart map[int32]int64
+	trimmed             bool
 	moved               bool // its clients have changed sites, so it can have a mirror's gaps
-	writes              map[int64]*write
-	reads               []check.Read // of groups, since the last change of sites
+	// forked and reborn say that a failover, or a new topic id, has come since a copy was last equal.
+	forked, reborn bool
+	writes         map[int64]*write
+	reads          []check.Read // of groups, since the last change of sites
 }
 
 func newTopic(name string, partitions int32, p policy) *topic {
 	return &topic{
-		name: name, partitions: partitions, policies: []policy{p},
+		name: name, partitions: partitions, policies: []reign{{policy: p}}, settings: map[string]string{},
 		mayStart: map[int32]int64{}, mustStart: map[int32]int64{}, writes: map[int64]*write{},
 	}
 }
 
-func (t *topic) policy() policy { return t.policies[len(t.policies)-1] }
+func (t *topic) policy() policy { return t.policies[len(t.policies)-1].policy }
+
+func (t *topic) hasCompacted() bool {
+	return slices.ContainsFunc(t.policies, func(r reign) bool { return r.compact })
+}
+
+// noteCopy notes that both sites have the topic with its newest policy.
+func (t *topic) noteCopy(now time.Time) {
+	t.forked, t.reborn = false, false
+	for i := range len(t.policies) - 1 {
+		if t.policies[i].end.IsZero() {
+			t.policies[i].end = now
+		}
+	}
+}
+
+// mayContradictCopy reports whether the manual has a reason why a mirror of the topic can fail.
+func (t *topic) mayContradictCopy() bool {
+	removes := slices.ContainsFunc(t.policies, func(r reign) bool { return r.policy != policy{} })
+	return t.forked || t.reborn || removes || t.trimmed
+}
 
 // write is a record that was sent. Its outcome is what a reader at read_committed must find: a
 // record of a transaction counts as failed until the commit is asked for.
@@ -97,22 +126,52 @@ type log struct {
 
 // age marks the records that the topic's policies may have removed by now.
 func (t *topic) age(now time.Time) {
-	lastOffset, lastUnknown := map[string]int64{}, map[string]time.Time{}
-	for _, w := range t.writes {
-		if w.Outcome == check.OK {
-			lastOffset[w.key] = max(lastOffset[w.key], w.Offset)
-		} else if w.Outcome == check.Unknown && w.sent.After(lastUnknown[w.key]) {
-			lastUnknown[w.key] = w.sent
-		}
-	}
 	for _, p := range t.policies {
+		end, newest := now, map[string]int64{}
+		if !p.end.IsZero() {
+			end = p.end
+		}
 		for _, w := range t.writes {
-			replaced := w.Offset < lastOffset[w.key] || w.sent.Before(lastUnknown[w.key])
+			if w.Outcome != check.Failed && !w.sent.After(end) {
+				newest[w.key] = max(newest[w.key], w.Value)
+			}
+		}
+		for _, w := range t.writes {
 			// A timestamp that is ahead may count from the time of the write.
-			w.expired = w.expired || p.retention > 0 && max(now.Sub(w.stamp), now.Sub(w.sent)) > p.retention
-			w.superseded = w.superseded || p.compact && (replaced || w.tombstone && now.Sub(w.sent) > tombstonesLast)
+			w.expired = w.expired || p.retention > 0 && max(end.Sub(w.stamp), end.Sub(w.sent)) > p.retention
+			w.superseded = w.superseded || p.compact && (w.Value < newest[w.key] || w.mayBeErased(end))
 		}
 	}
+}
+
+func (w *write) mayBeErased(now time.Time) bool {
+	return w.tombstone && w.Outcome != check.Failed && now.Sub(w.sent) > tombstonesLast
+}
+
+// heirs returns, for each key, the newest write that can have made compaction remove itself or the
+// key's older records from these logs: one that is there, a tombstone that may be gone again, or
+// one that came after the reader. A value without an answer is none, unless it is there.
+func (t *topic) heirs(logs []log, since, now time.Time) map[string]int64 {
+	present, heirs := valuesIn(logs), map[string]int64{}
+	for _, w := range t.writes {
+		late := w.Outcome == check.OK && !w.knownAt(since) && w.Offset >= logs[w.Partition.Index].stable
+		if present[w.Value] || late {
+			heirs[w.key] = max(heirs[w.key], w.Value-1)
+		} else if w.mayBeErased(now) {
+			heirs[w.key] = max(heirs[w.key], w.Value)
+		}
+	}
+	return heirs
+}
+
+func valuesIn(logs []log) map[int64]bool {
+	present := map[int64]bool{}
+	for _, l := range logs {
+		for _, r := range l.records {
+			present[r.Value] = true
+		}
+	}
+	return present
 }
 
 // dropped reports whether retention or a trim may have taken a record from the front of its log.
@@ -155,10 +214,11 @@ func (t *topic) judge(logs []log, since, now time.Time) (wrong []string) {
 	for _, value := range slices.Sorted(maps.Keys(t.writes)) {
 		h.Writes = append(h.Writes, t.writes[value].Write)
 	}
+	heirs := t.heirs(logs, since, now)
 	mayLack := func(sent check.Write) bool {
 		w, l := t.writes[sent.Value], logs[sent.Partition.Index]
 		hidden := l.stable <= w.Offset && w.Offset < l.end
-		return !w.knownAt(since) || hidden || w.superseded || t.dropped(w, l)
+		return !w.knownAt(since) || hidden || w.superseded && w.Value <= heirs[w.key] || t.dropped(w, l)
 	}
 	for _, a := range append(check.Set(h, check.SetOptions{MayLose: mayLack}), check.Order(h)...) {
 		l := logs[a.Partition.Index]
@@ -211,6 +271,56 @@ func (t *topic) judgeLive(logs []log) (wrong []string) {
 	return wrong
 }
 
+// judgeSettings compares a topic's own settings with those that the operator has given it. Each
+// site chooses its own replication, and a site without a store its own tiering.
+func (t *topic) judgeSettings(own map[string]string, hasStore bool) (wrong []string) {
+	names := maps.Clone(own)
+	maps.Copy(names, t.settings)
+	for _, name := range slices.Sorted(maps.Keys(names)) {
+		if own[name] != t.settings[name] && name != "min.insync.replicas" && (hasStore || tiering[name] == "") {
+			wrong = append(wrong, fmt.Sprintf("the settings differ from the users': %s has %s=%q, not %q",
+				t.name, name, own[name], t.settings[name]))
+		}
+	}
+	return wrong
+}
+
+// judgeAdoption lists the acknowledged records that a site has lost by becoming a copy. It must
+// keep also those that its new source lacks, unless they are past a policy, or were given up.
+func (t *topic) judgeAdoption(before, after []log) (wrong []string) {
+	present := valuesIn(after)
+	for _, l := range before {
+		for _, r := range l.records {
+			w := t.writes[r.Value]
+			if w != nil && w.Outcome == check.OK && !w.expired && !present[w.Value] && !t.hasCompacted() && !t.reborn {
+				wrong = append(wrong, fmt.Sprintf("discarded by the return: offset %d of %s", r.Offset, w.Partition))
+			}
+		}
+	}
+	return wrong
+}
+
+// overdue names a record that the topic's policy had to remove by then, if the logs have one.
+func (t *topic) overdue(logs []log, then time.Time) error {
+	p, newest := t.policy(), map[string]int64{}
+	for _, w := range t.writes {
+		if w.knownAt(then) {
+			newest[w.key] = max(newest[w.key], w.Offset)
+		}
+	}
+	for i, l := range logs {
+		for _, r := range l.records {
+			if p.compact && r.Offset < newest[r.key] {
+				return fmt.Errorf("compaction never removes offset %d of %s-%d", r.Offset, t.name, i)
+			}
+			if p.retention > 0 && r.stamp.Add(p.retention).Before(then) {
+				return fmt.Errorf("retention never removes offset %d of %s-%d", r.Offset, t.name, i)
+			}
+		}
+	}
+	return nil
+}
+
 // move notes that the clients have gone to the site with these logs. A main site that has adopted
 // the topic keeps its older records, so only the first cut-over must have applied every trim.
 func (t *topic) move(logs []log) {
@@ -225,7 +335,7 @@ func (t *topic) move(logs []log) {
 // failOver gives up the records that a copy lacks, unless they were known when it had last caught
 // up. From now on all that it has must stay, also what the lost site had trimmed or compacted.
 func (t *topic) failOver(logs []log, caughtUp time.Time) {
-	t.moved = true
+	t.moved, t.forked = true, true
 	t.move(logs)
 	present, tail := map[int64]bool{}, map[int32]int64{}
 	for p, l := range logs {
@@ -243,7 +353,7 @@ func (t *topic) failOver(logs []log, caughtUp time.Time) {
 		case w.Outcome == check.Failed:
 		case late && w.Offset >= tail[w.Partition.Index]:
 			w.Outcome = check.Failed
-		case late && (w.Txn != 0 || w.superseded) || t.dropped(w, l):
+		case late && w.Txn != 0 || w.superseded || t.dropped(w, l):
 			w.Outcome = check.Unknown
 		}
 	}
@@ -283,17 +393,15 @@ func (l *ledger) judgeCopier(in, out []log, done bool) (wrong []string) {
 // judgeBackup adds what holds only in a restored backup: no transaction is there in part, and no
 // record is there that readers had ceased to get before erasedBy.
 func (l *ledger) judgeBackup(restored map[string][]log, erasedBy time.Time) (wrong []string) {
-	var present []*write
+	present := map[*write]bool{}
 	for name, logs := range restored {
-		for _, in := range logs {
-			for _, r := range in.records {
-				if w := l.topics[name].writes[r.Value]; w != nil {
-					present = append(present, w)
-				}
+		for value := range valuesIn(logs) {
+			if w := l.topics[name].writes[value]; w != nil {
+				present[w] = true
 			}
 		}
 	}
-	for _, w := range present {
+	for w := range present {
 		if !w.goneAt.IsZero() && w.goneAt.Before(erasedBy) {
 			wrong = append(wrong, fmt.Sprintf("not erased: %s: offset %d, which compaction had removed",
 				w.Partition, w.Offset))
@@ -303,7 +411,7 @@ func (l *ledger) judgeBackup(restored map[string][]log, erasedBy time.Time) (wro
 		}
 		for _, o := range *w.txn {
 			t, logs := l.topics[o.Partition.Topic], restored[o.Partition.Topic]
-			lacking := logs != nil && t.writes[o.Value] == o && !slices.Contains(present, o)
+			lacking := logs != nil && t.writes[o.Value] == o && !present[o]
 			if lacking && !o.superseded && !t.dropped(o, logs[o.Partition.Index]) {
 				wrong = append(wrong, fmt.Sprintf("torn: %s: offset %d is missing, but its transaction is at %d of %s",
 					o.Partition, o.Offset, w.Offset, w.Partition))

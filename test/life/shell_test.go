@@ -3,14 +3,13 @@ package life
 import (
 	"bytes"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
 	"slices"
 	"strings"
 	"time"
-
-	"github.com/karstlog/karst/test/internal/proc"
 )
 
 const (
@@ -31,6 +30,7 @@ type answer struct {
 	command   string
 	out, said string
 	status    int
+	began     time.Time
 }
 
 func (a answer) String() string {
@@ -77,38 +77,50 @@ func (w *world) pass(d time.Duration) {
 }
 
 // until repeats try until it succeeds. If it still fails long after the last fault, the claim is
-// false and this life cannot go on.
+// false and this world cannot go on.
 func (w *world) until(c claim, try func() error) {
 	for began, tries := time.Now(), 1; ; tries++ {
 		err := try()
 		if err == nil {
 			return
 		}
-		if w.fault == nil && tries >= 5 && time.Since(began) > patience && time.Since(w.healed) > patience {
-			w.deadEnd(c, "%v", err)
+		if w.fault == nil && tries >= 3 && time.Since(began) > patience && time.Since(w.healed) > patience {
+			w.tooLate(c, "a dead end", err)
+			w.end()
 		}
 		w.pass(300 * time.Millisecond)
 	}
 }
 
+// within repeats try until it succeeds, or an attempt fails that began after the given time.
+func (w *world) within(d time.Duration, try func() error) error {
+	for deadline := time.Now().Add(d); ; w.pass(300 * time.Millisecond) {
+		last := time.Now().After(deadline)
+		if err := try(); err == nil || last {
+			return err
+		}
+	}
+}
+
 // run runs kctl once, as the administrator of a site if there is one.
 func (w *world) run(s *site, args ...string) answer {
-	return w.execute(s, "kctl "+strings.Join(args, " "), exec.Command(proc.Binary(w.t), args...))
+	return w.execute(s, "kctl "+strings.Join(args, " "), exec.Command(w.subject, args...))
 }
 
 // paste gives a printed command line to the shell.
 func (w *world) paste(s *site, line string) answer {
-	return w.execute(s, line, exec.Command("/bin/sh", "-c", `kctl() { "$0" "$@"; }; `+line, proc.Binary(w.t)))
+	return w.execute(s, line, exec.Command("/bin/sh", "-c", `kctl() { "$0" "$@"; }; `+line, w.subject))
 }
 
 func (w *world) execute(s *site, line string, cmd *exec.Cmd) answer {
-	cmd.Env = append(os.Environ(), w.environment()...)
+	cmd.Env = append(append(os.Environ(), w.environment()...), "GOMAXPROCS=1", "GOGC=400") // to start cheaply
 	if s != nil {
 		cmd.Env = append(cmd.Env, "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.seeds, ","),
 			"KCTL_COMMAND_CONFIG="+w.login(s))
 	}
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said
+	began := time.Now()
 	w.check(cmd.Start())
 	hung := time.AfterFunc(2*patience, func() { _ = cmd.Process.Kill() })
 	done := make(chan struct{})
@@ -122,12 +134,12 @@ func (w *world) execute(s *site, line string, cmd *exec.Cmd) answer {
 		<-done
 	}()
 	w.wait(done)
-	a := answer{command: line, out: out.String(), said: said.String(), status: cmd.ProcessState.ExitCode()}
+	a := answer{line, out.String(), said.String(), cmd.ProcessState.ExitCode(), began}
 	w.record(s, a)
 	return a
 }
 
-// lacks is the value of the panic that leaves a step, because the binary lacks one of its commands.
+// lacks is the value of the panic that leaves a step, because a release lacks one of its commands.
 type lacks string
 
 // kctl runs a command until it succeeds, as an operator would during a fault. An attempt that has
@@ -137,7 +149,7 @@ func (w *world) kctl(s *site, args ...string) (a answer) {
 	again := false
 	w.until(recovers, func() error {
 		a = w.run(s, args...)
-		if a.status == usageStatus && strings.Contains(a.said, "error: unknown ") {
+		if w.isRelease && a.status == usageStatus && strings.Contains(a.said, "error: unknown ") {
 			panic(lacks(a.command))
 		} else if a.status == usageStatus {
 			w.deadEnd(recovers, "%v", a)
@@ -159,4 +171,33 @@ func decode[T any](w *world, a answer) (result T) {
 		w.deadEnd(truthful, "%v: %v", err, a)
 	}
 	return result
+}
+
+// untrue is what a client sees instead of a command's effect.
+type untrue struct{ error }
+
+// holds returns untrue unless ok.
+func holds(ok bool, format string, args ...any) error {
+	if ok {
+		return nil
+	}
+	return untrue{fmt.Errorf(format, args...)}
+}
+
+// expect demands that a new client sees the effect of a command that has just succeeded. The first
+// answer counts. Only around a fault may a broker that was away give old ones for a while.
+func (w *world) expect(s *site, done answer, effect clientWork) {
+	const catchingUp = 5 * time.Second
+	w.until(truthful, func() error {
+		err := w.as(s, admin, effect)
+		if _, ok := errors.AsType[untrue](err); !ok {
+			return err
+		}
+		if err = fmt.Errorf("`%s` is done, but %w", done.command, err); w.disturbed(done.began.Add(-catchingUp)) {
+			return err
+		}
+		w.refute(truthful, s.name, err.Error())
+		return nil
+	})
+	w.tally.add("judged", "effects", 1)
 }

@@ -3,13 +3,14 @@ package life
 import (
 	"context"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
 )
 
@@ -37,33 +38,47 @@ func (w *world) backUp() (b backup) {
 		}
 		return refusal{a}
 	})
-	w.tally.add("steps", "back up", 1)
 	b.asked = asked
 	w.killAtOnce(w.main)
 	return b
 }
 
-// judgeLastBackup verifies the backup that the main site calls its last good one, unless that is
-// older than the listing which must have found the last lost object.
-func (w *world) judgeLastBackup() {
-	if w.main.lost {
-		return
+// loseObjects deletes some objects from the store. The first backup that the cluster calls good,
+// once it must have noticed, is restored.
+func (w *world) loseObjects() {
+	const listingTime = 8 * time.Second
+	var names []string
+	w.until(recovers, func() error {
+		for _, o := range w.listStore() {
+			if strings.HasSuffix(o.Name, ".piece") || strings.HasSuffix(o.Name, ".catalog") {
+				names = append(names, o.Name)
+			}
+		}
+		return unless(len(names) > 0, "nothing is uploaded")
+	})
+	slices.Sort(names)
+	for range 3 { // many are needed only by old backups
+		name := pick(w.faultDice, names...)
+		w.tell("FAULT lost object: %s", name)
+		w.check(w.objects.Delete(context.Background(), name))
 	}
-	status := w.run(w.main, "backup", "status", "-o", "json")
-	if status.status != 0 {
-		return
-	}
-	good := decode[struct {
-		Name string    `json:"last_good_point"`
-		Time time.Time `json:"last_good_time"`
-	}](w, status)
-	if !good.Time.After(w.objectsLost.Add(listingTime)) {
-		return
-	}
-	w.tally.add("judged", "good backups", 1)
-	if a := w.run(w.main, "backup", "verify", good.Name, "--deep"); a.status == unhealthyStatus {
-		w.refute(truthful, w.main.name, fmt.Sprint("a backup is called good, but ", a))
-	}
+	w.pass(listingTime)
+	noticed := time.Now()
+	w.drill(func() (b backup) {
+		w.until(recovers, func() error {
+			w.makeHealthy(w.main)
+			good := decode[struct {
+				Name string    `json:"last_good_point"`
+				Time time.Time `json:"last_good_time"`
+			}](w, w.kctl(w.main, "backup", "status", "-o", "json"))
+			b = backup{Name: good.Name, asked: noticed}
+			w.pass(time.Second)
+			return unless(good.Time.After(noticed.Add(time.Second)), "no backup is good since %s", good.Time)
+		})
+		w.bucket.SetFault(objectstest.Fault{Err: objectstest.ErrAway}, objects.Delete) // it would expire in seconds
+		return b
+	})
+	w.bucket.SetFaults(nil)
 }
 
 // dropBackups deletes the backups that never expire. An attempt that failed may have made one.
@@ -81,7 +96,7 @@ func (w *world) dropBackups() {
 
 // restore runs a restore until it is done, and returns its notes. After an interruption the brokers
 // go on with it.
-func (w *world) restore(s *site, args ...string) (notes string) {
+func (w *world) restore(s *site, args ...string) (said string) {
 	args = slices.Concat([]string{"backup", "restore", "--yes"}, args)
 	w.tell("%s: kctl %s", s.name, strings.Join(args, " "))
 	again := false
@@ -90,45 +105,36 @@ func (w *world) restore(s *site, args ...string) (notes string) {
 		if again && a.status == existsStatus {
 			a = w.run(s, "backup", "status", "--wait")
 		}
-		again, notes = true, notes+a.said+a.out
+		again, said = true, said+a.said+a.out
 		return a.err()
 	})
-	return notes
+	return said
 }
 
-// restoreTopic restores a topic beside the live one, or deletes it and brings it back.
-func (w *world) restoreTopic() bool {
-	if w.live != w.main {
-		return false
-	}
+// restoreDeleted deletes a topic, and brings it back.
+func (w *world) restoreDeleted() {
 	name := pick(w.dice, changeable...)
-	if w.dice.IntN(2) == 0 {
-		w.restoreDeleted(name)
-	} else {
-		w.restoreBeside(name)
-	}
-	w.dropBackups()
-	w.startApps()
-	w.catchUp()
-	return true
-}
-
-func (w *world) restoreDeleted(name string) {
 	w.stopApps(name)
 	b := w.backUp()
-	w.explainDeletion()
-	w.kctl(w.main, "topic", "delete", name, "--yes")
-	notes := w.restore(w.main, "--topic", name, "--point", b.Name)
+	w.deleteTopic(name)
+	w.topics[name].reborn = true
+	said := w.restore(w.main, "--topic", name, "--point", b.Name)
 	for _, a := range w.apps { // a member that could not leave stays until its session ends
-		if strings.Contains(notes, fmt.Sprintf("%q has members", a.name)) {
+		if strings.Contains(said, fmt.Sprintf("%q has members", a.name)) {
 			w.forget(" " + a.name + " in " + name + "-")
 		}
 	}
 	w.killAtOnce(w.main)
 	w.judgeLiveSite(truthful)
+	w.applyPolicy(w.topics[name]) // the restore has raised the retention
+	w.dropBackups()
+	w.startApps()
+	w.catchUp()
 }
 
-func (w *world) restoreBeside(name string) {
+// restoreBeside restores a topic under another name.
+func (w *world) restoreBeside() {
+	name := pick(w.dice, changeable...)
 	b := w.backUp()
 	w.restore(w.main, "--topic", name, "--as", restoredTopic, "--point", b.Name)
 	var logs []log
@@ -139,22 +145,28 @@ func (w *world) restoreBeside(name string) {
 		})
 	})
 	w.judgeView(truthful, "the restored "+name, view{logs: map[string][]log{name: logs}}, b.asked, false)
-	w.explainDeletion()
-	w.kctl(w.main, "topic", "delete", restoredTopic, "--yes")
+	w.deleteTopic(restoredTopic)
+	w.dropBackups()
+	w.catchUp()
+}
+
+func (w *world) drillNewBackup() {
+	w.drill(func() backup {
+		w.writeNotes(5)
+		return w.backUp()
+	})
+	w.dropBackups()
 }
 
 // drill restores the whole main site into a scratch broker. That broker does not compact, so that
 // the judge sees what the backup holds.
-func (w *world) drill() bool {
-	if w.live != w.main {
-		return false
-	}
-	b := w.backUp()
+func (w *world) drill(choose func() backup) {
 	keys := slices.DeleteFunc(slices.Clone(w.store), func(s string) bool { return s == "karst.store="+s3test.URL })
-	scratch := w.newSite(drillSite, 1, append(keys, "log.cleaner.enable=false")...)
-	defer scratch.brokers[0].Kill()
+	scratch := w.newSite(drillSite, mainRacks[:1], append(keys, "log.cleaner.enable=false")...)
+	defer w.scrap(scratch.brokers[0])
 	w.start(scratch.brokers...)
 	w.until(recovers, func() error { return w.awaitBrokers(scratch) })
+	b := choose()
 	w.restore(scratch, "--from", s3test.URL, "--point", b.Name)
 	var v view
 	w.until(truthful, func() (err error) {
@@ -169,8 +181,12 @@ func (w *world) drill() bool {
 	w.Unlock()
 	w.refute(truthful, "the drill", wrong...)
 	w.tally.add("judged", "drills", 1)
-	scratch.brokers[0].Kill()
-	w.check(os.RemoveAll(scratch.brokers[0].Data))
-	w.dropBackups()
-	return true
+}
+
+func (w *world) listStore() (all []objects.Object) {
+	w.check(w.objects.List(context.Background(), "", func(o objects.Object) error {
+		all = append(all, o)
+		return nil
+	}))
+	return all
 }

@@ -1,7 +1,9 @@
 package life
 
 import (
+	"cmp"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"os"
@@ -10,91 +12,139 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // roll restarts the brokers of a site one by one.
 func (w *world) roll(s *site) {
 	for _, b := range s.brokers {
-		w.tell("restart %s", b)
 		w.stop(b)
-		b.SetBinary(w.binary)
+		w.install(b, w.binary)
 		w.start(b)
 		w.spared = nil
 		w.until(recovers, func() error { return w.awaitBrokers(s) })
 	}
 }
 
-func (w *world) restart() bool {
-	s := pick(w.dice, w.live, w.live, w.other)
-	if !s.lost {
-		w.roll(s)
+func (w *world) restart() {
+	if w.other.lost || w.dice.IntN(3) > 0 {
+		w.roll(w.live)
+	} else {
+		w.roll(w.other)
 	}
-	return !s.lost
 }
 
 // upgrade has no faults, because brokers of the last release would show their own defects.
-func (w *world) upgrade() bool {
-	w.tell("upgrade from the last release")
-	w.binary = proc.Binary(w.t)
+func (w *world) upgrade() {
+	w.binary = w.subject
 	w.roll(w.main)
 	w.roll(w.standby)
-	return true
 }
 
-// resize adds a broker to the main site, or removes one.
-func (w *world) resize() bool {
-	s := w.main
-	if s.lost {
-		return false
-	}
-	w.explain(brokerAway, diskFills)
-	if len(s.brokers) == 3 || len(s.brokers) == 4 && w.dice.IntN(3) == 0 {
-		b := w.newBroker(s)
-		w.tell("add %s", b)
-		w.spare(b)
-		w.start(b)
-		w.until(recovers, func() error { return w.awaitBrokers(s) })
-		w.kctl(s, "partition", "rebalance", "--yes", "--wait")
-		return true
-	}
-	b := s.brokers[2+w.dice.IntN(len(s.brokers)-2)] // clients know the first two
+// expectPartitions is expect for the number of the main site's partitions that match.
+func (w *world) expectPartitions(done answer, some bool, what string, match func(kadm.PartitionDetail) bool) {
+	w.expect(w.main, done, func(ctx context.Context, cl *kgo.Client) error {
+		all, err := readPartitions(ctx, cl)
+		n := len(slices.DeleteFunc(all, func(p kadm.PartitionDetail) bool { return !match(p) }))
+		return cmp.Or(err, holds(some == (n > 0), "%s %d partitions", what, n))
+	})
+}
+
+func (b *broker) holds(p kadm.PartitionDetail) bool { return slices.Contains(p.Replicas, int32(b.id)) }
+func (b *broker) leads(p kadm.PartitionDetail) bool { return p.Leader == int32(b.id) }
+
+func (w *world) addBroker() {
+	b := w.newBroker(w.main, pick(w.dice, mainRacks...))
+	w.tell("add %s in %s", b, b.rack)
 	w.spare(b)
-	w.kctl(s, "cluster", "decommission", fmt.Sprint(b.id), "--yes")
+	w.start(b)
+	w.until(recovers, func() error { return w.awaitBrokers(w.main) })
+	done := w.kctl(w.main, "partition", "rebalance", "--yes", "--wait")
+	w.expectPartitions(done, true, "the new broker has", b.holds)
+}
+
+func (w *world) removeBroker() {
+	b := w.spareBroker()
+	w.spare(b)
+	done := w.kctl(w.main, "cluster", "decommission", fmt.Sprint(b.id), "--yes")
+	w.expectPartitions(done, false, "the broker has", b.holds)
 	w.until(truthful, func() error { return unless(!b.Running(), "%s is removed, but does not end", b) })
-	w.judgeErrors()
-	s.brokers = slices.DeleteFunc(s.brokers, func(o *broker) bool { return o == b })
-	w.check(os.RemoveAll(filepath.Join(w.certs(s), b.address)))
-	return true
+	w.judgeLogs()
+	w.main.brokers = slices.DeleteFunc(w.main.brokers, func(o *broker) bool { return o == b })
+	w.discardCertificates(b)
+	w.scrap(b)
 }
 
-func (w *world) drainBroker() bool {
-	if len(w.live.brokers) < 3 {
-		return false
-	}
-	id := fmt.Sprint(pick(w.dice, w.live.brokers...).id)
-	w.kctl(w.live, "broker", "drain", id)
+// drainBroker takes a broker that leads, which a short while after a fault not all do.
+func (w *world) drainBroker() {
+	var b *broker
+	w.until(usable, func() error {
+		b = pick(w.dice, w.main.brokers...)
+		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+			all, err := readPartitions(ctx, cl)
+			return cmp.Or(err, unless(slices.ContainsFunc(all, b.leads), "%s leads nothing", b))
+		})
+	})
+	w.spare(b) // a restart would end the drain
+	w.expectPartitions(w.kctl(w.main, "broker", "drain", fmt.Sprint(b.id)), false, "the broker leads", b.leads)
 	w.pass(seconds(w.dice, 0, 3))
-	w.kctl(w.live, "broker", "drain", id, "--undo")
-	return true
+	w.kctl(w.main, "broker", "drain", fmt.Sprint(b.id), "--undo")
+	w.until(truthful, func() error {
+		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+			all, err := readPartitions(ctx, cl)
+			return cmp.Or(err, unless(slices.ContainsFunc(all, b.leads), "%s never leads again after its drain", b))
+		})
+	})
 }
 
-// rotate replaces a secret between brokers. They read the files where the command writes them.
-func (w *world) rotate() bool {
-	secret := pick(w.dice, "ca", "gossip-key")
-	w.explain(brokerAway) // connections with the old certificates are closed
-	for _, phase := range []string{"add", "use", "drop", "check"} {
-		w.kctl(w.live, "cluster", "rotate", secret, phase, "--dir", w.certs(w.live))
+// rotate replaces a secret between brokers, who read the files where the command writes them. shown
+// tells what a broker uses, which must differ afterwards.
+func (w *world) rotate(secret string, shown func(context.Context, *broker) (string, error)) {
+	before := map[*broker]string{}
+	for _, b := range w.live.brokers {
+		w.until(usable, func() error {
+			return w.as(w.live, admin, func(ctx context.Context, _ *kgo.Client) (err error) {
+				before[b], err = shown(ctx, b)
+				return err
+			})
+		})
 	}
-	return true
+	var done answer
+	for _, phase := range []string{"add", "use", "drop", "check"} {
+		done = w.kctl(w.live, "cluster", "rotate", secret, phase, "--dir", w.certs(w.live))
+	}
+	w.expect(w.live, done, func(ctx context.Context, _ *kgo.Client) (err error) {
+		for b, old := range before {
+			now, failed := shown(ctx, b)
+			err = cmp.Or(err, failed, holds(now != old, "%s has the old one", b))
+		}
+		return err
+	})
+}
+
+// rotateAuthority looks at who has signed the certificate of the cluster port.
+func (w *world) rotateAuthority() {
+	w.rotate("ca", func(ctx context.Context, b *broker) (issuer string, err error) {
+		dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}
+		conn, err := dialer.DialContext(ctx, "tcp", b.Cluster)
+		if err != nil {
+			return "", err
+		}
+		return string(conn.(*tls.Conn).ConnectionState().PeerCertificates[0].AuthorityKeyId), conn.Close()
+	})
+}
+
+// rotateGossipKey looks at the brokers' files, because no client takes part in gossip.
+func (w *world) rotateGossipKey() {
+	w.rotate("gossip-key", func(_ context.Context, b *broker) (string, error) {
+		key, err := os.ReadFile(filepath.Join(w.certs(b.site), b.address, "gossip.key"))
+		return string(key), err
+	})
 }
 
 // fillMetadataLog makes Raft take a snapshot and trim its log. No setting shortens that period,
 // which ends after 16 MiB of changes.
-func (w *world) fillMetadataLog() bool {
+func (w *world) fillMetadataLog() {
 	w.tell("%s: change a large setting again and again", w.live.name)
-	w.explain(diskFills)
 	left := 600
 	w.until(recovers, func() error {
 		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
@@ -112,5 +162,4 @@ func (w *world) fillMetadataLog() bool {
 			return nil
 		})
 	})
-	return true
 }

@@ -1,6 +1,7 @@
 package life
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,81 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
-
-	"github.com/karstlog/karst/test/internal/proc"
 )
-
-// step is one of the manual's procedures. It returns false if it does not apply just now.
-type step struct {
-	name string
-	take func(*world) bool
-}
-
-// chores take a moment. A round has some of them, and then one procedure.
-func chores() []step {
-	return []step{
-		{"trim", (*world).trim},
-		{"trim", (*world).trim},
-		{"change a policy", (*world).changePolicy},
-		{"delete a group", (*world).deleteGroup},
-		{"rewind a group", (*world).rewindGroup},
-		{"grant or revoke", (*world).togglePermission},
-		{"grant or revoke", (*world).togglePermission},
-		{"search by time", (*world).searchByTime},
-		{"use tokens", (*world).useTokens},
-	}
-}
-
-func procedures() []step {
-	return []step{
-		{"restart", (*world).restart},
-		{"add or remove a broker", (*world).resize},
-		{"drain a broker", (*world).drainBroker},
-		{"rotate", (*world).rotate},
-		{"fill the metadata log", (*world).fillMetadataLog},
-		{"create a topic again", (*world).recreate},
-		{"restore a topic", (*world).restoreTopic},
-		{"drill", (*world).drill},
-		{"drill", (*world).drill},
-		{"lose a disk", (*world).loseDisk},
-		{"lose an object", (*world).loseObject},
-		{"check the standby", (*world).checkStandby},
-		{"fail over", (*world).failOver},
-		{"fail over", (*world).failOver},
-		{"cut over", (*world).cutOver},
-	}
-}
-
-// returns lead back to a main site with a standby. They come before all else now and then.
-func returns() []step {
-	return []step{{"mirror again", (*world).mirrorAgain}, {"return", (*world).returnToMain}}
-}
-
-// take takes a step, and starts the applications that it has stopped.
-func (w *world) take(s step) bool {
-	taken := w.attempt(s)
-	w.startApps()
-	return taken
-}
-
-// attempt takes a step and counts it, or leaves it out if the binary lacks one of its commands.
-func (w *world) attempt(s step) (taken bool) {
-	defer func() {
-		switch p := recover().(type) {
-		case nil:
-		case lacks:
-			w.tally.add("left out, because the binary lacks them", s.name, 1)
-			taken = true
-		default:
-			panic(p)
-		}
-		w.spared = nil
-	}()
-	if taken = s.take(w); taken {
-		w.tally.add("steps", s.name, 1)
-	}
-	return taken
-}
 
 // changeable are the topics that the operator trims, changes and deletes.
 var changeable = []string{orders, clicks, table, state, webTopic}
@@ -113,7 +40,7 @@ func (w *world) drawPolicy(name string) policy {
 	return policy{}
 }
 
-func (p policy) flags() []string {
+func (p policy) settings() map[string]string {
 	cleanup, retention := "delete", "-1"
 	if p.retention > 0 {
 		retention = ms(p.retention)
@@ -123,38 +50,61 @@ func (p policy) flags() []string {
 	} else if p.compact {
 		cleanup = "compact"
 	}
-	return []string{"-c", "cleanup.policy=" + cleanup, "-c", "retention.ms=" + retention}
+	return map[string]string{"cleanup.policy": cleanup, "retention.ms": retention}
+}
+
+var tiering = map[string]string{"remote.storage.enable": "true", "local.retention.ms": "3000"}
+
+// configure runs `kctl topic create` or `alter` with some settings, which must show at once.
+func (w *world) configure(t *topic, settings map[string]string, args ...string) {
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		args = append(args, "-c", name+"="+settings[name])
+	}
+	maps.Copy(t.settings, settings)
+	w.expect(w.live, w.kctl(w.live, args...), func(ctx context.Context, cl *kgo.Client) error {
+		own, err := readSettings(ctx, cl, t.name)
+		for name, value := range settings {
+			err = cmp.Or(err, holds(own[name] == value, "%s has %s=%q", t.name, name, own[name]))
+		}
+		return err
+	})
+}
+
+func (w *world) applyPolicy(t *topic) {
+	w.configure(t, t.policy().settings(), "topic", "alter", t.name)
 }
 
 // createTopic draws a topic's settings. Only the main site has a store to tier it to.
 func (w *world) createTopic(name string) {
 	t := newTopic(name, 2, w.drawPolicy(name))
-	args := slices.Concat([]string{"topic", "create", name, "-p", "2"}, t.policy().flags())
+	args, settings := []string{"topic", "create", name, "-p", "2"}, t.policy().settings()
 	if name == table || name == state {
-		args = append(args, "-c", "max.compaction.lag.ms="+ms(erasedWithin))
+		settings["max.compaction.lag.ms"] = ms(erasedWithin)
 	} else if t.policy().retention == 0 {
-		args = append(args, "-c", "segment.ms=10000")
+		settings["segment.ms"] = "10000"
 	}
-	if (name == orders || name == webTopic || name == payments) && w.dice.IntN(2) == 0 && w.live == w.main {
-		args = append(args, "-c", "remote.storage.enable=true", "-c", "local.retention.ms=3000")
+	if (name == orders || (name == webTopic || name == payments) && w.dice.IntN(2) == 0) && atMain(w) {
+		maps.Copy(settings, tiering)
 	}
-	w.kctl(w.live, args...)
+	if name == notes {
+		args, settings["karst.durability"] = append(args, "-r", "3"), "fsync"
+	}
+	w.configure(t, settings, args...)
 	w.Lock()
 	defer w.Unlock()
-	w.topics[name] = t
+	w.topics[name], t.reborn = t, true
 }
 
 // setUp starts the sites and the applications. A world that begins with the last release is
 // upgraded under load, before the standby is set up.
 func (w *world) setUp() {
-	w.explain(brokerAway, diskFills)
 	w.start(w.brokers()...)
 	for _, s := range []*site{w.main, w.standby} {
 		w.until(recovers, func() error { return w.awaitBrokers(s) })
 		w.check(os.WriteFile(filepath.Join(w.dir, "password"), []byte(password), 0o600))
 		w.kctl(s, "user", "create", guest, "--password-file", filepath.Join(w.dir, "password"))
 	}
-	for _, name := range append([]string{payments, copies, jobs}, changeable...) {
+	for _, name := range append([]string{payments, copies, jobs, notes}, changeable...) {
 		w.createTopic(name)
 	}
 	w.kctl(w.main, "topic", "create", probeTopic, "-p", fmt.Sprint(probePartitions), "-c", "retention.ms=30000",
@@ -162,58 +112,66 @@ func (w *world) setUp() {
 	w.kctl(w.main, "config", "set", "group", shareGroup, "share.auto.offset.reset=earliest")
 	w.until(usable, func() error { return w.register(w.t.Context(), w.main.brokers[0].HTTP, "First") })
 	for range secrets / 2 {
-		w.togglePermission()
+		toggle(granted)(w)
 	}
 	w.newApps()
+	w.writeNotes(50)
 	w.t.Cleanup(func() { w.stopApps() })
 	w.startApps()
-	if w.binary != proc.Binary(w.t) {
+	if w.binary != w.subject {
 		w.pass(10 * time.Second) // the release writes some of everything
-		w.take(step{"upgrade", (*world).upgrade})
+		w.attempt(setUpHeading, upgrade)
 	}
-	w.take(step{"delay jobs", (*world).delayJobs})
+	w.attempt(setUpHeading, step{name: "delay jobs", take: (*world).delayJobs})
 	w.mirrorAgain()
 	w.noteYouth()
 }
 
 // delayJobs draws how long the share group's records wait.
-func (w *world) delayJobs() bool {
+func (w *world) delayJobs() {
 	dice := rand.New(rand.NewPCG(w.seed, math.MaxUint64))
 	args := []string{
 		"config", "set", "group", shareGroup, "karst.share.retry.backoff.ms=" + pick(dice, "0", "50", "300"),
 		"karst.share.retry.backoff.max.ms=" + pick(dice, "300", "1000"),
 		"karst.share.delivery.delay.ms=" + pick(dice, "0", "200", "1500"),
 	}
-	if a := w.run(w.live, args...); a.status != 0 && strings.Contains(a.said, "INVALID_CONFIG") &&
-		!strings.Contains(a.said, "cluster level") {
-		panic(lacks(a.command))
+	if w.isRelease && strings.Contains(w.run(w.live, args...).said, "INVALID_CONFIG") {
+		panic(lacks(strings.Join(args, " ")))
 	}
 	w.kctl(w.live, args...)
-	return true
 }
 
-func (w *world) trim() bool {
-	name := pick(w.dice, orders, orders, table, webTopic, clicks)
-	var ends kadm.ListedOffsets
+// bounds returns where a partition begins, and how far it is committed.
+func (w *world) bounds(name string, p int32) (start, end int64) {
 	w.until(usable, func() error {
-		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
-			ends, err = kadm.NewClient(cl).ListCommittedOffsets(ctx, name)
-			return errors.Join(err, ends.Error())
+		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
+			starts, first := kadm.NewClient(cl).ListStartOffsets(ctx, name)
+			ends, second := kadm.NewClient(cl).ListCommittedOffsets(ctx, name)
+			start, end = starts[name][p].Offset, ends[name][p].Offset
+			return errors.Join(first, second, starts.Error(), ends.Error())
 		})
 	})
-	if w.topics[name].policy() == (policy{compact: true}) {
-		return false // Kafka refuses that too
-	}
-	p := w.dice.Int32N(2)
-	before := max(0, ends[name][p].Offset-pick[int64](w.dice, 0, 5, 30))
+	return start, end
+}
+
+func (w *world) trim() {
+	name, p := pick(w.dice, orders, orders, webTopic, clicks), w.dice.Int32N(2)
+	start, end := w.bounds(name, p)
+	w.trimBefore(name, p, max(min(start+1, end), end-pick[int64](w.dice, 0, 5, 30)))
+	w.killAtOnce(w.live)
+}
+
+func (w *world) trimBefore(name string, p int32, before int64) {
 	args := []string{"topic", "trim", name, "--before-offset", fmt.Sprintf("%d:%d", p, before), "--yes"}
 	w.noteTrim(strings.Join(args, " "))
-	w.kctl(w.live, args...)
+	w.expect(w.live, w.kctl(w.live, args...), func(ctx context.Context, cl *kgo.Client) error {
+		starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, name)
+		start := starts[name][p].Offset
+		return cmp.Or(err, starts.Error(), holds(start >= before, "%s-%d starts at %d", name, p, start))
+	})
 	w.Lock()
+	defer w.Unlock()
 	w.topics[name].mustStart[p] = max(w.topics[name].mustStart[p], before)
-	w.Unlock()
-	w.killAtOnce(w.live)
-	return true
 }
 
 var trimCommand = regexp.MustCompile(`topic trim (\S+) --before-offset[ =](\d+):(\d+)`)
@@ -224,94 +182,118 @@ func (w *world) noteTrim(line string) {
 	if m == nil || w.topics[m[1]] == nil {
 		return
 	}
-	w.explainDeletion()
 	p, _ := strconv.ParseInt(m[2], 10, 32)
 	before, _ := strconv.ParseInt(m[3], 10, 64)
 	w.Lock()
 	defer w.Unlock()
 	t := w.topics[m[1]]
-	t.mayStart[int32(p)] = max(t.mayStart[int32(p)], before)
+	t.mayStart[int32(p)], t.trimmed = max(t.mayStart[int32(p)], before), true
 	if t.name == payments { // a fix has given up records whose objects are lost
 		w.exactFrom = w.values + 1
 	}
 }
 
-func (w *world) changePolicy() bool {
+func (w *world) changePolicy() {
 	t := w.topics[pick(w.dice, clicks, state, webTopic)]
+	next := w.drawPolicy(t.name)
+	for next == t.policy() {
+		next = w.drawPolicy(t.name)
+	}
 	w.Lock()
-	t.policies = append(t.policies, w.drawPolicy(t.name))
+	t.policies = append(t.policies, reign{policy: next})
 	w.Unlock()
-	w.explainDeletion()
-	w.kctl(w.live, append([]string{"topic", "alter", t.name}, t.policy().flags()...)...)
-	return true
+	w.applyPolicy(t)
 }
 
-// stopGroup stops a group that has offsets, and returns its name.
-func (w *world) stopGroup() (name string, ok bool) {
-	a := w.apps[len(w.apps)-1-w.dice.IntN(5)]
-	w.stopApps(a.name)
-	facts := map[string]string{}
-	w.until(usable, func() error {
-		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
-			return w.readOffsets(ctx, cl, facts)
-		})
-	})
+// settledGroups lists the groups that have an offset in orders which will not expire soon.
+func (w *world) settledGroups() (names []string) {
 	w.Lock()
 	defer w.Unlock()
-	name = offsetName(a.name, orders, 0)
-	return a.name, facts[name] != "" && w.facts[name] != nil &&
-		time.Since(w.facts[name].possible(time.Now())[0].sent) < offsetsLast/2 // so that it does not expire meanwhile
+	for _, a := range w.apps {
+		if f := w.facts[offsetName(a.name, orders, 0)]; f != nil {
+			if last := f.possible(time.Now())[0]; last.value != "" && time.Since(last.sent) < offsetsLast/2 {
+				names = append(names, a.name)
+			}
+		}
+	}
+	return names
 }
 
-func (w *world) deleteGroup() bool {
-	name, ok := w.stopGroup()
-	if ok {
-		w.kctl(w.live, "group", "delete", name, "--yes")
-		w.forget(" " + name + " ")
-		w.killAtOnce(w.live)
-	}
-	return ok
+// changeGroup stops a group, and runs a command that changes its offsets. note enters in the ledger
+// what the command has said.
+func (w *world) changeGroup(note func(group string, done answer), verb string, flags ...string) {
+	group := pick(w.dice, w.settledGroups()...)
+	w.stopApps(group)
+	done := w.kctl(w.live, append([]string{"group", verb, group, "--yes"}, flags...)...)
+	note(group, done)
+	w.expect(w.live, done, func(ctx context.Context, cl *kgo.Client) error {
+		seen, name := map[string]string{}, offsetName(group, orders, 0)
+		err := w.readOffsets(ctx, cl, seen)
+		w.Lock()
+		defer w.Unlock()
+		told := w.facts[name].values(time.Now())
+		return cmp.Or(err, holds(slices.Contains(told, seen[name]), "the %s is %q", name, seen[name]))
+	})
+	w.killAtOnce(w.live)
 }
 
-func (w *world) rewindGroup() bool {
-	name, ok := w.stopGroup()
-	if !ok {
-		return false
-	}
+func (w *world) deleteGroup() {
+	w.changeGroup(func(group string, _ answer) { w.forget(" " + group + " ") }, "delete")
+}
+
+func (w *world) rewindGroup() {
 	type row struct {
 		Topic     string
 		Partition int32
 		To        int64
 	}
-	for _, r := range decode[[]row](w, w.kctl(w.live, "group", "reset", name, "--to", "start", "--yes", "-o", "json")) {
-		w.ask(offsetName(name, r.Topic, r.Partition), fmt.Sprint(r.To))()
-	}
-	w.killAtOnce(w.live)
-	return true
+	w.changeGroup(func(group string, done answer) {
+		rows := decode[[]row](w, done)
+		if len(rows) == 0 {
+			w.refute(truthful, w.live.name, fmt.Sprint("no offset is reset: ", done))
+		}
+		for _, r := range rows {
+			w.ask(offsetName(group, r.Topic, r.Partition), fmt.Sprint(r.To))()
+		}
+	}, "reset", "--to", "start", "-o", "json")
 }
 
-// togglePermission changes what the guest may do, which must show at once.
-func (w *world) togglePermission() bool {
-	resource := secretTopic(w.dice.IntN(secrets))
-	name, rule := permissionKind+resource, []string{"--allow", guest, "--op", "describe", "--topic", resource}
-	args, value := append([]string{"acl", "create"}, rule...), "granted"
+// lacking lists the topics for which the guest's permission does not have a value.
+func (w *world) lacking(value string) (topics []string) {
 	w.Lock()
-	if f := w.facts[name]; f != nil && f.changes[len(f.changes)-1].value != "" {
-		args, value = append([]string{"acl", "delete", "--yes", "--if-exists"}, rule...), ""
+	defer w.Unlock()
+	for i := range secrets {
+		if f := cmp.Or(w.facts[permissionKind+secretTopic(i)], &fact{}); f.values(time.Now())[0] != value {
+			topics = append(topics, secretTopic(i))
+		}
 	}
-	w.Unlock()
-	confirm := w.ask(name, value)
-	w.kctl(w.live, args...)
-	confirm()
-	seen := map[string]string{}
-	if w.fault == nil && w.readPermissions(w.live, seen) == nil && w.fault == nil && seen[name] != value {
-		w.refute(truthful, w.live.name, fmt.Sprintf("the %s is %q just after the command", name, seen[name]))
+	return topics
+}
+
+func canToggle(value string) func(*world) bool {
+	return func(w *world) bool { return len(w.lacking(value)) > 0 }
+}
+
+// toggle changes what the guest may do, which must show at once.
+func toggle(value string) func(*world) {
+	return func(w *world) {
+		resource, args := pick(w.dice, w.lacking(value)...), []string{"acl", "delete", "--yes", "--if-exists"}
+		if value == granted {
+			args = []string{"acl", "create"}
+		}
+		name := permissionKind + resource
+		confirm := w.ask(name, value)
+		done := w.kctl(w.live, append(args, "--allow", guest, "--op", "describe", "--topic", resource)...)
+		confirm()
+		w.expect(w.live, done, func(ctx context.Context, _ *kgo.Client) error {
+			seen := map[string]string{}
+			return cmp.Or(w.readPermissions(ctx, w.live, seen), holds(seen[name] == value, "the %s is %q", name, seen[name]))
+		})
 	}
-	return true
 }
 
 // searchByTime looks for a timestamp among late, early and equal ones.
-func (w *world) searchByTime() bool {
+func (w *world) searchByTime() {
 	back := seconds(w.dice, 0, 10)
 	var wrong []string
 	w.until(usable, func() error {
@@ -335,7 +317,6 @@ func (w *world) searchByTime() bool {
 		})
 	})
 	w.refute(keeps, w.live.name, wrong...)
-	return true
 }
 
 type token struct {
@@ -345,7 +326,7 @@ type token struct {
 }
 
 // useTokens makes a delegation token, which must work. The last one must not, if it has expired.
-func (w *world) useTokens() bool {
+func (w *world) useTokens() {
 	logIn := func(t token) error {
 		return w.as(t.site, scram.Auth{User: t.ID, Pass: t.Password, IsToken: true},
 			func(ctx context.Context, cl *kgo.Client) error { return cl.Ping(ctx) })
@@ -361,28 +342,28 @@ func (w *world) useTokens() bool {
 	w.token = decode[token](w, w.kctl(w.live, "token", "create", "-o", "json"))
 	w.token.site, w.token.made = w.live, time.Now()
 	err := logIn(w.token)
-	if errors.Is(err, kerr.SaslAuthenticationFailed) && w.healed.Before(asked) && w.fault == nil &&
+	if errors.Is(err, kerr.SaslAuthenticationFailed) && !w.disturbed(asked.Add(-requestTime)) &&
 		time.Since(asked) < tokensLast {
 		w.refute(truthful, w.live.name, "a new delegation token is refused")
 	}
-	return true
 }
 
 // recreate deletes a topic and creates it again. The copy must be recovered before a failover.
-func (w *world) recreate() bool {
+func (w *world) recreate() {
 	name := pick(w.dice, changeable...)
 	w.deleteTopic(name)
+	w.forget(" in " + name + "-")
 	w.createTopic(name)
 	w.startApps()
 	w.catchUp()
-	return true
 }
 
 func (w *world) deleteTopic(name string) {
 	w.stopApps(name)
-	w.explainDeletion()
-	w.kctl(w.live, "topic", "delete", name, "--yes")
-	w.forget(" in " + name + "-")
+	w.expect(w.live, w.kctl(w.live, "topic", "delete", name, "--yes"), func(ctx context.Context, cl *kgo.Client) error {
+		topics, err := kadm.NewClient(cl).ListTopics(ctx)
+		return cmp.Or(err, holds(!topics.Has(name), "%s still exists", name))
+	})
 }
 
 func (w *world) topicNames() []string { return slices.Sorted(maps.Keys(w.topics)) }

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -21,7 +20,8 @@ import (
 const (
 	probeTopic = "probe"
 	guest      = "guest" // the user whose permissions change
-	secrets    = 6       // how many topics the guest may be allowed to describe
+	granted    = "granted"
+	secrets    = 6 // how many topics the guest may be allowed to describe
 )
 
 var admin = scram.Auth{User: "admin", Pass: password}
@@ -30,6 +30,7 @@ func secretTopic(i int) string { return fmt.Sprint("secret-", i) }
 
 // view is what a new client finds at a site.
 type view struct {
+	site  string
 	logs  map[string][]log
 	facts map[string]string
 }
@@ -64,7 +65,7 @@ func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) 
 
 // look reads all topics and facts of a site.
 func (w *world) look(s *site) (v view, err error) {
-	v = view{logs: map[string][]log{}, facts: map[string]string{}}
+	v = view{site: s.name, logs: map[string][]log{}, facts: map[string]string{}}
 	err = w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
 		// The copies come before the payments, so that each output's input is read too.
 		for _, name := range slices.Sorted(maps.Keys(w.topics)) {
@@ -74,11 +75,9 @@ func (w *world) look(s *site) (v view, err error) {
 			}
 			v.logs[name] = logs
 		}
-		return errors.Join(w.readOffsets(ctx, cl, v.facts), w.readSchemas(ctx, s, v.facts))
+		return errors.Join(w.readOffsets(ctx, cl, v.facts), w.readSchemas(ctx, s, v.facts),
+			w.readPermissions(ctx, s, v.facts))
 	})
-	if err == nil {
-		err = w.readPermissions(s, v.facts)
-	}
 	if err != nil {
 		return v, fmt.Errorf("a client cannot read %s: %w", s.name, err)
 	}
@@ -189,44 +188,61 @@ func (w *world) readSchemas(ctx context.Context, s *site, facts map[string]strin
 
 // readPermissions asks as the guest. The topics do not exist, but only who may describe them is
 // told so.
-func (w *world) readPermissions(s *site, facts map[string]string) error {
-	return w.as(s, scram.Auth{User: guest, Pass: password}, func(ctx context.Context, cl *kgo.Client) error {
-		request := kmsg.NewPtrMetadataRequest()
-		for i := range secrets {
-			request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: kmsg.StringPtr(secretTopic(i))})
+func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]string) error {
+	cl := newClient(w.clientOptions(ctx, s.seeds, scram.Auth{User: guest, Pass: password}))
+	defer cl.Close()
+	request := kmsg.NewPtrMetadataRequest()
+	for i := range secrets {
+		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: kmsg.StringPtr(secretTopic(i))})
+	}
+	response, err := request.RequestWith(ctx, cl)
+	if err != nil {
+		return fmt.Errorf("the guest: %w", err)
+	}
+	for _, t := range response.Topics {
+		if t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
+			facts[permissionKind+*t.Topic] = granted
 		}
-		response, err := request.RequestWith(ctx, cl)
-		if err != nil {
-			return fmt.Errorf("the guest: %w", err)
-		}
-		for _, t := range response.Topics {
-			if t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
-				facts[permissionKind+*t.Topic] = "granted"
-			}
-		}
-		return nil
+	}
+	return nil
+}
+
+// errand runs work as a session of the operator's own application.
+func (w *world) errand(s *site, work func(*session, *kgo.Client) error, more ...kgo.Opt) error {
+	return w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
+		return work(&session{app: w.clerk, w: w, id: w.clerk.dice.Int(), ctx: ctx}, cl)
+	}, more...)
+}
+
+func (w *world) writeNotes(n int) {
+	w.until(usable, func() error {
+		return w.errand(w.live, func(s *session, cl *kgo.Client) error { return s.store(cl, notes, n) })
 	})
 }
 
-// probe is a new client that writes to each partition of a topic in a transaction, reads them, and
-// commits an offset in each partition of __consumer_offsets.
-func (w *world) probe(s *site) error {
-	return w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
-		var records []*kgo.Record
+// probe is a new client. It writes to each partition of every topic in a transaction that it
+// aborts, and to a topic of its own in one that it commits. It reads the latter, and commits an
+// offset in each partition of __consumer_offsets.
+func (w *world) probe(at *site) error {
+	return w.errand(at, func(s *session, cl *kgo.Client) error {
+		var doomed, records []*kgo.Record
+		for _, name := range w.topicNames() {
+			for p := range w.topics[name].partitions {
+				sent := s.draw(name, check.Failed)
+				w.Lock()
+				sent.Partition.Index = p
+				w.Unlock()
+				doomed = append(doomed, sent.record())
+			}
+		}
 		for p := range int32(probePartitions) {
 			records = append(records, &kgo.Record{Topic: probeTopic, Partition: p, Value: []byte("probe")})
 		}
-		err := cl.BeginTransaction()
-		for _, r := range records {
-			if err == nil {
-				err = produce(ctx, cl, r)
-			}
+		if err := transactOnce(s.ctx, cl, kgo.TryAbort, doomed); err != nil {
+			return err
 		}
-		if err == nil {
-			err = cl.EndTransaction(ctx, kgo.TryCommit)
-		}
-		if err != nil {
-			return fmt.Errorf("a transaction: %w", err)
+		if err := transactOnce(s.ctx, cl, kgo.TryCommit, records); err != nil {
+			return err
 		}
 		offsets, from := kadm.Offsets{}, map[int32]kgo.Offset{}
 		for _, r := range records {
@@ -234,14 +250,50 @@ func (w *world) probe(s *site) error {
 			from[r.Partition] = kgo.NewOffset().At(r.Offset)
 		}
 		for _, group := range []string{"probe-0", "probe-1"} { // their hashes differ by one
-			if err := kadm.NewClient(cl).CommitAllOffsets(ctx, group, offsets); err != nil {
+			if err := kadm.NewClient(cl).CommitAllOffsets(s.ctx, group, offsets); err != nil {
 				return fmt.Errorf("a commit of %s: %w", group, err)
 			}
 		}
 		cl.AddConsumePartitions(map[string]map[int32]kgo.Offset{probeTopic: from})
-		for len(from) > 0 && ctx.Err() == nil {
-			cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { delete(from, r.Partition) })
+		for len(from) > 0 && s.ctx.Err() == nil {
+			cl.PollFetches(s.ctx).EachRecord(func(r *kgo.Record) { delete(from, r.Partition) })
 		}
 		return unless(len(from) == 0, "a consumer gets nothing from %d partitions", len(from))
-	}, kgo.TransactionalID("probe"), kgo.TransactionTimeout(5*time.Second))
+	}, kgo.TransactionalID("probe"), kgo.TransactionTimeout(requestTime))
+}
+
+func transactOnce(ctx context.Context, cl *kgo.Client, end kgo.TransactionEndTry, records []*kgo.Record) error {
+	err := cl.BeginTransaction()
+	if err == nil {
+		err = produce(ctx, cl, records...)
+	}
+	if err == nil {
+		err = cl.EndTransaction(ctx, end)
+	}
+	if err != nil {
+		return fmt.Errorf("a transaction: %w", err)
+	}
+	return nil
+}
+
+// readSettings returns the settings that a topic has of its own.
+func readSettings(ctx context.Context, cl *kgo.Client, name string) (map[string]string, error) {
+	described, err := kadm.NewClient(cl).DescribeTopicConfigs(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	own := map[string]string{}
+	for _, c := range described[0].Configs {
+		if c.Source == kmsg.ConfigSourceDynamicTopicConfig {
+			own[c.Key] = c.MaybeValue()
+		}
+	}
+	return own, described[0].Err
+}
+
+// readPartitions lists the partitions of all topics.
+func readPartitions(ctx context.Context, cl *kgo.Client) (all []kadm.PartitionDetail, err error) {
+	topics, err := kadm.NewClient(cl).ListTopicsWithInternal(ctx)
+	topics.EachPartition(func(p kadm.PartitionDetail) { all = append(all, p) })
+	return all, errors.Join(err, topics.Error())
 }

@@ -30,25 +30,28 @@ const (
 	tokensLast     = 15 * time.Second
 	erasedWithin   = 5 * time.Second // max.compaction.lag.ms
 	mirrorPolls    = time.Second
+	silenceNoticed = 15 * time.Second // by a mirror; no setting shortens it
 )
 
-const (
-	hosts    = 9 // five for the main site, three for the standby, and one for drills
-	password = "a password of at least 32 characters"
-)
+const password = "a password of at least 32 characters"
 
-// world is one life: the sites, the applications and all that is known of them.
+// mainRacks has a rack with two brokers, so that the choice of the voters matters.
+var mainRacks = []string{"east", "east", "north", "west"}
+
+// world is where a life takes place: the sites, the applications and all that is known of them.
 type world struct {
+	*life
 	*ledger
 	t     *testing.T
 	seed  uint64
 	dice  *rand.Rand // for the operator; faults and applications have their own
 	began time.Time
 	dir   string
-	tally *tally
 
 	settings      []string // of all brokers
+	synced        bool     // they have karst.durability=fsync
 	binary        string   // with which brokers start
+	isRelease     bool     // the binary under test says that it is an earlier release
 	main, standby *site
 	live, other   *site         // the clients use live
 	mirrored      bool          // a mirror copies live to other
@@ -62,7 +65,7 @@ type world struct {
 	web     *http.Client
 
 	apps      []*app
-	hasCopier bool
+	clerk     *app           // the operator's own writes
 	delivered map[int64]bool // to the share group; the ledger's lock guards it
 	token     token          // the last one
 
@@ -71,8 +74,8 @@ type world struct {
 	report
 }
 
-// drillSite names the cluster into which a drill restores a backup.
-const drillSite = "drill"
+// A drill restores a backup into a site of its own.
+const mainSite, standbySite, drillSite = "main", "standby", "drill"
 
 // site is a cluster.
 type site struct {
@@ -81,7 +84,7 @@ type site struct {
 	settings []string
 	lastID   int
 	lost     bool // it is down until the operator starts it
-	// seeds are the addresses that clients are given. They never change.
+	// seeds are the addresses that clients are given, one in each rack. They never change.
 	seeds []string
 }
 
@@ -89,8 +92,9 @@ type broker struct {
 	*proc.Broker
 	site     *site
 	id, host int
+	rack     string
 	address  string // without a port
-	disk     string // the directory that holds its data
+	machine  string // the directory that holds its disk
 	logRead  int    // how much of its log the judge has read
 }
 
@@ -136,28 +140,33 @@ var backupSettings = []string{
 }
 
 // newWorld draws a world. Nothing runs yet.
-func newWorld(t *testing.T, seed uint64, counts *tally) *world {
+func newWorld(t *testing.T, l *life, seed uint64) *world {
 	w := &world{
-		ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}}, delivered: map[int64]bool{},
-		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(), tally: counts,
-		nemesis: nemesis{faultDice: rand.New(rand.NewPCG(seed, 1))}, binary: proc.Binary(t), roots: x509.NewCertPool(),
+		life: l, ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}}, delivered: map[int64]bool{},
+		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
+		nemesis: nemesis{faultDice: rand.New(rand.NewPCG(seed, 1))}, binary: l.subject, roots: x509.NewCertPool(),
 	}
 	w.web = &http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: w.tls()}}
 	t.Cleanup(w.web.CloseIdleConnections)
+	w.makeHall()
 	w.startStore()
-	w.mirrorDelay = seconds(w.dice, 20, 120)
+	durability := pick(w.dice, "cache", "fsync")
+	w.mirrorDelay, w.synced = seconds(w.dice, 15, 40), durability == "fsync"
 	drawn := []string{
-		"log.roll.ms=" + ms(seconds(w.dice, 1.5, 4)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
-		"karst.durability=" + pick(w.dice, "cache", "cache", "fsync"), "karst.balance=" + pick(w.dice, "off", "auto"),
+		"log.roll.ms=" + ms(seconds(w.dice, 3, 6)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
+		"karst.durability=" + durability, "karst.balance=" + pick(w.dice, "off", "auto"),
 		"karst.journal.min.partitions=" + pick(w.dice, "4", "50"),
 	}
 	w.settings = slices.Concat(commonSettings, drawn)
-	if w.dice.IntN(3) == 0 {
+	w.isRelease = proc.IsReleased(decode[struct{ Version string }](w, w.run(nil, "version", "-o", "json")).Version)
+	if w.isRelease && w.requires(setUpHeading, upgrade.name) {
+		w.leaveOut("because the binary is a release", upgrade.name)
+	} else if w.requires(setUpHeading, upgrade.name) {
 		_, w.binary = proc.LastRelease(t)
 	}
-	w.main = w.newSite("main", pick(w.dice, 3, 3, 4, 5), slices.Concat(w.store, backupSettings)...)
-	w.standby = w.newSite("standby", pick(w.dice, 1, 1, 3))
-	w.live, w.other, w.hasCopier = w.main, w.standby, w.dice.IntN(3) > 0
+	w.main = w.newSite(mainSite, mainRacks, slices.Concat(w.store, backupSettings)...)
+	w.standby = w.newSite(standbySite, mainRacks[pick(w.dice, 1, 3, 3):])
+	w.live, w.other = w.main, w.standby
 	w.tell("%d and %d brokers, with %s", len(w.main.brokers), len(w.standby.brokers), strings.Join(drawn, " "))
 	return w
 }
@@ -196,13 +205,15 @@ func (w *world) certs(s *site) string { return filepath.Join(w.dir, s.name+"-cer
 // login is the file of client properties with which the administrator reaches a site.
 func (w *world) login(s *site) string { return filepath.Join(w.dir, s.name+".properties") }
 
-func (w *world) newSite(name string, brokers int, settings ...string) *site {
+func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	s := &site{name: name, settings: settings}
-	for range brokers {
-		s.seeds = append(s.seeds, w.newBroker(s).Addr)
+	for _, rack := range racks {
+		if b := w.newBroker(s, rack); len(b.zone()) == 1 {
+			s.seeds = append(s.seeds, b.Addr)
+		}
 	}
 	for _, b := range s.brokers {
-		w.setFlags(b, "--bootstrap-expect", fmt.Sprint(brokers))
+		w.setFlags(b, "--bootstrap-expect", fmt.Sprint(len(racks)))
 	}
 	authority, err := os.ReadFile(filepath.Join(w.certs(s), "ca.pem"))
 	w.check(err)
@@ -212,34 +223,42 @@ func (w *world) newSite(name string, brokers int, settings ...string) *site {
 	return s
 }
 
-// newBroker gives a site one more broker, with a host, a disk and certificates of its own.
-func (w *world) newBroker(s *site) *broker {
+// newBroker gives a site one more broker, with a machine and certificates of its own.
+func (w *world) newBroker(s *site, rack string) *broker {
 	s.lastID++
-	b := &broker{site: s, id: s.lastID, host: 1, disk: w.t.TempDir()}
-	if s.name == drillSite { // clients still write to the address of a broker that was removed
-		b.host = hosts
-	}
-	for slices.ContainsFunc(slices.Concat(w.brokers(), s.brokers), func(o *broker) bool { return o.host == b.host }) {
-		b.host++
-	}
+	b := &broker{site: s, id: s.lastID, rack: rack}
+	w.buildMachine(b)
 	var o proc.Options
 	if network.Joined() {
 		o = network.On(b.host)
-		w.check(syscall.Mount("tmpfs", b.disk, "tmpfs", 0, fmt.Sprint("size=", diskBytes)))
-		w.t.Cleanup(func() { _ = syscall.Unmount(b.disk, syscall.MNT_DETACH) })
 	}
-	o.Data, o.Together, o.Binary, o.Env = filepath.Join(b.disk, "data"), true, w.binary, w.environment()
-	o.Settings, o.Quiet = slices.Concat(w.settings, s.settings), true
+	o.Data, o.Together, o.Env = filepath.Join(b.disk(), "data"), true, w.environment()
+	o.Settings, o.Quiet = slices.Concat(w.settings, s.settings, []string{"broker.rack=" + rack}), true
 	b.Broker = proc.New(w.t, o)
-	b.address, _, _ = net.SplitHostPort(b.Addr)
-	b.Listeners, b.HTTP = "SASL_SSL://"+b.Addr, "https://"+b.HTTP
-	if a := w.run(nil, "cluster", "certs", b.address, "--dir", w.certs(s)); a.status != 0 {
-		w.t.Fatal(a)
-	}
+	w.install(b, w.binary)
+	w.secure(b)
 	s.brokers = append(s.brokers, b)
 	w.setFlags(b)
 	return b
 }
+
+// secure issues the certificates for a broker's address.
+func (w *world) secure(b *broker) {
+	b.address, _, _ = net.SplitHostPort(b.Addr)
+	b.Listeners, b.HTTP = "SASL_SSL://"+b.Addr, "https://"+b.HTTP
+	w.check(w.run(nil, "cluster", "certs", b.address, "--dir", w.certs(b.site)).err())
+}
+
+func (w *world) discardCertificates(b *broker) {
+	w.check(os.RemoveAll(filepath.Join(w.certs(b.site), b.address)))
+}
+
+// spareBroker draws a broker of the main site whose address no client is given.
+func (w *world) spareBroker() *broker {
+	return pick(w.dice, slices.DeleteFunc(slices.Clone(w.main.brokers), (*broker).isSeed)...)
+}
+
+func (b *broker) isSeed() bool { return slices.Contains(b.site.seeds, b.Addr) }
 
 func (w *world) setFlags(b *broker, more ...string) {
 	var join []string
@@ -265,13 +284,18 @@ func (w *world) brokers() (all []*broker) {
 	return all
 }
 
-// start starts the brokers that do not run, and waits until all serve clients.
-func (w *world) start(brokers ...*broker) {
+// launch starts the brokers that do not run.
+func (w *world) launch(brokers ...*broker) {
 	for _, b := range brokers {
 		if !b.Running() {
 			b.Launch()
 		}
 	}
+}
+
+// start launches brokers, and waits until all serve clients.
+func (w *world) start(brokers ...*broker) {
+	w.launch(brokers...)
 	for _, b := range brokers {
 		w.until(recovers, func() error {
 			if !b.Running() && !w.suffers(b) {
@@ -284,8 +308,8 @@ func (w *world) start(brokers ...*broker) {
 
 // stop ends a broker cleanly.
 func (w *world) stop(b *broker) {
+	w.tell("stop %s", b)
 	w.spare(b)
-	w.explain(brokerAway)
 	b.Signal(syscall.SIGTERM)
 	w.until(recovers, func() error { return unless(!b.Running(), "broker %s does not stop", b) })
 }
@@ -293,7 +317,6 @@ func (w *world) stop(b *broker) {
 // lose kills all brokers of a site.
 func (w *world) lose(s *site) {
 	w.spare(s.brokers...)
-	w.explain(brokerAway)
 	s.lost = true
 	for _, b := range s.brokers {
 		b.Kill()

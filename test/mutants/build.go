@@ -56,6 +56,18 @@ func compile(mutants []mutant) error {
 	return nil
 }
 
+// buildKctl builds one kctl that has all these mutants.
+func buildKctl(mutants []mutant, path string) error {
+	if len(builds(mutants)) > 1 {
+		return errors.New("these mutants replace the same lines")
+	}
+	b, err := newBuild(mutants)
+	if err != nil {
+		return err
+	}
+	return errors.Join(b.link(path, "./cmd/kctl", "build"), os.RemoveAll(b.dir))
+}
+
 var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 
 // catch returns the name of a test that passes without the mutant and fails with it. passes has the

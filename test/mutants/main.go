@@ -22,12 +22,15 @@ const patches = "test/mutants/patches"
 func main() {
 	onlyApply := flag.Bool("check", false, "only apply the patches")
 	onlyCompile := flag.Bool("compile", false, "only fill the build cache for a later run")
+	kctl := flag.String("kctl", "", "only build kctl with the mutants, into this file")
 	flag.Parse()
 	mutants, err := loadAll(".", flag.Args())
 	switch {
 	case err != nil || *onlyApply:
 	case *onlyCompile:
 		err = compile(mutants)
+	case *kctl != "":
+		err = buildKctl(mutants, *kctl)
 	default:
 		err = hunt(mutants)
 	}

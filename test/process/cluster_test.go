@@ -244,21 +244,6 @@ func TestRollingRestartShowsNoErrors(t *testing.T) {
 	d.stop(t, c.Bootstrap()[0], 3)
 }
 
-// TestAllKilledAtOnce: the page cache stays, so every partition leads again by itself.
-func TestAllKilledAtOnce(t *testing.T) {
-	testkit.SlowParallel(t)
-	c, d := started(t, 3)
-	for range repeats(1) {
-		for _, b := range c.Brokers {
-			b.Kill()
-		}
-		c.Start()
-		c.AwaitHealth()
-		d.progress(t, 200)
-	}
-	d.stop(t, c.Bootstrap()[0], 3)
-}
-
 // TestBrokersComeBackAtOtherAddresses as containers do, first one, then all of them.
 func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 	testkit.SlowParallel(t)

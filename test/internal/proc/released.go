@@ -84,6 +84,18 @@ func LastRelease(t testing.TB) (version, path string) {
 	return releases[len(releases)-1].version, ReleasedAt(t, len(releases))
 }
 
+// IsReleased reports whether `kctl version` has printed the number of a release. A suffix does not
+// count, because some were released with -dev.
+func IsReleased(version string) bool {
+	number, _, _ := strings.Cut(strings.TrimPrefix(version, "v"), "-")
+	for _, r := range releases {
+		if r.version == number {
+			return true
+		}
+	}
+	return false
+}
+
 // EachRelease runs a subtest with the kctl of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
 	EachReleaseFrom(t, 1, func(t *testing.T, released string, _ int) { test(t, released) })

@@ -1,0 +1,59 @@
+package life
+
+import (
+	"sync"
+	"testing"
+	"time"
+)
+
+// hunger measures how long the machine keeps the test itself waiting. The brokers share that
+// machine, so they have then waited as well, and their slowness is no fault of theirs.
+type hunger struct {
+	mu    sync.Mutex
+	waits []wait
+}
+
+type wait struct {
+	ended  time.Time
+	length time.Duration
+}
+
+func watchHunger(t *testing.T) *hunger {
+	const nap, usual = 50 * time.Millisecond, 20 * time.Millisecond
+	h := &hunger{}
+	var watching sync.WaitGroup
+	watching.Go(func() {
+		for last := time.Now(); sleep(t.Context(), nap); last = time.Now() {
+			if late := time.Since(last) - nap; late > usual {
+				h.mu.Lock()
+				h.waits = append(h.waits, wait{time.Now(), late})
+				h.mu.Unlock()
+			}
+		}
+	})
+	t.Cleanup(watching.Wait)
+	return h
+}
+
+func (h *hunger) lost(since time.Time) (sum time.Duration) {
+	time.Sleep(time.Millisecond) // a wait that has just ended may not be noted yet
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, w := range h.waits {
+		if w.ended.After(since) {
+			sum += w.length
+		}
+	}
+	return sum.Round(time.Millisecond)
+}
+
+// starved reports whether the test has lost over a fifth of the time since then.
+func (h *hunger) starved(since time.Time) bool { return h.lost(since) > time.Since(since)/5 }
+
+func TestStarvationIsAShareOfTheTime(t *testing.T) {
+	now := time.Now()
+	h := hunger{waits: []wait{{now.Add(-time.Hour), time.Minute}, {now, 20 * time.Second}}}
+	if !h.starved(now.Add(-time.Minute)) || h.starved(now.Add(-10*time.Minute)) {
+		t.Error("20 s are starvation within a minute, and only there")
+	}
+}

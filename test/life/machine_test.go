@@ -1,0 +1,110 @@
+package life
+
+import (
+	"crypto/rand"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/test/internal/network"
+)
+
+// This file gives each broker a machine, if the test has root: a host, a small disk and a boot id.
+// The main site's disks have ext4 on a loop device, so that they can lose what was not synced.
+
+const diskSize = "512M"
+
+func (w *world) shell(line string, args ...string) {
+	w.t.Helper()
+	if out, err := exec.Command("sh", append([]string{"-ec", line, "sh"}, args...)...).CombinedOutput(); err != nil {
+		w.t.Fatalf("%s: %v: %s", line, err, out)
+	}
+}
+
+// makeHall makes the directory of all machines. Each broker has a copy of the test's mounts. This
+// one is shared, so that a disk that is unmounted below it also leaves those copies.
+func (w *world) makeHall() {
+	hall := filepath.Join(w.dir, "machines")
+	w.check(os.Mkdir(hall, 0o700))
+	if network.Joined() {
+		w.shell(`mount -t tmpfs tmpfs "$1"; mount --make-shared "$1"`, hall)
+		w.t.Cleanup(func() { w.shell(`umount -l "$1"`, hall) })
+	}
+}
+
+func (b *broker) disk() string { return filepath.Join(b.machine, "disk") }
+
+func (w *world) buildMachine(b *broker) {
+	b.machine = filepath.Join(w.dir, "machines", rand.Text())
+	w.check(os.MkdirAll(b.disk(), 0o700))
+	if !network.Joined() {
+		return
+	}
+	b.host = network.Add(w.t)
+	w.boot(b)
+	if b.site.name == mainSite {
+		w.shell(`cd "$1"; mkfs.ext4 -q -b 4096 -m 0 -J size=16 -E lazy_itable_init=0 image $2; mount -o loop image disk`,
+			b.machine, diskSize)
+	} else {
+		w.shell(`mount -t tmpfs -o size=$2 tmpfs "$1"`, b.disk(), diskSize)
+	}
+}
+
+// scrap ends a broker, and frees its disk.
+func (w *world) scrap(b *broker) {
+	b.Kill()
+	if network.Joined() {
+		w.shell(`umount "$1"`, b.disk())
+	}
+	w.check(os.RemoveAll(b.machine))
+}
+
+// install sets the binary of a broker's next start.
+func (w *world) install(b *broker, binary string) {
+	if network.Joined() {
+		w.check(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
+		script, err := filepath.Abs("testdata/boot.sh")
+		w.check(err)
+		binary = script
+	}
+	b.SetBinary(binary)
+}
+
+func (w *world) boot(b *broker) {
+	w.check(os.WriteFile(filepath.Join(b.machine, "boot_id"), fmt.Appendln(nil, rand.Text()), 0o600))
+}
+
+// cutPower ends some brokers at once, drops all that their disks have not synced, and boots them.
+func (w *world) cutPower(brokers ...*broker) {
+	const shutdown, withoutFlush = 0x8004587d, 2 // EXT4_IOC_SHUTDOWN, EXT4_GOING_FLAGS_NOLOGFLUSH
+	var kills []func()
+	for _, b := range brokers {
+		kills = append(kills, b.Kill)
+	}
+	together(kills...)
+	for _, b := range brokers {
+		disk, err := os.Open(b.disk())
+		w.check(err)
+		w.check(unix.IoctlSetPointerInt(int(disk.Fd()), shutdown, withoutFlush))
+		w.check(disk.Close())
+	}
+	for _, b := range brokers {
+		w.shell(`cd "$1"; umount disk; mount -o loop image disk`, b.machine)
+		w.boot(b)
+	}
+}
+
+// fillDisk takes all the free space, as a runaway log file does.
+func (w *world) fillDisk(b *broker) (heal func()) {
+	w.shell(`cd "$1"; fallocate -l $(($(stat -f -c '%a * %S' .) - 65536)) filler 2>/dev/null || true
+		cat /dev/zero >>filler 2>/dev/null || true`, b.disk())
+	return func() {
+		w.check(os.Remove(filepath.Join(b.disk(), "filler")))
+		if !b.Running() { // it may end when its metadata log cannot grow
+			b.Launch()
+		}
+	}
+}

@@ -1,0 +1,21 @@
+#!/bin/sh
+# A kctl that is wrong in the way that its own name says. The right one is `real` beside it.
+name=${0##*/}
+real=${0%/*}/real
+case "$name $*" in
+  "never-compacts serve "*) exec "$real" "$@" --set log.cleaner.enable=false ;;
+  "never-expires serve "*) exec "$real" "$@" --set log.retention.check.interval.ms=86400000 ;;
+  "keeps-impaired-leaders serve "*) exec "$real" "$@" --set karst.impaired.avoid.enable=false ;;
+  "starts-only-once serve "*) [ ! -e "$3" ] || exit 1 ;;
+  "trims-another-topic-too topic trim "*) "$real" topic trim notes --before-offset 0:1 --yes ;;
+  "doctor-finds-nothing doctor "*) exec echo '[]' ;;
+  "doctor-always-warns doctor "*) exec echo '[{"id": "dir-full", "severity": "warning", "fix": "wait"}]' ;;
+  "always-healthy cluster health") exit 0 ;;
+  "always-caught-up mirror status "*" --wait "*) exit 0 ;;
+  "always-equal mirror verify "*) exec echo '[]' ;;
+  "calls-old-backup-new backup create "*) exec "$real" backup list -o json ;;
+  "lacks-$1-$2 "*) exec "$real" "$1" no-such-verb ;;
+  "ignores-$1-$2 "*) exit 0 ;;
+  mutant-*) export KARST_TEST_MUTANT="${name#mutant-}" && real=${0%/*}/mutants ;;
+esac
+exec "$real" "$@"
