@@ -160,8 +160,8 @@ func (w *world) startPrometheus() (firing func() []map[string]string) {
 		for _, b := range s.brokers {
 			targets = append(targets, strconv.Quote(strings.TrimPrefix(b.HTTP, "https://")))
 		}
-		config += fmt.Sprintf("- {job_name: %s, scheme: https, tls_config: {ca_file: %q}, static_configs: [{targets: [%s]}]}\n",
-			s.name, w.certs(s)+"/ca.pem", strings.Join(targets, ", "))
+		config += fmt.Sprintf("- {job_name: %s, scheme: https, tls_config: {ca_file: %q},"+
+			" static_configs: [{targets: [%s]}]}\n", s.name, w.certs(s)+"/ca.pem", strings.Join(targets, ", "))
 	}
 	w.check(os.WriteFile(in("prometheus.yml"), []byte(config), 0o600))
 	address := proc.FreeAddrs(w.t)[0]

@@ -81,7 +81,7 @@ func (w *world) newApps() {
 	add("classic-steady", 1, (*session).consume, orders, clicks)
 	add("classic-once", 1e6, (*session).consume, jobs)
 	for i, idle := range []float64{20, 40, 60} {
-		protocol := pick(w.dice, "classic", "consumer")
+		protocol := []string{"consumer", "classic"}[i%2]
 		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
 	}
 }
@@ -292,7 +292,7 @@ func (s *session) confirm(writes ...*write) {
 	for _, w := range writes {
 		w.confirm(time.Now())
 	}
-	s.w.tally.add("acknowledged", s.name, len(writes))
+	s.w.tally.add(workHeading, s.name, len(writes))
 }
 
 // produce is an idempotent producer of single records.
@@ -427,7 +427,8 @@ func (s *session) askOffsets(records []*kgo.Record) (confirm func()) {
 // consume is a member of a group of the protocol that its name begins with.
 func (s *session) consume() {
 	options := s.options(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.topics...), kgo.DisableAutoCommit())
-	if strings.HasPrefix(s.name, "consumer") {
+	protocol, _, _ := strings.Cut(s.name, "-")
+	if protocol == "consumer" {
 		options = append(options, kgo.ServerSideBalancer())
 	}
 	cl := newClient(options)
@@ -452,7 +453,7 @@ func (s *session) consume() {
 			return
 		}
 		confirm()
-		s.w.tally.add("acknowledged", "commits", 1)
+		s.w.tally.add(workHeading, protocol+" commits", 1)
 	}
 }
 
@@ -501,8 +502,15 @@ func (w *world) register(ctx context.Context, url, subject string) error {
 		return err
 	}
 	w.ask(schemaKind+subject, fmt.Sprint(stored.ID))()
-	w.tally.add("acknowledged", "schemas", 1)
+	w.tally.add(workHeading, "schemas", 1)
 	return nil
+}
+
+// registerAt is register for the operator.
+func (w *world) registerAt(s *site) error {
+	return w.as(s, admin, func(ctx context.Context, _ *kgo.Client) error {
+		return w.register(ctx, s.brokers[0].HTTP, fmt.Sprint("T", time.Now().UnixNano()))
+	})
 }
 
 // call makes a request as the administrator, and decodes the answer. With a body it is a POST.

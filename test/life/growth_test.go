@@ -67,7 +67,7 @@ func (w *world) countPeriods() {
 			}
 		}
 		walk(b.Data, func(path string, _ int64) {
-			if strings.HasSuffix(path, ".log") {
+			if base, err := strconv.Atoi(strings.TrimSuffix(filepath.Base(path), ".log")); err == nil && base > 0 {
 				w.period("a segment rolls", b.site.name, filepath.Base(filepath.Dir(path)), filepath.Base(path))
 			} else if strings.Contains(path, "/snapshots/") {
 				w.period("a snapshot of Raft", filepath.Dir(path))

@@ -213,11 +213,15 @@ func (w *world) judgeLiveView(c claim, v view, since time.Time) {
 				w.period("retention", name, p, l.start)
 			}
 		}
+		newest := map[string]int64{}
+		for _, sent := range t.writes {
+			newest[sent.key] = max(newest[sent.key], sent.Value)
+		}
 		for _, sent := range t.writes {
 			if sent.Outcome != check.OK || sent.goneAt.IsZero() || !t.policy().compact || sent.expired {
 				continue
 			}
-			if sent.tombstone {
+			if sent.tombstone && sent.Value == newest[sent.key] {
 				w.period("a tombstone goes", sent.Value)
 			} else {
 				w.period("compaction", sent.Value)

@@ -76,6 +76,16 @@ func TestWriteWithoutAnAnswerExcusesNoMissingKey(t *testing.T) {
 	wantWrong(t, "no value", topic.judge(holding(topic, 0, 2), at(60), at(60)), "lost")
 }
 
+func TestCommittedRecordsMayHideOnlyForAWhile(t *testing.T) {
+	topic := written(policy{}, "a", "b")
+	topic.writes[2].Txn = 2
+	logs := holding(topic, 0, 2, 0)
+	wantWrong(t, "gone", topic.judge(logs, at(9), at(9)), "lost")
+	logs[0].stable = 1
+	wantWrong(t, "before its marker", topic.judge(logs, at(9), at(9)), "")
+	wantWrong(t, "never given a marker", topic.judge(logs, at(90), at(90)), "lost")
+}
+
 func TestLiftedPolicyExcusesOnlyWhatItCouldRemove(t *testing.T) {
 	for _, p := range []policy{{retention: time.Second}, {compact: true}} {
 		topic := written(p, "a", "a", "a", "a")

@@ -212,12 +212,15 @@ func (t *topic) judge(logs []log, since, now time.Time) (wrong []string) {
 		wrong = append(wrong, t.judgeKeys(at, l, since)...)
 	}
 	for _, value := range slices.Sorted(maps.Keys(t.writes)) {
-		h.Writes = append(h.Writes, t.writes[value].Write)
+		sent := t.writes[value].Write
+		sent.Txn = 0 // its outcome is its transaction's, which the checker would otherwise look for
+		h.Writes = append(h.Writes, sent)
 	}
 	heirs := t.heirs(logs, since, now)
 	mayLack := func(sent check.Write) bool {
 		w, l := t.writes[sent.Value], logs[sent.Partition.Index]
-		hidden := l.stable <= w.Offset && w.Offset < l.end
+		// An open transaction hides later records, but none stays open for long.
+		hidden := l.stable <= w.Offset && w.Offset < l.end && since.Sub(w.known) < patience
 		return !w.knownAt(since) || hidden || w.superseded && w.Value <= heirs[w.key] || t.dropped(w, l)
 	}
 	for _, a := range append(check.Set(h, check.SetOptions{MayLose: mayLack}), check.Order(h)...) {
@@ -390,11 +393,14 @@ func (l *ledger) judgeCopier(in, out []log, done bool) (wrong []string) {
 	return wrong
 }
 
-// judgeBackup adds what holds only in a restored backup: no transaction is there in part, and no
-// record is there that readers had ceased to get before erasedBy.
+// judgeBackup adds what holds only in a restored backup: no transaction is open or there in part,
+// and no record is there that readers had ceased to get before erasedBy.
 func (l *ledger) judgeBackup(restored map[string][]log, erasedBy time.Time) (wrong []string) {
 	present := map[*write]bool{}
 	for name, logs := range restored {
+		if p := slices.IndexFunc(logs, func(in log) bool { return in.stable < in.end }); p >= 0 {
+			wrong = append(wrong, fmt.Sprintf("open: %s-%d has a transaction that nobody will end", name, p))
+		}
 		for value := range valuesIn(logs) {
 			if w := l.topics[name].writes[value]; w != nil {
 				present[w] = true

@@ -13,10 +13,11 @@ import (
 const (
 	stepsHeading, faultsHeading, periodsHeading = "steps", "faults during steps", "periods"
 	setUpHeading, finaleHeading                 = "at the start", "at the end"
+	workHeading                                 = "acknowledged"
 )
 
 // roundHeadings are those for which a life goes on.
-var roundHeadings = []string{stepsHeading, faultsHeading, periodsHeading}
+var roundHeadings = []string{stepsHeading, faultsHeading, periodsHeading, workHeading}
 
 // size is the smallest life that requires something.
 type size int
@@ -117,6 +118,9 @@ var periods = map[string]size{
 	"a producer expires": full, "a transactional id expires": full,
 }
 
+// work is what must have succeeded, because an application only begins again after an error.
+var work = []string{"shop", "sensors", "loader", "bank", "copier", "browser", "classic commits", "consumer commits"}
+
 // list has names by their headings.
 type list map[string][]string
 
@@ -157,6 +161,9 @@ func newPlan(requirements string) (*plan, error) {
 	}
 	for name, s := range periods {
 		offer(periodsHeading, name, s)
+	}
+	for _, name := range work {
+		offer(workHeading, name, short)
 	}
 	for _, name := range named {
 		if !slices.Contains(known, name) {

@@ -120,6 +120,7 @@ func (w *world) execute(s *site, line string, cmd *exec.Cmd) answer {
 	}
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said
+	cmd.WaitDelay = requestTime // the child of a shell outlives the kill
 	began := time.Now()
 	w.check(cmd.Start())
 	hung := time.AfterFunc(2*patience, func() { _ = cmd.Process.Kill() })

@@ -87,9 +87,12 @@ func (w *world) dropBackups() {
 		Name    string
 		Expires *string
 	}
-	for _, b := range decode[[]listed](w, w.kctl(w.main, "backup", "list", "-o", "json")) {
-		if b.Expires == nil {
-			w.kctl(w.main, "backup", "delete", b.Name, "--yes")
+	all := decode[[]listed](w, w.kctl(w.main, "backup", "list", "-o", "json"))
+	for _, b := range slices.DeleteFunc(all, func(b listed) bool { return b.Expires != nil }) {
+		done := w.kctl(w.main, "backup", "delete", b.Name, "--yes")
+		isBackup := func(o objects.Object) bool { return strings.HasPrefix(o.Name, "points/"+b.Name) }
+		if slices.ContainsFunc(w.listStore(), isBackup) {
+			w.refute(truthful, w.main.name, fmt.Sprintf("`%s` is done, but the store still has the backup", done.command))
 		}
 	}
 }

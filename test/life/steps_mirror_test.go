@@ -244,6 +244,7 @@ func (w *world) verify() error {
 // offsets and permissions, which may be in a backup. Afterwards the operator trims some records, of
 // which the lost site then has the only copy.
 func (w *world) failOver() {
+	w.catchUp()
 	away := seconds(w.dice, 1, 8)
 	w.tell("FAULT %s is away for %s", w.other.name, away)
 	w.lose(w.other)
@@ -311,6 +312,7 @@ func (w *world) switchSites(failover bool) {
 	w.endRivals(w.live.name, v.facts, now)
 	w.Unlock()
 	w.kctl(w.live, "schema", "adopt")
+	w.until(truthful, func() error { return w.registerAt(w.live) })
 	for _, name := range w.topicNames() { // a failover drops the policies that are pending
 		if t := w.topics[name]; len(t.policies) > 1 {
 			w.applyPolicy(t)

@@ -110,7 +110,10 @@ func (w *world) setUp() {
 	w.kctl(w.main, "topic", "create", probeTopic, "-p", fmt.Sprint(probePartitions), "-c", "retention.ms=30000",
 		"-c", "segment.ms=10000", "-c", "karst.backup=false")
 	w.kctl(w.main, "config", "set", "group", shareGroup, "share.auto.offset.reset=earliest")
-	w.until(usable, func() error { return w.register(w.t.Context(), w.main.brokers[0].HTTP, "First") })
+	w.until(usable, func() error { return w.registerAt(w.main) })
+	for i := range secrets {
+		w.ask(permissionKind+secretTopic(i), "")()
+	}
 	for range secrets / 2 {
 		toggle(granted)(w)
 	}
@@ -254,6 +257,9 @@ func (w *world) rewindGroup() {
 		}
 		for _, r := range rows {
 			w.ask(offsetName(group, r.Topic, r.Partition), fmt.Sprint(r.To))()
+			if start, _ := w.bounds(r.Topic, r.Partition); r.To > start {
+				w.refute(truthful, w.live.name, fmt.Sprintf("a reset to the start goes to %d, not %d: %s", r.To, start, done))
+			}
 		}
 	}, "reset", "--to", "start", "-o", "json")
 }
@@ -263,7 +269,7 @@ func (w *world) lacking(value string) (topics []string) {
 	w.Lock()
 	defer w.Unlock()
 	for i := range secrets {
-		if f := cmp.Or(w.facts[permissionKind+secretTopic(i)], &fact{}); f.values(time.Now())[0] != value {
+		if w.facts[permissionKind+secretTopic(i)].values(time.Now())[0] != value {
 			topics = append(topics, secretTopic(i))
 		}
 	}

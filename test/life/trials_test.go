@@ -1,6 +1,7 @@
 package life
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -75,7 +76,7 @@ func (w *world) demandNamed(brokers []*broker) error {
 			return nil
 		}
 	}
-	return fmt.Errorf("no finding names a long fault of %s: %+v %w", subject, open, err)
+	return cmp.Or(err, fmt.Errorf("no finding names a long fault of %s: %+v", subject, open))
 }
 
 // zone lists the brokers in the rack of one.

@@ -35,9 +35,9 @@ type view struct {
 	facts map[string]string
 }
 
-func together(work ...func()) {
+func together(calls ...func()) {
 	var all sync.WaitGroup
-	for _, do := range work {
+	for _, do := range calls {
 		all.Go(do)
 	}
 	all.Wait()

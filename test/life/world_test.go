@@ -164,6 +164,9 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 	} else if w.requires(setUpHeading, upgrade.name) {
 		_, w.binary = proc.LastRelease(t)
 	}
+	for _, name := range []string{mainSite, standbySite, drillSite} {
+		w.trust(&site{name: name})
+	}
 	w.main = w.newSite(mainSite, mainRacks, slices.Concat(w.store, backupSettings)...)
 	w.standby = w.newSite(standbySite, mainRacks[pick(w.dice, 1, 3, 3):])
 	w.live, w.other = w.main, w.standby
@@ -215,12 +218,19 @@ func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	for _, b := range s.brokers {
 		w.setFlags(b, "--bootstrap-expect", fmt.Sprint(len(racks)))
 	}
+	return s
+}
+
+// trust makes the authority of a site, and the administrator's login. It precedes all clients,
+// because they share the pool of authorities.
+func (w *world) trust(s *site) {
+	w.check(w.run(nil, "cluster", "certs", "localhost", "--dir", w.certs(s)).err())
+	w.discardCertificates(&broker{site: s, address: "localhost"})
 	authority, err := os.ReadFile(filepath.Join(w.certs(s), "ca.pem"))
 	w.check(err)
 	w.roots.AppendCertsFromPEM(authority)
 	w.check(os.WriteFile(w.login(s), fmt.Appendf(nil, "security.protocol=SASL_SSL\nsasl.mechanism=SCRAM-SHA-256\n"+
 		"sasl.username=admin\nsasl.password=%s\nssl.ca.location=%s/ca.pem\n", password, w.certs(s)), 0o600))
-	return s
 }
 
 // newBroker gives a site one more broker, with a machine and certificates of its own.

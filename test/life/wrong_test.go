@@ -32,6 +32,7 @@ var wrongBinaries = []struct {
 	{"always-caught-up", truthful, "pause the mirror"},
 	{"always-equal", truthful, "pause the mirror"},
 	{"calls-old-backup-new", truthful, "a backup,restore a new backup"},
+	{"ignores-backup-delete", truthful, "restore a new backup"},
 	{"ignores-mirror-pause", truthful, "pause the mirror"},
 	{"ignores-topic-trim", truthful, "trim"},
 	{"ignores-topic-alter", truthful, "change a policy"},
