@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/vanish"
 )
 
 // A machine that vanishes closes nothing, and TCP retransmits to it for a quarter of an hour, with
@@ -27,13 +28,7 @@ const (
 	// fifth time would come three seconds later.
 	ackTimeout    = 3500 * time.Millisecond
 	watchInterval = 500 * time.Millisecond
-	// retransmitSeconds is the kernel's own limit, on systems that report no acknowledgements.
-	retransmitSeconds = 4
 )
-
-// keepAlive covers the sockets that have nothing to send. After a cut, its next probe also finds
-// out that the peer has given the connection up.
-var keepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 5}
 
 var (
 	errUnacknowledged = fmt.Errorf("the peer has acknowledged nothing for %s", ackTimeout)
@@ -103,10 +98,10 @@ func (s *socket) isOpen() bool {
 // watch puts a connection under the rule above.
 func (l *Link) watch(tcp *net.TCPConn, peer Hello) *socket {
 	s := &socket{tcp: tcp, peer: metadata.Member{Broker: peer.Broker, Incarnation: peer.Incarnation}}
-	_ = tcp.SetKeepAliveConfig(keepAlive) // where the system lacks an option, its default applies
-	_ = s.control(func(fd uintptr) {      // a closed socket needs no limit
+	_ = tcp.SetKeepAliveConfig(vanish.KeepAlive) // where the system lacks an option, its default applies
+	_ = s.control(func(fd uintptr) {             // a closed socket needs no limit
 		if !readSendState(fd).known {
-			_ = limitRetransmission(fd, retransmitSeconds) // as above
+			vanish.LimitRetransmission(fd) // for systems that report no acknowledgements
 		}
 	})
 	l.mu.Lock()

@@ -21,7 +21,3 @@ func readSendState(fd uintptr) sendState {
 		sinceAck:   time.Duration(info.Last_ack_recv) * time.Millisecond,
 	}
 }
-
-func limitRetransmission(fd uintptr, seconds int) error {
-	return unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_USER_TIMEOUT, 1000*seconds)
-}

@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/vanish"
 )
 
 // Settings are client properties by name. Those that are not about the connection are ignored.
@@ -102,14 +104,21 @@ func Seeds(list string) []string {
 }
 
 // Options returns the seeds, TLS and SASL for franz-go. It does no I/O. Errors quote no secret.
-func (s Settings) Options() ([]kgo.Opt, error) { return s.options(nil) }
+func (s Settings) Options() ([]kgo.Opt, error) {
+	return s.options(nil, &net.Dialer{Timeout: dialTimeout})
+}
 
 // BrokerOptions is Options for a client inside a broker, which follows no redirect of a token
 // endpoint. A redirect could lead to a service that only the broker reaches, whose token the client
-// would then hand to the server in bootstrap.servers.
-func (s Settings) BrokerOptions() ([]kgo.Opt, error) { return s.options(refuseRedirect) }
+// would then hand to the server in bootstrap.servers. It also leaves a machine that has vanished
+// within seconds, where the timeouts of its requests would add up to a minute.
+func (s Settings) BrokerOptions() ([]kgo.Opt, error) {
+	dialer := &net.Dialer{Timeout: dialTimeout}
+	vanish.Watch(dialer)
+	return s.options(refuseRedirect, dialer)
+}
 
-func (s Settings) options(redirects redirectPolicy) ([]kgo.Opt, error) {
+func (s Settings) options(redirects redirectPolicy, dialer *net.Dialer) ([]kgo.Opt, error) {
 	if err := s.checkNames(); err != nil {
 		return nil, err
 	}
@@ -121,17 +130,18 @@ func (s Settings) options(redirects redirectPolicy) ([]kgo.Opt, error) {
 	if err != nil {
 		return nil, err
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.DialTimeout(dialTimeout)}
+	connect := dialer.DialContext
 	if withTLS {
 		c, err := s.TLS()
 		if err != nil {
 			return nil, err
 		}
-		opts = append(opts, kgo.Dialer(func(ctx context.Context, network, addr string) (net.Conn, error) {
-			secure := tls.Dialer{NetDialer: &net.Dialer{Timeout: dialTimeout}, Config: ForBroker(c, addr)}
+		connect = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			secure := tls.Dialer{NetDialer: dialer, Config: ForBroker(c, addr)}
 			return secure.DialContext(ctx, network, addr)
-		}))
+		}
 	}
+	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(connect)}
 	if withSASL {
 		m, err := s.mechanism(redirects)
 		if err != nil {

@@ -1,6 +1,6 @@
 //go:build !linux && !darwin && !windows
 
-package link
+package vanish
 
 import "errors"
 

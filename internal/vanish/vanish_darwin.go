@@ -1,4 +1,4 @@
-package link
+package vanish
 
 import "golang.org/x/sys/unix"
 
