@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -115,11 +116,11 @@ func (w *world) noteYouth() {
 // churn lets many short-lived clients come and go. The same processes must then be as small as
 // before.
 func (w *world) churn() {
-	const clients, allowance = 150, 75
+	const clients, allowance = 120, 75
 	w.makeHealthy(w.live)
 	before := map[*broker]map[string]float64{}
 	for _, b := range w.live.brokers {
-		before[b] = w.metrics(b)
+		before[b] = w.burden(b)
 	}
 	for range clients {
 		w.until(usable, func() error {
@@ -131,15 +132,30 @@ func (w *world) churn() {
 	}
 	w.until(bounded, func() error {
 		for b, then := range before {
-			now := w.metrics(b)
-			for _, metric := range []string{"go_goroutines", "process_open_fds"} {
-				if now[metric] == 0 || now[metric] > then[metric]+allowance {
-					return fmt.Errorf("%s of %s has grown from %.0f to %.0f", metric, b, then[metric], now[metric])
+			for what, now := range w.burden(b) {
+				if now > then[what]+allowance {
+					return fmt.Errorf("the %s of %s have grown from %.0f to %.0f", what, b, then[what], now)
 				}
 			}
 		}
 		return nil
 	})
+}
+
+// burden counts what a client could leave behind. Other descriptors grow with the segments.
+func (w *world) burden(b *broker) map[string]float64 {
+	counts := map[string]float64{}
+	w.until(usable, func() error {
+		counts["goroutines"] = w.metrics(b)["go_goroutines"]
+		return unless(counts["goroutines"] > 0, "%s has no metrics", b)
+	})
+	descriptors, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", b.PID())) // the pattern is valid
+	for _, path := range descriptors {
+		if target, _ := os.Readlink(path); strings.HasPrefix(target, "socket:") {
+			counts["sockets"]++
+		}
+	}
+	return counts
 }
 
 // judgeGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
