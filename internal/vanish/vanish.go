@@ -1,6 +1,6 @@
-// Package vanish has the socket options that end a TCP connection within seconds when the machine at
-// its other end has vanished. Such a machine closes nothing, so TCP would wait for a quarter of an
-// hour. Where a system lacks an option, its default applies.
+// Package vanish has the socket options that end a TCP connection within seconds when the machine
+// at its other end has vanished. Such a machine closes nothing, so TCP would wait for a quarter of
+// an hour. Where a system lacks an option, its default applies.
 package vanish
 
 import (
@@ -16,8 +16,8 @@ const retransmitSeconds = 4
 // out that the peer has given the connection up.
 var KeepAlive = net.KeepAliveConfig{Enable: true, Idle: 2 * time.Second, Interval: time.Second, Count: 5}
 
-// LimitRetransmission covers the sockets that wait for an acknowledgement. It also ends a connection
-// to a paused peer whose receive window stays full.
+// LimitRetransmission covers the sockets that wait for an acknowledgement. It also ends a
+// connection to a paused peer whose receive window stays full.
 func LimitRetransmission(fd uintptr) { _ = limitRetransmission(fd, retransmitSeconds) }
 
 // Watch gives both options to the connections of a dialer. It is for clients whose requests are too

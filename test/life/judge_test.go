@@ -102,7 +102,9 @@ func (w *world) follow(s *site, f proc.Finding) {
 	for _, line := range f.Commands() {
 		w.tell("%s: %s, as %s advises", s.name, line, f.ID)
 		w.noteTrim(line)
-		w.paste(s, line)
+		if a := w.paste(s, line); a.status != 0 && strings.Contains(a.said, "needs a confirmation") {
+			w.paste(s, line+" --yes")
+		}
 	}
 }
 

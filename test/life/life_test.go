@@ -83,7 +83,7 @@ func TestLifeWithUpgrades(t *testing.T) {
 	}
 }
 
-// run lives in one world. After a dead end, a world with the next seed takes the steps that are left.
+// run lives in one world. After a dead end, a world with the next seed takes the rest.
 func (l *life) run(t *testing.T, seed uint64) {
 	for left := len(l.missing()[stepsHeading]) + 1; ; seed++ {
 		var lived bool
@@ -182,7 +182,7 @@ func (w *world) take(s step) {
 	w.startApps()
 }
 
-// attempt takes a step and counts it. It leaves the step out if a release lacks one of its commands.
+// attempt takes a step and counts it. It leaves it out if a release lacks one of its commands.
 func (w *world) attempt(heading string, s step) {
 	defer func() {
 		w.spared = nil

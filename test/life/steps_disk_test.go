@@ -31,7 +31,7 @@ func (w *world) snapshot(b *broker) (putBack func()) {
 	w.writeNotes(20)
 	return func() {
 		w.tell("FAULT older disk: %s", b)
-		w.shell(`rm -r "$1"; mv "$2" "$1"`, b.Data, older)
+		w.shell(`rm -r "$1"; mv "$2" "$1"; sync -f "$1"`, b.Data, older) // or a later power cut would damage it
 	}
 }
 
