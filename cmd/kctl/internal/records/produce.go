@@ -58,7 +58,9 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"--parse reads by a format instead: '%k:%v\\n' is a key, a colon and a value on a line; "+
 			"verbs as for consume -f. "+
 			"A format that ends in \\n reads text. If that is its only \\n, empty lines are skipped, and a line that "+
-			"does not fit is an error. A format with a length (%K, %V), a binary number, a zero byte or another "+
+			"does not fit is an error. With several, an empty line that could be a field is an error, unless the "+
+			"format has a regular expression, such as %v{re#.*#}. "+
+			"A format with a length (%K, %V), a binary number, a zero byte or another "+
 			"ending keeps every byte.\n\n"+
 			"Without -p, keys are hashed as by Java's producer, with a warning if the topic has them elsewhere. "+
 			"A single tombstone also goes to every partition in which a search of at most 10 s finds its key.\n\n"+

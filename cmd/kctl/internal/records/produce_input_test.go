@@ -220,6 +220,28 @@ func TestParseReadsTextAsPeopleSaveIt(t *testing.T) {
 	}
 }
 
+func TestEmptyLinesShiftNoFields(t *testing.T) {
+	for _, c := range []struct{ format, in, want, said string }{
+		{`%k\n%v\n`, "a\n1\nb\n2\n\n\r\n", "a=1;b=2;", "<nil>"},
+		{`%k\n%v\n`, "a\n1\n\nb\n2\n\nc\n3\n", "a=1;", "line 3 is empty, and could be"},
+		{`%k\n%v\n`, "\ufeff\r\n\r\na\r\n1\r\n", "", "line 1 is empty, and could be"},
+		{`%k\n%v\n`, "a\n\n1\n\n", "", "line 2 is empty, and could be"},
+		{`%k\n%v\n`, "a\n1\nb", "a=1;", "line 3 does not match"},
+		{`k=%k\nv=%v\n`, "\nk=a\nv=1\n\n\nk=b\nv=2\n\n", "a=1;b=2;", "<nil>"},
+		{`k=%k\nv=%v\n`, "k=a\n\nv=1\n", "", "line 2 is empty, and could be"},
+		{`%k:%v\n\n`, "a:1\n\n\nb:2\n3\n\n", "a=1;b=2\n3;", "<nil>"},
+		{`\n%k\n%v\n`, "\na\n1\n\nb\n\n2\n", "a=1;", "line 6 is empty, and could be"},
+		{`%k\n%v\n--\n`, "a\n1\n\n2\n--\nb\n3\n\n--\n", "a=1\n\n2;", "line 8 is empty, and could be"},
+		{`%k{re#.*#}\n%v{re#.*#}\n`, "\n1\nb\n\nc\n3\n", "=1;b=;c=3;", "<nil>"},
+		{`%H\n%h{%k=%v\n}\n%v\n`, "1\nh=x\n\n1\n", "=1;", "<nil>"},
+		{`%K\n%k\n%v\n`, "0\n\n\n", "=;", "<nil>"},
+	} {
+		if got, said := parsed(c.format, c.in); got != c.want || !strings.Contains(said, c.said) {
+			t.Errorf("%s of %q: %q, %s", c.format, c.in, got, said)
+		}
+	}
+}
+
 func TestAccountNamesWhatWasWritten(t *testing.T) {
 	for outcomes, want := range map[string]string{
 		"++--": "up to and including record 2 (line 4)", "--": "no record was written",

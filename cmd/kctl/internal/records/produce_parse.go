@@ -3,8 +3,10 @@ package records
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -17,6 +19,9 @@ import (
 // The formats of --parse are those of franz-go, which rpk also uses. Its reader knows no lines: it
 // looks for a separator as far as it must, and so would glue a line that lacks one to the next. A
 // format for text therefore gets its input one line at a time.
+//
+// If a format has several lines, an empty line could be an empty field, or a gap that an editor has
+// left. A wrong guess shifts all later fields and writes tombstones, so such a line is an error.
 
 var (
 	// lineEnds writes every line end of a format as LF.
@@ -26,6 +31,7 @@ var (
 	regexpVerb      = pattern.Lazy(`(?s)\{re\W.*?[^\w,]\}`)
 	binaryFormat    = pattern.Lazy(`%[KVT]|%\w\{(big|little|byte)|\\x00`)
 	endlessFormat   = pattern.Lazy(`%[kvt](\{\w*\})?$`)
+	onlyVerbs       = pattern.Lazy(`^(%\w(\{[^}]*\})?)*$`)
 )
 
 // parseSource parses the input by a format. It accepts kcat's %s for the value too.
@@ -42,8 +48,11 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 		return parseBytes(plain, r, !binaryFormat().MatchString(shape) || strings.HasSuffix(shape, "\n"), warn)
 	}
 	s := &parsedLines{
-		in: bufio.NewReaderSize(textfile.NewReader(r), 64<<10), warn: warn, oneLine: strings.Count(shape, "\n") == 1,
+		in: bufio.NewReaderSize(textfile.NewReader(r), 64<<10), warn: warn,
+		shape: strings.Split(strings.TrimSuffix(shape, "\n"), "\n"),
 	}
+	s.oneLine = len(s.shape) == 1
+	s.takesEmpty = !s.oneLine && (regexpVerb().MatchString(plain) || strings.Contains(shape, "%H"))
 	var err error
 	if s.records, err = kgo.NewRecordReader(s, lineEnds.Replace(plain)); err != nil {
 		return nil, exit.Usagef("--parse: %s", err)
@@ -56,9 +65,14 @@ type parsedLines struct {
 	in      *bufio.Reader
 	records *kgo.RecordReader
 	warn    textfile.Warn
-	oneLine bool // a record never goes beyond its line
+	shape   []string // the lines of the format
+	oneLine bool     // a record never goes beyond its line
+	// takesEmpty says that the format itself decides which lines a record has, by a regular expression
+	// or a number of headers.
+	takesEmpty bool
 
 	line   int
+	empty  []int  // the empty lines of the current record
 	unread []byte // of the current line, which ends in LF
 	sawEnd bool   // the record reader has looked beyond its line, as a regular expression does
 }
@@ -66,20 +80,24 @@ type parsedLines struct {
 func (s *parsedLines) Line() int { return s.line }
 
 func (s *parsedLines) Next() (*kgo.Record, error) {
-	for s.oneLine && len(s.unread) <= 1 {
-		if len(s.unread) == 1 {
-			s.warn("line %d is empty and is skipped, like all empty lines", s.line)
-		}
-		if err := s.nextLine(); err != nil {
+	first := s.line + 1
+	if s.oneLine || !s.takesEmpty && s.shape[0] != "" {
+		if err := s.skipEmptyLines(); err != nil {
 			return nil, err
 		}
+		first = s.line
 	}
 	if s.sawEnd {
 		s.records.SetReader(s)
 		s.sawEnd = false
 	}
 	r := &kgo.Record{Partition: -1}
-	switch err := s.records.ReadRecordInto(r); {
+	s.empty = s.empty[:0]
+	err := s.records.ReadRecordInto(r)
+	if err := s.checkEmptyLines(first, r.Value); err != nil {
+		return nil, err
+	}
+	switch {
 	case err == nil, errors.Is(err, io.EOF) && !s.oneLine:
 		return r, err
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -87,6 +105,61 @@ func (s *parsedLines) Next() (*kgo.Record, error) {
 	default:
 		return nil, exit.Usagef("line %d does not match --parse: %s", s.line, err)
 	}
+}
+
+// skipEmptyLines goes to the first line of the next record.
+func (s *parsedLines) skipEmptyLines() error {
+	gap := 0
+	for len(s.unread) <= 1 {
+		if len(s.unread) == 1 {
+			gap = cmp.Or(gap, s.line)
+		}
+		if err := s.nextLine(); err != nil {
+			s.warnOfGap(gap)
+			return err
+		}
+	}
+	if gap > 0 && !s.oneLine && onlyVerbs().MatchString(s.shape[0]) {
+		return ambiguousLine(gap)
+	}
+	s.warnOfGap(gap)
+	return nil
+}
+
+func (s *parsedLines) warnOfGap(line int) {
+	if line > 0 {
+		s.warn("line %d is empty and is skipped, like all empty lines between records", line)
+	}
+}
+
+// checkEmptyLines accepts the empty lines of the format, and those amid the text of a value. first
+// is the line at which the record begins.
+func (s *parsedLines) checkEmptyLines(first int, value []byte) error {
+	extra := len(s.empty) - countEmpty(s.shape)
+	if extra <= 0 {
+		return nil
+	}
+	i := slices.IndexFunc(s.empty, func(n int) bool { return n-first >= len(s.shape) || s.shape[n-first] != "" })
+	text := strings.Trim(string(value), "\n")
+	if !s.takesEmpty && (text == "" || extra > countEmpty(strings.Split(text, "\n"))) {
+		return ambiguousLine(s.empty[i])
+	}
+	s.warn("line %d is empty, and counts as a part of a record, because the format has several lines", s.empty[i])
+	return nil
+}
+
+func countEmpty(lines []string) (n int) {
+	for _, line := range lines {
+		if line == "" {
+			n++
+		}
+	}
+	return n
+}
+
+func ambiguousLine(line int) error {
+	return exit.Usagef("line %d is empty, and could be a field or a gap; remove it, or let --parse take empty "+
+		"fields with a regular expression, such as %%v{re#.*#}", line)
 }
 
 // Read gives the record reader its input.
@@ -100,7 +173,7 @@ func (s *parsedLines) Read(p []byte) (int, error) {
 			return 0, err
 		}
 		if len(s.unread) == 1 {
-			s.warn("line %d is empty, and counts as a part of a record, because the format has several lines", s.line)
+			s.empty = append(s.empty, s.line)
 		}
 	}
 	n := copy(p, s.unread)
