@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // setting is a name and a value, not yet interpreted.
@@ -62,8 +63,8 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 			env.kafka = append(env.kafka, s)
 		case strings.HasPrefix(name, "KAFKA_"):
 			env.ignored++
-			if near := config.Suggest(config.ScopeBroker, s.name); slices.Contains(addressOptions, near) || slices.Contains(directoryOptions, near) {
-				env.warnings = append(env.warnings, Warning{Names: []string{name}, Text: "no such option, ignored" + didYouMean(variableOf(near))})
+			if !imageVariables().MatchString(name) && !fromOrchestrator(name, value) {
+				env.warnings = append(env.warnings, unknownVariable(name, s.name))
 			}
 		}
 	}
@@ -71,6 +72,27 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		return strings.Compare(rank(b.source), rank(a.source))
 	})
 	return env, nil
+}
+
+// imageVariables matches the variables that Kafka's images and scripts keep for themselves. The
+// loader reads some by name, and the others are about Java or about logins between brokers.
+var imageVariables = pattern.Lazy(`^KAFKA_((\w+_)?OPTS|JMX_\w+|TOOLS_LOG4J_\w+|VERSION|HOME|DEBUG|` +
+	`ENABLE_KRAFT|SKIP_KRAFT_STORAGE_INIT|CONF_FILE|(INTER_BROKER|CONTROLLER)_(USER|PASSWORD)(_FILE)?|` +
+	`TLS_(TYPE|TRUSTSTORE_FILE|(\w+_)?CLIENT_AUTH)|CERTIFICATE_PASSWORD(_FILE)?|` +
+	`SSL_((KEY|TRUST)STORE_(FILENAME|CREDENTIALS)|KEY_CREDENTIALS)|CREATE_TOPICS_SEPARATOR|` +
+	`(NODE_ID|BROKER_ID|BROKER_RACK|CONTROLLER_QUORUM_VOTERS)_COMMAND)$`)
+
+// unknownVariable warns of a KAFKA_ variable as of the line that an image would write for it. It is
+// no Entry, because it may be meant for another program, and so must not stop even a strict start.
+func unknownVariable(name, option string) Warning {
+	near := config.Suggest(config.ScopeBroker, option)
+	if near != "" {
+		near = variableOf(near)
+	}
+	if strings.HasPrefix(name, "KAFKA_CFG_") {
+		near = strings.Replace(near, "KAFKA_", "KAFKA_CFG_", 1)
+	}
+	return Warning{Names: []string{name}, Text: unknownOption + didYouMean(near)}
 }
 
 // namesOptionByChance reports whether a KAFKA_ variable leads to one of Karst's own options, but
@@ -103,11 +125,13 @@ func isReservedVariable(name string) bool {
 		strings.HasPrefix(name, "KAFKA_ADMIN_")
 }
 
-// fromOrchestrator says whether a variable was made by Kubernetes or Docker for a service that happens to be called
-// karst: KARST_SERVICE_HOST, KARST_PORT_9092_TCP_ADDR.
+var serviceLink = pattern.Lazy(`_SERVICE_(HOST$|PORT($|_))|_PORT_\d+_(TCP|UDP)`)
+
+// fromOrchestrator says whether Kubernetes or Docker has made a variable for a service whose name
+// happens to begin with karst or kafka: KARST_SERVICE_HOST, KAFKA_UI_PORT_80_TCP_ADDR.
 func fromOrchestrator(name, value string) bool {
 	return strings.HasPrefix(name, "KARST_SERVICE_") || strings.HasPrefix(name, "KARST_PORT") ||
-		strings.HasPrefix(value, "tcp://") || strings.HasPrefix(value, "udp://")
+		strings.HasPrefix(value, "tcp://") || strings.HasPrefix(value, "udp://") || serviceLink().MatchString(name)
 }
 
 // variable turns one environment variable into a setting. known reports whether the variable names

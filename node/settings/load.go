@@ -58,8 +58,7 @@ type Loaded struct {
 	Warnings []Warning
 	Sources  map[string]string // where each of Static came from: "flag", "--set", a variable, a file and its line
 	Entries  []Entry           // every setting that was found, by name
-	// IgnoredVariables counts the KAFKA_* variables that name no setting. The count is logged at
-	// the debug level.
+	// IgnoredVariables counts the KAFKA_* variables that name no setting.
 	IgnoredVariables int
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
@@ -312,7 +311,7 @@ func (l *loader) finishEntries() {
 		}
 		switch e.Class {
 		case UnknownName:
-			text := cmp.Or(e.Reason, "no such option, ignored") + didYouMean(e.Suggest)
+			text := cmp.Or(e.Reason, unknownOption) + didYouMean(e.Suggest)
 			l.Warnings = append(l.Warnings, Warning{Names: []string{e.Name}, Text: text, InEntries: true})
 		case NoEffect:
 			text := "accepted without effect: " + e.Reason
@@ -326,6 +325,8 @@ func (l *loader) finishEntries() {
 		l.Warnings = append(l.Warnings, Warning{Names: names[text], Text: text, InEntries: true})
 	}
 }
+
+const unknownOption = "no such option, ignored"
 
 func didYouMean(suggest string) string {
 	if suggest == "" {

@@ -122,7 +122,7 @@ func TestEnvironmentOfKafkasImages(t *testing.T) {
 				"KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093", "KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER",
 				"KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
 				"KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@kafka:9093", "ALLOW_PLAINTEXT_LISTENER=yes", "BITNAMI_DEBUG=true",
-				"KAFKA_CFG_AUTO_CREATE_TOPICS_ENABLE=false", "KAFKA_CFG_MAX_REQUEST_SIZE=10",
+				"KAFKA_CFG_AUTO_CREATE_TOPICS_ENABLE=false", "KAFKA_ENABLE_KRAFT=yes",
 			},
 			want:   "PLAINTEXT://:9092 | PLAINTEXT://k1:9092",
 			static: map[string]string{"node.id": "0", "karst.cluster.id": "abcdefghijklmnopqrstug", "auto.create.topics.enable": "false"},
@@ -222,6 +222,36 @@ func TestUnknownNames(t *testing.T) {
 	_, err := Load(o)
 	if err == nil || strings.Count(err.Error(), "no such option") != 4 || !strings.Contains(err.Error(), "my.own.thing: no such option (f:2)") {
 		t.Errorf("strict: %v", err)
+	}
+}
+
+func TestUnknownKafkaVariablesAreNamed(t *testing.T) {
+	const unknown = "no such option, ignored"
+	for variable, want := range map[string]string{
+		"KAFKA_LOG_RETENTION_HOUR=-1":   unknown + "; did you mean KAFKA_LOG_RETENTION_HOURS?",
+		"KAFKA_CFG_NUM_PARTITION=3":     unknown + "; did you mean KAFKA_CFG_NUM_PARTITIONS?",
+		"KAFKA_OPA_AUTHORIZER_URL=hush": unknown,
+		"KAFKA_NONSENSE=":               "",
+
+		"KAFKA_HEAP_OPTS=-Xmx1g": "", "KAFKA_OPTS=-Dx": "", "KAFKA_JMX_PORT=9101": "", "KAFKA_VERSION=4": "",
+		"KAFKA_TOOLS_LOG4J_LOGLEVEL=WARN": "", "KAFKA_HOME=/opt/kafka": "", "KAFKA_TLS_TYPE=PEM": "",
+		"KAFKA_TLS_CLIENT_CLIENT_AUTH=none": "", "KAFKA_SSL_KEY_CREDENTIALS=f": "",
+		"KAFKA_CERTIFICATE_PASSWORD_FILE=/f": "", "KAFKA_CREATE_TOPICS_SEPARATOR=;": "",
+
+		"KAFKA_SERVICE_HOST=10.0.0.1": "", "KAFKA_PORT_9092_TCP=tcp://10.0.0.1:9092": "",
+		"KAFKA_PORT_9092_TCP_ADDR=10.0.0.1": "", "KAFKA_UI_SERVICE_PORT_HTTP=80": "",
+		"KAFKA_0_EXTERNAL_PORT_9094_TCP_PROTO=tcp": "", "KAFKA_UI_PORT=tcp://10.0.0.2:80": "",
+	} {
+		var got string
+		for _, w := range load(t, Options{Environ: []string{variable}, Strict: true}).Warnings {
+			got += w.String()
+		}
+		if name, _, _ := strings.Cut(variable, "="); want != "" {
+			want = name + ": " + want
+		}
+		if got != want {
+			t.Errorf("%s: %q, want %q", variable, got, want)
+		}
 	}
 }
 
