@@ -4,7 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
+	"net"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,7 +17,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst"
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
@@ -24,70 +24,160 @@ import (
 type Cluster struct {
 	t       testing.TB
 	brokers []*Broker
+	isNew   bool // it has begun without data, and the topics wait for its last broker
 }
 
 // StartCluster runs n brokers as one cluster until the test ends: real Raft and replication over loopback, each broker with
 // its data in memory (see OnDisk for one directory each). Options apply to every broker; topics get as many replicas as
-// there are brokers, at most three.
+// there are brokers, at most three. A directory that n brokers have used before keeps its cluster.
 func StartCluster(t testing.TB, n int, opts ...Option) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t}
-	var topics []topic
 	for i := range n {
-		o := options{config: karst.Config{InMemory: true, Listen: "127.0.0.1:0", Settings: map[string]string{}, Logger: slog.New(slog.DiscardHandler)}}
-		for _, opt := range opts {
-			opt(&o)
+		b := newBroker(t, opts, "broker", i+1)
+		if b.config.DataDir != "" {
+			b.config.DataDir = fmt.Sprintf("%s/%d", b.config.DataDir, i+1)
 		}
-		if o.config.Logger == nil {
-			o.config.Logger = slog.New(slog.NewTextHandler(testWriter{t}, nil)).With("broker", i+1)
-		}
-		if o.config.DataDir != "" {
-			o.config.DataDir = fmt.Sprintf("%s/%d", o.config.DataDir, i+1)
-		}
-		// The first broker bootstraps the cluster and the others join it, so no port must be known in advance.
-		o.config.Settings["node.id"] = strconv.Itoa(i + 1)
-		o.config.Settings["karst.cluster.addr"], o.config.Settings["karst.gossip.addr"] = "127.0.0.1:0", "127.0.0.1:0"
-		if i == 0 {
-			o.config.Settings["karst.bootstrap"] = "true"
-		} else {
-			o.config.Settings["karst.join"] = c.brokers[0].Broker().GossipAddr()
-		}
-		b := &Broker{t: t, config: o.config, cluster: c}
-		b.start()
+		b.cluster, b.config.Settings["node.id"] = c, strconv.Itoa(i+1)
 		t.Cleanup(b.stopOnce)
-		c.brokers, topics = append(c.brokers, b), o.topics
+		c.brokers = append(c.brokers, b)
 	}
-	if n > 0 {
-		c.await(lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n }))
-		c.await(hasVoters(metadata.Voters(n)))
-		c.brokers[n-1].create(topics)
-		c.await(lists(func(m *kmsg.MetadataResponse) bool {
-			failed := func(t kmsg.MetadataResponseTopic) bool { return t.ErrorCode != 0 }
-			return len(slices.DeleteFunc(m.Topics, failed)) >= len(topics)
-		}))
+	if n == 0 {
+		return c
 	}
+	if files, _ := os.ReadDir(c.brokers[0].config.DataDir); len(files) > 0 { // a start reports errors
+		c.startTogether()
+	} else {
+		for i, b := range c.brokers {
+			b.joinThrough(c.running()[:min(i, 1)])
+			b.start()
+		}
+	}
+	c.complete()
 	return c
 }
 
-// rejoin starts a stopped broker. Its first settings no longer fit: the first broker would begin a
-// cluster of its own, and each start has another gossip port.
-func (c *Cluster) rejoin(b *Broker) {
+// complete waits until the brokers know each other, and creates the topics.
+func (c *Cluster) complete() {
 	c.t.Helper()
-	var others []string
-	for _, other := range c.brokers {
-		if !other.stopped() {
-			others = append(others, other.Broker().GossipAddr())
+	n := len(c.brokers)
+	c.await(lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n }))
+	c.await(hasVoters(metadata.Voters(n)))
+	last := c.brokers[n-1]
+	last.createTopics()
+	c.await(lists(func(m *kmsg.MetadataResponse) bool {
+		failed := func(t kmsg.MetadataResponseTopic) bool { return t.ErrorCode != 0 }
+		return len(slices.DeleteFunc(m.Topics, failed)) >= len(last.topics)
+	}))
+	c.isNew = false
+}
+
+// running returns the gossip addresses of the brokers that run.
+func (c *Cluster) running() (addrs []string) {
+	for _, b := range c.brokers {
+		if !b.stopped() {
+			addrs = append(addrs, b.Broker().GossipAddr())
 		}
 	}
-	b.config.Settings["karst.join"] = strings.Join(others, ",")
-	b.config.Settings["karst.bootstrap"] = strconv.FormatBool(len(others) == 0)
-	b.start()
-	if n := len(c.brokers); b.config.InMemory && len(others) == n-1 {
-		c.await(hasVoters(metadata.Voters(n)))
-		c.await(lists(func(m *kmsg.MetadataResponse) bool {
-			return len(m.Brokers) == n && inSync(m, int32(slices.Index(c.brokers, b)+1))
-		}))
+	return addrs
+}
+
+// joinThrough sets up the next start. Each start has other ports for the brokers' own traffic. A
+// broker without data and without gossip addresses begins a cluster.
+func (b *Broker) joinThrough(gossip []string) {
+	s := b.config.Settings
+	s["karst.cluster.addr"], s["karst.gossip.addr"] = "127.0.0.1:0", "127.0.0.1:0"
+	if len(gossip) == 0 {
+		s["karst.bootstrap"] = "true"
+		delete(s, "karst.join")
+	} else {
+		s["karst.join"] = strings.Join(gossip, ",")
+		delete(s, "karst.bootstrap")
 	}
+}
+
+// startTogether starts all brokers from their disks. None is ready before a majority runs, and only
+// a ready one tells its ports. So the first gets a gossip port that is chosen in advance.
+func (c *Cluster) startTogether() {
+	c.t.Helper()
+	free, err := net.Listen("tcp", "127.0.0.1:0")
+	if err == nil {
+		err = free.Close()
+	}
+	if err != nil {
+		c.t.Fatalf("karsttest: %v", err)
+	}
+	meeting := free.Addr().String()
+	c.brokers[0].joinThrough(nil)
+	c.brokers[0].config.Settings["karst.gossip.addr"] = meeting
+	for _, b := range c.brokers[1:] {
+		b.joinThrough([]string{meeting})
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
+	defer cancel()
+	errs := make([]error, len(c.brokers))
+	var wg sync.WaitGroup
+	for i, b := range c.brokers {
+		wg.Go(func() {
+			if err := b.tryStart(ctx); err != nil {
+				errs[i] = fmt.Errorf("broker %d: %w", i+1, err)
+				cancel() // the others may be waiting for this one
+			}
+		})
+	}
+	wg.Wait()
+	if err := errors.Join(errs...); err != nil {
+		c.t.Fatalf("karsttest: %v", err)
+	}
+}
+
+// rejoin starts a stopped broker.
+func (c *Cluster) rejoin(b *Broker) {
+	c.t.Helper()
+	n, others := len(c.brokers), c.running()
+	onlyVoter := metadata.Voters(n) == 1 && b == c.brokers[0]
+	if len(others) == 0 && !b.config.InMemory && !onlyVoter {
+		c.Restart()
+		return
+	}
+	b.joinThrough(others)
+	b.start()
+	if !b.config.InMemory {
+		return
+	}
+	if len(others) == 0 {
+		c.isNew = true
+	}
+	if len(others) == n-1 {
+		if c.isNew {
+			c.complete()
+		}
+		c.await(hasVoters(metadata.Voters(n)))
+		c.await(servedBy(n, int32(slices.Index(c.brokers, b)+1)))
+	}
+}
+
+// Restart plays an outage of the whole cluster: it stops the brokers that still run, and starts all
+// again on their addresses. It returns once they have caught up with each other. In-memory data is
+// lost; see OnDisk.
+func (c *Cluster) Restart() {
+	c.t.Helper()
+	c.Stop()
+	if len(c.brokers) > 0 && !c.brokers[0].config.InMemory {
+		c.startTogether()
+		for i := range c.brokers {
+			c.await(servedBy(len(c.brokers), int32(i+1)))
+		}
+		return
+	}
+	for _, b := range c.brokers {
+		c.rejoin(b)
+	}
+}
+
+// servedBy is met once n brokers are alive, and the one with the id has caught up.
+func servedBy(n int, id int32) condition {
+	return lists(func(m *kmsg.MetadataResponse) bool { return len(m.Brokers) == n && inSync(m, id) })
 }
 
 // inSync reports whether a broker has caught up in all of its partitions that have a leader.

@@ -3,6 +3,7 @@ package karsttest_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"testing"
 	"time"
@@ -97,4 +98,45 @@ func TestBrokersRestartInTurn(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestWholeOutage(t *testing.T) {
+	testkit.SlowParallel(t)
+	inTurn := func(c *karsttest.Cluster) {
+		for _, id := range []int{2, 1, 3} {
+			c.Broker(id).Restart()
+		}
+	}
+	for name, restart := range map[string]func(*karsttest.Cluster){
+		"together": (*karsttest.Cluster).Restart, "in turn": inTurn,
+	} {
+		for _, place := range []string{"memory", "disk"} {
+			t.Run(name+"/"+place, func(t *testing.T) {
+				t.Parallel()
+				options, kept := []karsttest.Option{karsttest.Topic("t", 1)}, []string(nil)
+				if place == "disk" {
+					options, kept = append(options, karsttest.OnDisk(t.TempDir())), []string{"before"}
+				}
+				c := karsttest.StartCluster(t, 3, options...)
+				seeds := c.Bootstrap()
+				write(t, seeds, "before")
+				c.Stop()
+				restart(c)
+				if !slices.Equal(c.Bootstrap(), seeds) {
+					t.Errorf("the addresses were %v and are %v", seeds, c.Bootstrap())
+				}
+				c.Broker(1).Stop() // the others are a majority, and have the topic's replicas
+				demandRecords(t, seeds[1:], kept...)
+			})
+		}
+	}
+}
+
+func TestClusterStartsAgainFromItsDirectory(t *testing.T) {
+	testkit.SlowParallel(t)
+	options := []karsttest.Option{karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir())}
+	first := karsttest.StartCluster(t, 3, options...)
+	write(t, first.Bootstrap(), "before")
+	first.Stop()
+	demandRecords(t, karsttest.StartCluster(t, 3, options...).Bootstrap(), "before")
 }

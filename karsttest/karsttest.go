@@ -6,11 +6,16 @@
 //		client, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...))
 //		...
 //	}
+//
+// One default differs from Kafka's: a new group does not wait for more members before its first
+// rebalance. For that wait, give [Setting] group.initial.rebalance.delay.ms or
+// group.streams.initial.rebalance.delay.ms.
 package karsttest
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"strings"
 	"sync/atomic"
@@ -18,6 +23,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst"
@@ -32,6 +38,7 @@ type Broker struct {
 	t       testing.TB
 	config  karst.Config
 	broker  atomic.Pointer[karst.Broker]
+	topics  []topic
 	cluster *Cluster // nil: it runs alone
 }
 
@@ -49,7 +56,9 @@ type topic struct {
 // Option changes how a broker is set up.
 type Option func(*options)
 
-// Topic creates a topic before Start returns. configs are pairs of name and value, or single strings "name=value".
+// Topic makes a topic exist when Start returns, and again after a restart that has lost all data. A
+// topic that is already on disk stays as it is. configs are pairs of name and value, or single
+// strings "name=value".
 func Topic(name string, partitions int32, configs ...string) Option {
 	return func(o *options) {
 		t := topic{name, partitions, map[string]*string{}}
@@ -93,36 +102,54 @@ func Logs() Option {
 // Start runs a broker until the test ends. Any error fails the test.
 func Start(t testing.TB, opts ...Option) *Broker {
 	t.Helper()
-	o := options{config: karst.Config{InMemory: true, Listen: "127.0.0.1:0", Settings: map[string]string{}, Logger: slog.New(slog.DiscardHandler)}}
+	b := newBroker(t, opts)
+	b.start()
+	t.Cleanup(b.Stop)
+	b.createTopics()
+	return b
+}
+
+// newBroker applies the options. logAttributes go into each line of the broker's log.
+func newBroker(t testing.TB, opts []Option, logAttributes ...any) *Broker {
+	o := options{config: karst.Config{
+		InMemory: true, Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+		Settings: map[string]string{
+			"group.initial.rebalance.delay.ms": "0", "group.streams.initial.rebalance.delay.ms": "0",
+		},
+	}}
 	for _, opt := range opts {
 		opt(&o)
 	}
 	if o.config.Logger == nil {
-		o.config.Logger = slog.New(slog.NewTextHandler(testWriter{t}, nil))
+		o.config.Logger = slog.New(slog.NewTextHandler(testWriter{t}, nil)).With(logAttributes...)
 	}
-	b := &Broker{t: t, config: o.config}
-	b.start()
-	t.Cleanup(b.Stop)
-	b.create(o.topics)
-	return b
+	return &Broker{t: t, config: o.config, topics: o.topics}
 }
 
 func (b *Broker) start() {
 	b.t.Helper()
-	broker, err := karst.New(b.config)
-	if err != nil {
-		b.t.Fatalf("karsttest: %v", err)
-	}
 	ctx, cancel := context.WithTimeout(context.Background(), startLimit)
 	defer cancel()
-	if err := broker.Start(ctx); err != nil {
-		b.t.Fatalf("karsttest: start: %v", err)
+	if err := b.tryStart(ctx); err != nil {
+		b.t.Fatalf("karsttest: %v", err)
 	}
-	b.broker.Store(broker)
 }
 
-func (b *Broker) create(topics []topic) {
-	if len(topics) == 0 {
+func (b *Broker) tryStart(ctx context.Context) error {
+	broker, err := karst.New(b.config)
+	if err != nil {
+		return err
+	}
+	if err := broker.Start(ctx); err != nil {
+		return fmt.Errorf("start: %w", err)
+	}
+	b.broker.Store(broker)
+	b.config.Listen = broker.Addr() // for the next start
+	return nil
+}
+
+func (b *Broker) createTopics() {
+	if len(b.topics) == 0 {
 		return
 	}
 	b.t.Helper()
@@ -131,8 +158,9 @@ func (b *Broker) create(topics []topic) {
 		b.t.Fatalf("karsttest: %v", err)
 	}
 	defer client.Close()
-	for _, t := range topics {
-		if _, err := kadm.NewClient(client).CreateTopic(context.Background(), t.partitions, -1, t.configs, t.name); err != nil {
+	for _, t := range b.topics {
+		_, err := kadm.NewClient(client).CreateTopic(context.Background(), t.partitions, -1, t.configs, t.name)
+		if err != nil && !errors.Is(err, kerr.TopicAlreadyExists) {
 			b.t.Fatalf("karsttest: create topic %s: %v", t.name, err)
 		}
 	}
@@ -163,6 +191,9 @@ func (b *Broker) stopOnce() {
 }
 
 func (b *Broker) stopped() bool {
+	if b.Broker() == nil { // it has never run
+		return true
+	}
 	select {
 	case <-b.Broker().Done():
 		return true
@@ -175,14 +206,18 @@ func (b *Broker) stopped() bool {
 //
 // In a cluster the broker joins the others again, so a majority must be able to form with it. If it
 // lost its data and all others run, Restart returns once it has caught up: the next one may follow.
+// If all brokers are stopped and their data is on disk, one alone would wait for a majority, so
+// Restart starts them all, as [Cluster.Restart] does.
 func (b *Broker) Restart() {
 	b.t.Helper()
-	b.config.Listen = b.Broker().Addr()
 	b.Stop()
 	if b.cluster != nil {
 		b.cluster.rejoin(b)
-	} else {
-		b.start()
+		return
+	}
+	b.start()
+	if b.config.InMemory {
+		b.createTopics()
 	}
 }
 

@@ -5,10 +5,12 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.uber.org/goleak"
 
@@ -124,5 +126,82 @@ func TestHandlerServesMetrics(t *testing.T) {
 func BenchmarkStart(b *testing.B) {
 	for range b.N {
 		karsttest.Start(b).Stop()
+	}
+}
+
+func TestTopicExistsAfterEachStart(t *testing.T) {
+	topic, disk := karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir())
+	first := karsttest.Start(t, topic, disk)
+	write(t, first.Bootstrap(), "before")
+	first.Stop()
+	demandRecords(t, karsttest.Start(t, topic, disk).Bootstrap(), "before")
+
+	b := karsttest.Start(t, topic)
+	write(t, b.Bootstrap(), "lost")
+	b.Restart()
+	demandRecords(t, b.Bootstrap())
+}
+
+func TestDeletedTopicStaysDeletedOnDisk(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir()))
+	c := client(t, b)
+	defer c.Close()
+	if _, err := kadm.NewClient(c).DeleteTopic(t.Context(), "t"); err != nil {
+		t.Fatal(err)
+	}
+	b.Restart()
+	after := client(t, b)
+	defer after.Close()
+	if topics, err := kadm.NewClient(after).ListTopics(t.Context()); err != nil || topics.Has("t") {
+		t.Errorf("topics %v, %v", topics.Names(), err)
+	}
+}
+
+func TestGroupsStartWithoutADelay(t *testing.T) {
+	const classic, streams = "group.initial.rebalance.delay.ms", "group.streams.initial.rebalance.delay.ms"
+	delays := func(opts ...karsttest.Option) (values string) {
+		c := client(t, karsttest.Start(t, opts...))
+		defer c.Close()
+		described, err := kadm.NewClient(c).DescribeBrokerConfigs(t.Context(), 1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		set := map[string]string{}
+		for _, s := range described[0].Configs {
+			set[s.Key] = s.MaybeValue()
+		}
+		return set[classic] + " " + set[streams]
+	}
+	if got := delays(); got != "0 0" {
+		t.Errorf("by default the delays are %s", got)
+	}
+	if got := delays(karsttest.Setting(classic, "70")); got != "70 0" {
+		t.Errorf("with a setting the delays are %s", got)
+	}
+}
+
+// write adds a record to the topic t.
+func write(t *testing.T, seeds []string, value string) {
+	t.Helper()
+	c, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.MetadataMinAge(10*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	produce(t, c, "t", value)
+}
+
+// demandRecords checks that the topic t takes a record, and had exactly these before.
+func demandRecords(t *testing.T, seeds []string, want ...string) {
+	t.Helper()
+	write(t, seeds, "last")
+	c, err := kgo.NewClient(kgo.SeedBrokers(seeds...), kgo.ConsumeTopics("t"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	want = append(want, "last")
+	if got := consume(t, c, len(want)); !slices.Equal(got, want) {
+		t.Errorf("read %q, want %q", got, want)
 	}
 }
