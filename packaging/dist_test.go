@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"debug/buildinfo"
 	"fmt"
+	"io/fs"
 	"net"
 	"os"
 	"path/filepath"
@@ -42,7 +43,8 @@ func TestDist(t *testing.T) {
 	t.Run("rpm", func(t *testing.T) {
 		rpm := dist + "/karst-1.2.3-1." + run(t, "uname", "-m") + ".rpm"
 		contains(t, run(t, "rpm", "-qp", "--list", "--scripts", rpm), "/usr/bin/kctl", "/usr/lib/systemd/system/karst.service", "useradd")
-		contains(t, run(t, "rpm", "-qp", "--list", rpm), "/usr/share/doc/karst/THIRD_PARTY_LICENSES")
+		contains(t, run(t, "rpm", "-qp", "--list", rpm), "/usr/share/doc/karst/THIRD_PARTY_LICENSES",
+			"/usr/share/doc/karst/docs/security.md")
 		contains(t, run(t, "rpm", "-qp", "--configfiles", rpm), "/etc/karst/server.properties")
 	})
 }
@@ -57,6 +59,21 @@ func hasLicenses(t *testing.T, dir, binary string) {
 	for _, dep := range info.Deps {
 		if !strings.Contains(licenses, "======== "+dep.Path+"@"+dep.Version+": ") {
 			t.Errorf("%s lacks the license of %s", dir, dep.Path)
+		}
+	}
+}
+
+// hasManual checks that a directory has every page, and the files that the pages link to.
+func hasManual(t *testing.T, dir string) {
+	t.Helper()
+	pages, err := fs.Glob(os.DirFS(".."), "docs/*.md")
+	check(t, err)
+	link := regexp.MustCompile(`\]\(([^):#\s]+)[#)]`)
+	for _, page := range append(pages, "README.md") {
+		for _, m := range link.FindAllStringSubmatch(read(t, filepath.Join(dir, page)), -1) {
+			if _, err := os.Stat(filepath.Join(dir, filepath.Dir(page), m[1])); err != nil {
+				t.Errorf("a link of %s leads nowhere: %v", page, err)
+			}
 		}
 	}
 }
@@ -85,6 +102,7 @@ func testArchive(t *testing.T, dist, platform string) {
 	check(t, err)
 	contains(t, info.String(), "CGO_ENABLED=0", "GOOS="+goos, "GOARCH="+arch)
 	hasLicenses(t, dir, binary)
+	hasManual(t, dir)
 	sbom := read(t, name+".spdx.json")
 	for _, dep := range info.Deps {
 		if !strings.Contains(sbom, `"`+dep.Path+`"`) {
@@ -105,6 +123,7 @@ func testDeb(t *testing.T, deb string) {
 	root := filepath.Join(t.TempDir(), "root")
 	run(t, "dpkg-deb", "--raw-extract", deb, root)
 	hasLicenses(t, root+"/usr/share/doc/karst", root+"/usr/bin/kctl")
+	hasManual(t, root+"/usr/share/doc/karst")
 	contains(t, read(t, root+"/DEBIAN/conffiles"), "/etc/karst/server.properties")
 	contains(t, run(t, "dpkg-deb", "--contents", deb), "/man1/kctl.1.gz", "/bash-completion/completions/kctl")
 	if said := run(t, "sh", "-c", `systemd-analyze verify --recursive-errors=no --root "$0" karst.service 2>&1`, root); said != "" {

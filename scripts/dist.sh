@@ -19,7 +19,8 @@ dist=$(cd "$DIST" && pwd)
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 mkdir "$stage/out"
-cp LICENSE schema/proto/NOTICE README.md packaging/linux/* "$stage"
+cp LICENSE schema/proto/NOTICE packaging/linux/* "$stage"
+scripts/manual.sh "$stage/manual"
 cd "$stage"
 "$tree/bin/kctl" man --dir man >/dev/null
 gzip -n man/*
@@ -34,12 +35,14 @@ for platform in $PLATFORMS; do
   echo "$name"
   build_for "$platform" "$tree" -ldflags "$LDFLAGS" -o "$stage/$binary" ./cmd/kctl
   "$tree/scripts/licenses.sh" $binary >THIRD_PARTY_LICENSES # platforms link different modules
-  files=("$binary" LICENSE NOTICE THIRD_PARTY_LICENSES README.md)
+  cp -R manual "$name"
+  cp "$binary" LICENSE NOTICE THIRD_PARTY_LICENSES "$name"
   if [ "$os" = windows ]; then
-    zip -q "out/$name.zip" "${files[@]}"
+    (cd "$name" && zip -qr "../out/$name.zip" -- *)
   else
-    tar -czf "out/$name.tar.gz" "${files[@]}"
+    (cd "$name" && tar -czf "../out/$name.tar.gz" -- *)
   fi
+  rm -r "$name"
   SYFT_CHECK_FOR_APP_UPDATE=false syft scan -q "file:$binary" --source-name karst --source-version "$SEMVER" -o "spdx-json=out/$name.spdx.json"
   [ "$os" = linux ] || continue
   for packager in deb rpm; do

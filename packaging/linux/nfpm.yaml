@@ -17,6 +17,7 @@ contents:
   - {src: kctl.fish, dst: /usr/share/fish/vendor_completions.d/kctl.fish}
   - {src: kctl.zsh, dst: /usr/share/zsh/vendor-completions/_kctl, packager: deb}
   - {src: kctl.zsh, dst: /usr/share/zsh/site-functions/_kctl, packager: rpm}
+  - {src: manual, dst: /usr/share/doc/karst, type: tree}
   - {src: LICENSE, dst: /usr/share/doc/karst/copyright}
   - {src: NOTICE, dst: /usr/share/doc/karst/NOTICE}
   - {src: THIRD_PARTY_LICENSES, dst: /usr/share/doc/karst/THIRD_PARTY_LICENSES}

@@ -1,0 +1,19 @@
+#!/bin/bash
+# Copies the manual into a directory: the README, and every file that its links lead to, directly or
+# through other pages. The paths stay, so the links work there, as do the pages that kctl names.
+#   scripts/manual.sh DIR
+set -eu -o pipefail
+mkdir -p "$1"
+out=$(cd "$1" && pwd)
+cd "$(dirname "$0")/.."
+
+copy() {
+  local link
+  [ -f "$1" ] && [ ! -e "$out/$1" ] || return 0
+  install -D -m 644 "$1" "$out/$1"
+  [[ $1 == *.md ]] || return 0
+  for link in $(grep -oE '\]\([^):# ]+[#)]' "$1" | sed -E 's/^..|.$//g' | sort -u); do
+    copy "$(realpath -s --relative-to=. "$(dirname "$1")/$link")"
+  done
+}
+copy README.md
