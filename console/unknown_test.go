@@ -46,6 +46,17 @@ func TestExportsSayWhatIsMissing(t *testing.T) {
 	}
 }
 
+func TestAnExportThatIsCutShortSaysSo(t *testing.T) {
+	for more, want := range map[string]string{"": "karst-values.csv", "?cursor=1": "karst-values-incomplete.csv"} {
+		p, w := page.Page{URL: &url.URL{RawQuery: "format=csv"}, Status: 200, More: more}, httptest.NewRecorder()
+		p.Table("Values", "Offset", [][]any{{1}})
+		p.Write(w)
+		if got := w.Header().Get("Content-Disposition"); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
+}
+
 func TestPagesClaimNothingAboutAbsentBrokers(t *testing.T) {
 	v := &visit{Page: new(page.Page), view: &readmodel.View{Silent: []int32{3}}}
 	v.URL = &url.URL{RawQuery: "format=json"}

@@ -145,7 +145,7 @@ func (p *Page) Write(w http.ResponseWriter) {
 		err = templates().Execute(&body, p)
 	case p.Format() == "csv" && p.Status == http.StatusOK && len(p.Tables) > 0:
 		name := p.Tables[0].ID
-		if p.incomplete {
+		if p.incomplete || p.More != "" { // CSV has no place for the address that continues it
 			name += "-incomplete"
 		}
 		w.Header().Set("Content-Disposition", `attachment; filename="karst-`+name+`.csv"`)
