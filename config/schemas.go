@@ -8,6 +8,9 @@ import (
 // RegistryOwner is the topic option that marks the topic of the built-in schema registry.
 const RegistryOwner = "karst.registry.owner"
 
+// UsualSchemasTopic is where any schema registry keeps its state, unless it is told otherwise.
+const UsualSchemasTopic = "_schemas"
+
 // ConfluentJSON is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
 // as Confluent does, and not as the releases up to cluster level 3 did.
 const ConfluentJSON = "karst.json.confluent"

@@ -92,6 +92,22 @@ func TestConsoleManagesSchemas(t *testing.T) {
 	shows(404, "/registry/schemas/ids/2", nil)
 }
 
+func TestTheRegistrysTopicIsInternal(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, karsttest.Start(t, append(settings(on, loopback, "karst.registry.topic=own-schemas"),
+		karsttest.Topic("_schemas", 1), karsttest.Topic("orders", 1))...))
+	u.await(http.StatusOK, "/schemas", "No schema is registered yet")
+	form := url.Values{"do": {"Register a schema"}, "subject": {"s"}, "type": {"Detect"}, "schema": {`"long"`}}
+	if status, body := u.send("/schemas", u.signed(form.Encode())); status != http.StatusOK {
+		t.Fatal(status, body)
+	}
+	u.await(http.StatusOK, "/topics?internal=1&format=json", "own-schemas")
+	u.await(http.StatusOK, "/topics?internal=1&format=json", "_schemas")
+	if _, body := u.send("/topics?format=json", ""); strings.Contains(body, "schemas") {
+		t.Errorf("the topics of applications are %s", body)
+	}
+}
+
 func TestConsoleShowsAndChangesOnlyTheUsersSchemas(t *testing.T) {
 	t.Parallel()
 	row := rightsRow{rights: []kmsg.CreateACLsRequestCreation{right("Describe", "topic", "public")}}

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -9,6 +10,20 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops/fault"
 )
+
+// WithoutInternal leaves out the topics that a pattern must not delete: those that brokers refuse
+// to delete, and the usual topic of a schema registry, even if it belongs to another one.
+func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
+) ([]kmsg.MetadataResponseTopic, error) {
+	if len(topics) == 0 {
+		return nil, nil
+	}
+	refused, err := Undeletable(ctx, c, topics)
+	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
+		return *t.Topic == config.UsualSchemasTopic ||
+			slices.ContainsFunc(refused, func(o TopicOutcome) bool { return o.Topic == *t.Topic })
+	}), err
+}
 
 // Undeletable returns the outcomes of the topics that brokers refuse to delete. It is for a dry
 // run, which DeleteTopics lacks. A topic whose settings the user may not see counts as deletable.

@@ -6,7 +6,9 @@ import (
 	"sort"
 	"strings"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 )
 
 var unknownRates = Rates{Unknown, Unknown, Unknown}
@@ -78,9 +80,16 @@ func (t topicReport) size() (sum Count) {
 	return sum
 }
 
+// isInternal also counts the topic of a schema registry, which clients see as an ordinary one.
+func isInternal(im *metadata.Image, topic string) bool {
+	return metadata.IsInternal(topic) || topic == config.UsualSchemasTopic || controller.OwnedByRegistry(im, topic)
+}
+
 func (v *View) joinTopic(t *metadata.Topic, partitions []Partition, brokers map[metadata.BrokerID]*Broker, minISR int) {
 	first := &t.Partitions[0]
-	out := Topic{Name: t.Name, Internal: metadata.IsInternal(t.Name), ReplicationFactor: len(first.Replicas) - len(first.Adding)}
+	out := Topic{
+		Name: t.Name, Internal: isInternal(v.Image, t.Name), ReplicationFactor: len(first.Replicas) - len(first.Adding),
+	}
 	for _, r := range v.reports {
 		part := r.Topics[t.ID]
 		out.Rates, out.DiskSize = out.plus(part.Rates), out.DiskSize+part.size()

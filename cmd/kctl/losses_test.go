@@ -107,6 +107,18 @@ func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {
 	}
 }
 
+func TestAPatternDeletesNoTopicOfARegistry(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Setting("karst.registry.topic", "own-schemas"),
+		karsttest.Topic("_schemas", 1), karsttest.Topic("t", 1))
+	w.says("schema register t-value -f "+w.file(orderSchema("")), 0)
+	w.says("topic delete --yes --regex .*", 0, "!schemas")
+	w.says("topic delete --yes --regex schemas", exit.NotFound, "no topic matches")
+	if left := w.says("topic list -o name", 0); left != "_schemas\nown-schemas\n" {
+		t.Errorf("these topics are left:\n%s", left)
+	}
+	w.says("topic delete --yes _schemas", 0) // another registry's topic can go by its name
+}
+
 func TestProfileCurrentNamesTheClusterThatCommandsReach(t *testing.T) {
 	local, prod := witnessOfOne(t, karsttest.Topic("l", 1)), witnessOfOne(t, karsttest.Topic("p", 1))
 	profiles := local.file("")

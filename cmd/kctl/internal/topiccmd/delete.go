@@ -29,7 +29,8 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 		Usage:     "delete topics with their records",
 		ArgsUsage: "TOPIC... | --regex REGEX",
 		Description: cmdline.Describe("--regex searches within a name. A pattern that ends in .* or matches the empty "+
-			"string is refused if it selects a name that it does not match whole.",
+			"string is refused if it selects a name that it does not match whole. It never selects "+
+			"an internal topic, _schemas, or the topic of the built-in schema registry.",
 			"kctl topic delete orders",
 			"kctl topic delete --regex '^test-' --dry-run",
 			"kctl topic delete orders --yes --if-exists"),

@@ -210,6 +210,9 @@ func chosenTopics(ctx context.Context, l *admin.Client, c *cli.Context) ([]kmsg.
 		return nil, nil, exit.Usagef("missing topic")
 	case regex != "":
 		topics, err := l.MatchingTopics(ctx, nil, regex, false)
+		if err == nil {
+			topics, err = ops.WithoutInternal(ctx, l.Ops(), topics)
+		}
 		if err == nil && len(topics) == 0 {
 			err = &exit.Error{Status: exit.NotFound, Text: "no topic matches " + regex}
 		}
