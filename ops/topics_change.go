@@ -15,7 +15,7 @@ import (
 // function judge gets the outcome of each, also in a dry run, and returns its error, as
 // TopicOutcome.Failure does.
 
-// TopicCreation creates topics, and waits until every broker shows them with their leaders.
+// TopicCreation creates topics, and waits for them with WaitForNewTopics.
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		outcomes, err := c.CreateTopics(ctx, dry, topics...)
@@ -25,7 +25,7 @@ func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func
 			}
 		}
 		return outcomes, err
-	}, func(ctx context.Context, names []string) error { return c.WaitForTopics(ctx, names, 1) })
+	}, c.WaitForNewTopics)
 }
 
 // TopicGrowth adds partitions.

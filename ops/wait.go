@@ -1,6 +1,7 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -97,6 +98,71 @@ func (c Client) WaitForTopics(ctx context.Context, names []string, partitions in
 		}
 		return len(resp.Topics) == len(names), nil
 	})
+}
+
+// WaitForNewTopics is WaitForTopics, and then waits until the leaders have opened the logs. The
+// metadata names a leader even if that fails, as where file names ignore case and another topic has
+// the directory.
+func (c Client) WaitForNewTopics(ctx context.Context, names []string) error {
+	if err := c.WaitForTopics(ctx, names, 1); err != nil {
+		return err
+	}
+	open := false
+	const what = "that the leaders have opened the logs"
+	return c.WaitEverywhere(ctx, what, func(ctx context.Context, _ int32, b *kgo.Broker) (_ bool, err error) {
+		if !open {
+			open, err = c.leadersHaveLogs(ctx, b, names)
+		}
+		return open, err
+	})
+}
+
+// leadersHaveLogs asks the leaders that a broker names for the start of their logs. It gives up
+// at once on a log that has no other replica to take over.
+func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []string) (bool, error) {
+	known, err := MetadataOf(ctx, b, names)
+	if err != nil {
+		return false, err
+	}
+	requests, alone := map[int32]*kmsg.ListOffsetsRequest{}, map[TopicPartition]bool{}
+	for _, t := range known.Topics {
+		led := map[int32][]kmsg.ListOffsetsRequestTopicPartition{}
+		for _, p := range t.Partitions {
+			if p.Leader < 0 {
+				return false, nil
+			}
+			alone[TopicPartition{*t.Topic, p.Partition}] = len(p.Replicas) == 1
+			start := kmsg.NewListOffsetsRequestTopicPartition()
+			start.Partition, start.Timestamp = p.Partition, -2
+			led[p.Leader] = append(led[p.Leader], start)
+		}
+		for id, partitions := range led {
+			req := cmp.Or(requests[id], kmsg.NewPtrListOffsetsRequest())
+			req.Topics = append(req.Topics, kmsg.ListOffsetsRequestTopic{Topic: *t.Topic, Partitions: partitions})
+			requests[id] = req
+		}
+	}
+	for id, req := range requests {
+		resp, err := req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		if err != nil {
+			return false, err
+		}
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				tp := TopicPartition{t.Topic, p.Partition}
+				if p.ErrorCode == kerr.KafkaStorageError.Code && alone[tp] {
+					return false, &fault.Error{
+						Text:   fmt.Sprintf("the topic was created, but broker %d cannot open the log of %s", id, tp),
+						Advice: "`kctl doctor` says why",
+					}
+				}
+				if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+					return false, err
+				}
+			}
+		}
+	}
+	return true, nil
 }
 
 // WaitForLeaders waits until every broker shows the topics with their leaders. It does not wait for

@@ -119,7 +119,7 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		return err
 	}
 	a.print("Created topic %s.", t.Topic)
-	return l.WaitForTopics(ctx, []string{t.Topic}, 1)
+	return l.WaitForNewTopics(ctx, []string{t.Topic})
 }
 
 // kafkaAssignment parses a replica assignment such as 1:2,2:3. Commas separate the partitions, and
