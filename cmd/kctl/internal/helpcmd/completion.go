@@ -2,15 +2,11 @@ package helpcmd
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
-	"hash/fnv"
 	"maps"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
-	"time"
+	"unicode"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/urfave/cli/v2"
@@ -32,11 +28,25 @@ const CompleteWord = "__complete"
 const emptyWord = "__empty"
 
 var completionScripts = map[string]string{
-	"bash": `# bash completion of kctl: source <(kctl completion bash)
+	// It also runs in bash 3.2, which macOS has: that one cannot source a pipe, and lacks compopt.
+	// It avoids compgen -W, which would run a command that stands in a group's name.
+	"bash": `# bash completion of kctl: eval "$(kctl completion bash)"
 _kctl() {
-	local IFS=$'\n' cur="${COMP_WORDS[COMP_CWORD]}"
-	COMPREPLY=($(compgen -W "$(kctl __complete "${COMP_WORDS[@]:1:COMP_CWORD}" 2>/dev/null | cut -f1)" -- "$cur"))
-	[[ ${#COMPREPLY[@]} -eq 1 && ${COMPREPLY[0]} == *= ]] && compopt -o nospace
+	local words=() n=-1 i word previous= typed
+	for ((i = 1; i <= COMP_CWORD; i++)); do # bash splits HOST:PORT and KEY=VALUE
+		word=${COMP_WORDS[i]}
+		[[ $n -ge 0 && ($word == [:=] || $previous == [:=]) ]] || n=$((n + 1))
+		words[n]=${words[n]-}$word
+		previous=$word
+	done
+	typed=${words[n]%"$2"}
+	COMPREPLY=()
+	while IFS=$'\t' read -r word _; do
+		word=${word#"$typed"}
+		[[ -z $word ]] || { printf -v word %q "$word" && COMPREPLY+=("$word"); }
+	done < <(kctl __complete "${words[@]}" 2>/dev/null)
+	[[ ${#COMPREPLY[@]} -eq 1 && ${COMPREPLY[0]} == *= ]] && compopt -o nospace 2>/dev/null
+	return 0
 }
 complete -o default -F _kctl kctl
 `,
@@ -79,11 +89,11 @@ func CompletionCommand(s *ui.Session) *cli.Command {
 	shells := slices.Sorted(maps.Keys(completionScripts))
 	return cmdline.Special.Command(&cli.Command{
 		Name:      "completion",
-		Usage:     "print the script that completes commands, flags, topics and settings in a shell",
+		Usage:     "print the script that completes commands, flags, names and settings in a shell",
 		ArgsUsage: strings.Join(shells, " | "),
-		Description: cmdline.Describe("Topic names are asked of the cluster that -b or KCTL_BOOTSTRAP_SERVER names, for at most half a "+
-			"second, and remembered for 30 seconds.",
-			"source <(kctl completion bash)",
+		Description: cmdline.Describe("It completes the names of topics, groups, subjects and profiles. The first "+
+			"three are asked of the command's cluster for at most half a second, and remembered for 30 seconds.",
+			`eval "$(kctl completion bash)"`,
 			`kctl completion zsh > "${fpath[1]}/_kctl"`,
 			"kctl completion fish > ~/.config/fish/completions/kctl.fish",
 			"kctl completion powershell | Out-String | Invoke-Expression"),
@@ -111,7 +121,7 @@ func Complete(ctx context.Context, s *ui.Session, tree []*cli.Command, words []s
 		current = ""
 	}
 	for _, c := range candidates(ctx, s, tree, words, current) {
-		if strings.HasPrefix(c.word, current) {
+		if strings.HasPrefix(c.word, current) && !strings.ContainsFunc(c.word, unicode.IsControl) {
 			fmt.Fprintf(s.Out, "%s\t%s\n", c.word, c.meaning)
 		}
 	}
@@ -124,7 +134,7 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 		word := n.Rest[0]
 		n.Rest = n.Rest[1:]
 		if len(n.Rest) == 0 && n.WantsValue(word) {
-			return flagValues(n, strings.TrimLeft(word, "-"))
+			return flagValues(ctx, s, n, strings.TrimLeft(word, "-"))
 		}
 		if n.Take(word) != nil {
 			return nil
@@ -150,7 +160,7 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 	return out
 }
 
-func flagValues(n *cmdline.Normaliser, name string) []candidate {
+func flagValues(ctx context.Context, s *ui.Session, n *cmdline.Normaliser, name string) []candidate {
 	f := n.Find(name)
 	words := map[string][]string{
 		"output": output.Formats, "color": {"auto", "always", "never"}, "compression": {"none", "gzip", "snappy", "lz4", "zstd"},
@@ -167,6 +177,10 @@ func flagValues(n *cmdline.Normaliser, name string) []candidate {
 		for _, o := range config.Options(config.ScopeTopic) {
 			out = append(out, candidate{o.Name + end, o.Doc})
 		}
+	case "topic", "group":
+		return clusterNames(ctx, s, n.Inv, name)
+	case "profile":
+		return profileNames(s)
 	case "property":
 		for _, p := range admin.PropertyNames() {
 			out = append(out, candidate{p + "=", ""})
@@ -185,7 +199,7 @@ func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocati
 	switch {
 	case path[0] == "config" && slices.Contains([]string{"get", "set", "unset"}, path[1]):
 		return configArguments(ctx, s, inv, path[1])
-	case path[len(path)-1] == "config" || path[len(path)-1] == "explain":
+	case path[len(path)-1] == "config" && path[0] != "schema" || path[len(path)-1] == "explain":
 		return optionCandidates("", config.Scopes()...)
 	case path[len(path)-1] == "error":
 		var out []candidate
@@ -201,15 +215,25 @@ func argumentCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocati
 			out = append(out, candidate{shell, ""})
 		}
 		return out
-	case path[0] == "produce" || path[0] == "bench":
-		if len(inv.Args) > 0 {
-			return nil
-		}
-		return topicCandidates(ctx, s, inv)
-	case path[0] == "consume" || path[0] == "topic" && path[1] != "create":
-		return topicCandidates(ctx, s, inv)
+	case path[0] == "profile" && (path[1] == "use" || path[1] == "delete") && len(inv.Args) == 0:
+		return profileNames(s)
+	case path[len(path)-1] == "create":
+		return nil
 	}
-	return nil
+	return clusterNames(ctx, s, inv, nextArgument(inv))
+}
+
+// nextArgument returns what a command's usage calls its next argument, in lower case. For
+// "ID [TOPIC...]" that is first "id", and then always "topic".
+func nextArgument(inv cmdline.Invocation) string {
+	firstForm, _, _ := strings.Cut(inv.Leaf().ArgsUsage, " | ")
+	for i, word := range strings.Fields(firstForm) {
+		if i == len(inv.Args) || strings.Contains(word, "...") {
+			name, _, _ := strings.Cut(strings.Trim(word, "[.]"), "[")
+			return strings.ToLower(name)
+		}
+	}
+	return ""
 }
 
 func configArguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation, verb string) []candidate {
@@ -221,8 +245,8 @@ func configArguments(ctx context.Context, s *ui.Session, inv cmdline.Invocation,
 		}
 		return out
 	case 1:
-		if inv.Args[0] == "topic" {
-			return topicCandidates(ctx, s, inv)
+		if inv.Args[0] == "topic" || inv.Args[0] == "group" {
+			return clusterNames(ctx, s, inv, inv.Args[0])
 		}
 		return []candidate{{"default", "the setting of all brokers"}}
 	}
@@ -241,75 +265,4 @@ func optionCandidates(end string, scopes ...config.Scope) []candidate {
 		}
 	}
 	return out
-}
-
-const (
-	completionLimit = 500 * time.Millisecond
-	completionAge   = 30 * time.Second
-)
-
-// topicCandidates lists the topics of the cluster named on the command line, using a short-lived cache.
-func topicCandidates(ctx context.Context, s *ui.Session, inv cmdline.Invocation) []candidate {
-	own := admin.Flags()
-	connection := cmdline.Invocation{Path: []*cli.Command{{Flags: own}}}
-	for _, f := range inv.Flags {
-		if cmdline.FindFlag(own, f.Name) != nil && f.Name != "timeout" {
-			connection.Flags = append(connection.Flags, f)
-		}
-	}
-	var names []string
-	cache := completionCache(s, connection.Argv())
-	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionAge {
-		if b, err := os.ReadFile(cache); err == nil && json.Unmarshal(b, &names) == nil {
-			return topicWords(names)
-		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, completionLimit)
-	defer cancel()
-	c, err := connection.Context(ctx)
-	if err != nil {
-		return nil
-	}
-	l, err := admin.Connect(s, c)
-	if err != nil {
-		return nil
-	}
-	defer l.Close()
-	topics, err := l.Topics(ctx, nil, false)
-	if err != nil {
-		return nil
-	}
-	for _, t := range topics {
-		names = append(names, *t.Topic)
-	}
-	if b, err := json.Marshal(names); err == nil && cache != "" && os.MkdirAll(filepath.Dir(cache), 0o700) == nil {
-		_ = os.WriteFile(cache, b, 0o600) // the cache is optional
-	}
-	return topicWords(names)
-}
-
-func topicWords(names []string) []candidate {
-	var out []candidate
-	for _, n := range names {
-		out = append(out, candidate{n, "topic"})
-	}
-	return out
-}
-
-// completionCache returns the topic cache file for a set of connection flags, or "" if there is no cache directory.
-func completionCache(s *ui.Session, argv []string) string {
-	dir := s.Getenv("XDG_CACHE_HOME")
-	if home := s.Getenv("HOME"); dir == "" && home != "" {
-		dir = filepath.Join(home, ".cache")
-	}
-	if dir == "" {
-		return ""
-	}
-	h := fnv.New64a()
-	profile, _ := admin.FindProfile(s, s.Getenv("KCTL_PROFILE")) // without it nothing is completed
-	variables := []string{s.Getenv("KCTL_BOOTSTRAP_SERVER"), s.Getenv("KCTL_BOOTSTRAP_SERVERS")}
-	for _, part := range append(slices.Concat(argv, variables, profile.Bootstrap), s.Getenv("KCTL_COMMAND_CONFIG")) {
-		h.Write([]byte(part + "\x00"))
-	}
-	return filepath.Join(dir, "kctl", fmt.Sprintf("topics-%x.json", h.Sum64()))
 }
