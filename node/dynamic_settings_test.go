@@ -198,6 +198,7 @@ func TestCleanerIsSetAtRunTime(t *testing.T) {
 // karst.cluster.advertise and karst.gossip.advertise: other brokers are told these addresses instead of those that were
 // bound, and reach the broker there.
 func TestOtherBrokersAreToldTheAdvertisedAddresses(t *testing.T) {
+	testkit.NeedsLoopbackHosts(t)
 	first := startNode(t, nil, "node.id=1", "karst.bootstrap=true", "karst.cluster.addr=0.0.0.0:0", "karst.gossip.addr=0.0.0.0:0",
 		"karst.cluster.advertise=127.0.0.2:0", "karst.gossip.advertise=127.0.0.3:0")
 	for what, addr := range map[string][2]string{"cluster": {first.ClusterAddr(), "127.0.0.2"}, "gossip": {first.GossipAddr(), "127.0.0.3"}} {

@@ -4,15 +4,13 @@ import (
 	"context"
 	"net"
 	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // A headless service has the address of every broker, and this broker's may come first.
 func TestJoinDialsEveryAddressOfAName(t *testing.T) {
-	if l, err := net.Listen("tcp", "127.0.0.2:0"); err != nil {
-		t.Skipf("this machine has only one loopback address: %v", err)
-	} else {
-		_ = l.Close()
-	}
+	testkit.NeedsLoopbackHosts(t)
 	other := start(t, Options{BindAddr: "127.0.0.2:0", Meta: Meta{Broker: 2}})
 	_, port, _ := net.SplitHostPort(other.Addr())
 	g := startWith(t, Options{BindAddr: "127.0.0.3:" + port, Meta: Meta{Broker: 1}}, func(g *Gossip) {

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // dialByName behaves as the address says.
@@ -112,6 +114,7 @@ func TestRecheckEndsConnectionsOfADroppedAuthority(t *testing.T) {
 
 // A pod that restarts keeps its name and gets a new address, while name servers cache the old one.
 func TestTheAddressFromGossipIsDialledWhenANameIsStale(t *testing.T) {
+	testkit.NeedsLoopbackHosts(t)
 	old, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -89,6 +89,7 @@ func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 }
 
 func TestAnOutdatedNameThatLeadsToAnotherBrokerIsPassedOver(t *testing.T) {
+	testkit.NeedsLoopbackHosts(t)
 	w := &world{}
 	a := w.start(t, setup{id: 1, options: Options{Locate: func(string) string { return "127.0.0.2" }}})
 	_, port, _ := net.SplitHostPort(w.start(t, setup{id: 3}).Addr().String())

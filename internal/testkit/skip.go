@@ -3,6 +3,7 @@ package testkit
 import (
 	"fmt"
 	"os"
+	"runtime"
 	"testing"
 )
 
@@ -21,8 +22,9 @@ func SlowParallel(t *testing.T) {
 	t.Parallel()
 }
 
-// Unable skips a test that needs root or git history and lacks it. With KARST_NO_SKIP=1 the test
-// fails instead, so that a machine which should run everything cannot pass by running nothing.
+// Unable skips a test that needs something of the machine, such as root or git history, and lacks
+// it. With KARST_NO_SKIP=1 the test fails instead, so that a machine which should run everything
+// cannot pass by running nothing.
 func Unable(t testing.TB, format string, args ...any) {
 	t.Helper()
 	reason := fmt.Sprintf(format, args...)
@@ -30,6 +32,14 @@ func Unable(t testing.TB, format string, args ...any) {
 		t.Fatalf("KARST_NO_SKIP=1 forbids skipping this test: %s", reason)
 	}
 	t.Skip(reason)
+}
+
+// NeedsLinux is Unable on any other system.
+func NeedsLinux(t testing.TB) {
+	t.Helper()
+	if runtime.GOOS != "linux" {
+		Unable(t, "this test needs Linux")
+	}
 }
 
 // NeedsRoot is Unable for any other user.

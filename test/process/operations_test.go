@@ -36,6 +36,7 @@ var (
 )
 
 func newMachines(t *testing.T) *machines {
+	testkit.NeedsLoopbackHosts(t)
 	pid := os.Getpid()
 	m := &machines{
 		t: t, dir: t.TempDir(), net: fmt.Sprintf("127.%d.%d", 220+pid%30, pid/30%250), run: map[string]*exec.Cmd{}, last: map[string]string{},

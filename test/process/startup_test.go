@@ -138,7 +138,12 @@ func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 
 func TestStartIsAnnouncedToMachines(t *testing.T) {
 	t.Parallel()
-	socket := filepath.Join(t.TempDir(), "n")
+	dir, err := os.MkdirTemp("/tmp", "karst") // a socket's path has at most 104 bytes
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = os.RemoveAll(dir) }()
+	socket := filepath.Join(dir, "n")
 	systemd, err := net.ListenPacket("unixgram", socket)
 	if err != nil {
 		t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -188,10 +187,7 @@ func FreeAddrs(t testing.TB) (addrs [4]string) {
 	pid := os.Getpid()
 	host := fmt.Sprintf("127.%d.%d.%d", 16+pid%200, pid/200%256, 1+hosts.Add(1)%250)
 	for i := range addrs {
-		l, err := net.Listen("tcp", host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := testkit.ListenAlone(t, host)
 		defer l.Close()
 		addrs[i] = l.Addr().String()
 	}
@@ -418,6 +414,7 @@ func (b *Broker) Metric(name string) float64 {
 // Descriptors is how many files and sockets the process has open.
 func (b *Broker) Descriptors() int {
 	b.t.Helper()
+	testkit.NeedsLinux(b.t)
 	entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", b.PID()))
 	if err != nil {
 		b.t.Fatal(err)
@@ -428,6 +425,7 @@ func (b *Broker) Descriptors() int {
 // Memory is a line of /proc/PID/status in bytes: VmRSS, RssAnon, VmHWM.
 func (b *Broker) Memory(field string) int64 {
 	b.t.Helper()
+	testkit.NeedsLinux(b.t)
 	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.PID()))
 	if err != nil {
 		b.t.Fatal(err)

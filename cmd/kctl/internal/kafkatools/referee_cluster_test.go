@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"log/slog"
-	"net"
 	"os"
 	"slices"
 	"strings"
@@ -81,8 +80,8 @@ var stages atomic.Int32
 func newStage(t *testing.T) *stage {
 	// On a host of its own, the ports stay free between two brokers, and a client that one of
 	// Kafka's tools has left running reaches no other test's server.
-	host := fmt.Sprintf("127.%d.%d.%d:0", 200+stages.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
-	plain, sasl := must(net.Listen("tcp", host)), must(net.Listen("tcp", host))
+	host := fmt.Sprintf("127.%d.%d.%d", 200+stages.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
+	plain, sasl := testkit.ListenAlone(t, host), testkit.ListenAlone(t, host)
 	check(errors.Join(plain.Close(), sasl.Close()))
 	s := &stage{t: t, dir: t.TempDir() + "/", plain: plain.Addr().String(), sasl: sasl.Addr().String()}
 	for name, text := range refereeFiles {
