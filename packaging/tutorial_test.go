@@ -2,6 +2,7 @@ package packaging
 
 import (
 	"fmt"
+	"os"
 	"regexp"
 	"strings"
 	"testing"
@@ -12,7 +13,11 @@ import (
 func TestTutorial(t *testing.T) {
 	t.Parallel()
 	bin := t.TempDir()
-	run(t, "go", "build", "-C", "..", "-o", bin, "./cmd/kctl")
+	if other := os.Getenv("TUTORIAL_KCTL"); other != "" { // such as an emulated one
+		check(t, os.Symlink(other, bin+"/kctl"))
+	} else {
+		run(t, "go", "build", "-C", "..", "-o", bin, "./cmd/kctl")
+	}
 	const endOfBlock = "-- end of block --\n"
 	shows := map[string]string{"": "broker 2", "topic/messages?name=payments": "paid", "doctor": "broker-down"}
 

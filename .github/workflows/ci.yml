@@ -22,3 +22,17 @@ jobs:
         with:
           micromamba-version: 2.0.5-0 # SeaweedFS comes from conda-forge
       - run: bash .ci/run
+
+  laptop:
+    strategy:
+      fail-fast: false
+      matrix:
+        runner: [macos-15, ubuntu-24.04-arm] # both are arm64
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+      - uses: actions/setup-go@44694675825211faa026b3c33043df3e48a5fa00 # v6.0.0
+        with:
+          go-version: "1.26"
+      - run: make test

@@ -10,7 +10,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [faults, releases, race, sim, queue, mutants, fuzz, packaging, systemd, kubernetes, life, wronglife, zones, kafka]
+        part:
+          [faults, releases, race, sim, queue, mutants, fuzz, packaging, systemd, kubernetes, life, wronglife,
+           zones, kafka, laptop]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     # .ci/long installs Debian's packages, and needs root for network namespaces and loop devices.

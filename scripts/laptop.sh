@@ -1,0 +1,75 @@
+#!/bin/bash
+# Checks on Linux what Karst meets on other people's laptops. Needs root on Debian, and installs
+# what is missing.
+#   scripts/laptop.sh [CHECK...]
+#   newcomer   `make run` and `make test` under the conditions of a Mac: in a copy without history,
+#              without root, with only 127.0.0.1, a soft limit of 256 open files, and a long TMPDIR
+#              behind a symbolic link
+#   darwin     all code and tests compile and pass vet for macOS
+#   arm64      the tutorial and the quick tests of storage and protocol, under emulation
+set -eu -o pipefail
+cd "$(dirname "$0")/.."
+. scripts/tools.sh
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+newcomer() {
+  need ip iproute2
+  go mod download
+  local home=$work/home tmp=folders/zz/zyxvpxvq6csfxvn_n0000000000000/a-temporary-directory-with-a-long-name/T
+  mkdir -p "$home/karst" "$home/private/$tmp" "$work/modules"
+  ln -s private "$home/var"
+  git ls-files -zco --exclude-standard | tar -c --null -T - | tar -C "$home/karst" -x
+  # The copy of the build cache saves compiling, but its test results come from other conditions.
+  cp -R "$(go env GOCACHE)" "$home/cache"
+  GOCACHE=$home/cache go clean -testcache
+  chown -R nobody "$home"
+  chmod 755 "$work"
+  # shellcheck disable=SC2016
+  unshare --net --mount bash -euc '
+    ip link set lo up
+    ip addr del 127.0.0.1/8 dev lo
+    ip addr add 127.0.0.1/32 dev lo
+    mount --bind -o ro "$1" "$2" # the module cache may lie where only root can reach it
+    ulimit -Sn 256
+    exec setpriv --reuid nobody --regid nogroup --clear-groups env -i -C "${@:3}"' \
+    newcomer "$(go env GOMODCACHE)" "$work/modules" "$home/karst" \
+    HOME="$home" TMPDIR="$home/var/$tmp/" PATH="$(go env GOROOT)/bin:/usr/bin:/bin" GOFLAGS="$(go env GOFLAGS)" \
+    GOCACHE="$home/cache" GOMODCACHE="$work/modules" GOPROXY=off bash -euc '
+    make build
+    set -m # gives make and the broker a process group of their own
+    make run &
+    set +m
+    trap "kill -- -$!; wait" EXIT
+    bin/kctl cluster health --wait --timeout 2m
+    echo hello | bin/kctl produce greetings
+    test "$(bin/kctl consume greetings -s start --exit -o value)" = hello
+    make test'
+}
+
+darwin() {
+  # Vet needs no optimised code, which is most of the compiler's work.
+  GOOS=darwin GOARCH=arm64 go vet -gcflags='all=-N -l -dwarf=false' ./...
+}
+
+arm64() {
+  need qemu-aarch64 qemu-user
+  need_packages curl iproute2 nftables
+  GOARCH=arm64 go build -o "$work/kctl-arm64" ./cmd/kctl
+  printf '#!/bin/sh\nexec qemu-aarch64 %s/kctl-arm64 "$@"\n' "$work" >"$work/kctl"
+  chmod +x "$work/kctl"
+  "$work/kctl" version | grep linux/arm64
+  TUTORIAL_KCTL=$work/kctl go test -C packaging -count=1 -run '^TestTutorial$' .
+  GOARCH=arm64 go test -short -count=1 -timeout 30m -exec qemu-aarch64 ./storage/... ./protocol/...
+}
+
+[ $# != 0 ] || set -- newcomer darwin arm64
+for check; do
+  case $check in
+    newcomer | darwin | arm64) "$check" ;;
+    *)
+      echo "no such check: $check; the first lines of $0 list them" >&2
+      exit 2
+      ;;
+  esac
+done
