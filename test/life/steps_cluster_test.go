@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -145,21 +144,24 @@ func (w *world) rotateGossipKey() {
 // which ends after 16 MiB of changes.
 func (w *world) fillMetadataLog() {
 	w.tell("%s: change a large setting again and again", w.live.name)
-	left := 600
-	w.until(recovers, func() error {
-		return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) error {
-			for ; left >= 0; left-- {
-				value := fmt.Sprintf("%030000d:1", left)
-				change := kadm.AlterConfig{Name: "leader.replication.throttled.replicas", Value: &value}
-				if left == 0 {
-					change.Op = kadm.DeleteConfig
+	const changes, atOnce = 600, 20
+	for left := changes; left > 0; left -= atOnce {
+		w.until(recovers, func() error {
+			return w.as(w.live, admin, func(ctx context.Context, cl *kgo.Client) (err error) {
+				for i := 0; i < atOnce && err == nil; i++ {
+					value := fmt.Sprintf("%030000d:1", left-i)
+					change := kadm.AlterConfig{Name: "leader.replication.throttled.replicas", Value: &value}
+					if left-i == 1 {
+						change.Op = kadm.DeleteConfig
+					}
+					var answers kadm.AlterConfigsResponses
+					answers, err = kadm.NewClient(cl).AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, probeTopic)
+					if err == nil {
+						err = answers[0].Err
+					}
 				}
-				answers, err := kadm.NewClient(cl).AlterTopicConfigs(ctx, []kadm.AlterConfig{change}, probeTopic)
-				if err != nil || answers[0].Err != nil {
-					return errors.Join(err, errors.New("a setting cannot be changed"))
-				}
-			}
-			return nil
+				return err
+			})
 		})
-	})
+	}
 }
