@@ -246,7 +246,8 @@ func TestUnknownKafkaVariablesAreNamed(t *testing.T) {
 		for _, w := range load(t, Options{Environ: []string{variable}, Strict: true}).Warnings {
 			got += w.String()
 		}
-		if name, _, _ := strings.Cut(variable, "="); want != "" {
+		name, _, _ := strings.Cut(variable, "=")
+		if want != "" {
 			want = name + ": " + want
 		}
 		if got != want {
