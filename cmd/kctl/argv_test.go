@@ -249,6 +249,9 @@ func kctlCalls(t *testing.T, line string) (calls [][]string) {
 			inWord = false
 		}
 	}
+	if before, call, found := strings.Cut(line, `"$(kctl `); found { // quotes hide no substitution
+		line = before + "(kctl " + strings.Replace(call, `)"`, ")", 1)
+	}
 	for _, r := range line + " ;" {
 		switch {
 		case quote != 0 && r == quote:
