@@ -151,7 +151,8 @@ func (l *ledger) endRivals(site string, seen map[string]string, now time.Time) {
 		if f.rival == nil || f.rival.site != site {
 			continue
 		}
-		if f.rival = nil; !slices.Contains(f.values(now), seen[name]) {
+		f.rival = nil
+		if !slices.Contains(f.values(now), seen[name]) {
 			f.changes = append(f.changes, &change{value: seen[name], sent: f.changes[0].sent, known: now})
 		}
 	}

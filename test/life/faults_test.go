@@ -106,7 +106,8 @@ func (w *world) mendNetwork() (heal func()) {
 // cut cuts a broker off from all other brokers, from one of them in one direction, or from all
 // brokers and the clients.
 func (w *world) cut(b *broker) (heal func()) {
-	switch others := w.allBut(b); w.faultDice.IntN(3) {
+	others := w.allBut(b)
+	switch w.faultDice.IntN(3) {
 	case 0:
 		network.Cut(w.t, b.host, pick(w.faultDice, others...))
 	case 1:

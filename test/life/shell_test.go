@@ -194,7 +194,8 @@ func (w *world) expect(s *site, done answer, effect clientWork) {
 		if _, ok := errors.AsType[untrue](err); !ok {
 			return err
 		}
-		if err = fmt.Errorf("`%s` is done, but %w", done.command, err); w.disturbed(done.began.Add(-catchingUp)) {
+		err = fmt.Errorf("`%s` is done, but %w", done.command, err)
+		if w.disturbed(done.began.Add(-catchingUp)) {
 			return err
 		}
 		w.refute(truthful, s.name, err.Error())

@@ -71,7 +71,8 @@ func TestEachClaimHasAWrongBinary(t *testing.T) {
 }
 
 func needWrongFlag(t *testing.T) {
-	if testkit.Slow(t); !*withWrong {
+	testkit.Slow(t)
+	if !*withWrong {
 		t.Skip("slow: `make wronglife` runs it")
 	}
 	if !network.Joined() {
