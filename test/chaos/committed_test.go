@@ -2,13 +2,11 @@ package chaos
 
 import (
 	"context"
-	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 )
 
