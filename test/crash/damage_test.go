@@ -191,7 +191,7 @@ func TestDoctorNamesALogThatCannotBeOpened(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(b.Data, "log", "orders-0", "foreign"), 0o755); err != nil {
 		t.Fatal(err)
 	}
-	kctl(t, 0, "", "topic", "create", "orders", "-b", b.Addr)
+	kctl(t, 1, "", "topic", "create", "orders", "-b", b.Addr)
 	if out, _ := kctl(t, 10, "", "doctor", "-b", b.Addr); !strings.Contains(out, "log-unopened") || !strings.Contains(out, "orders-0") {
 		t.Errorf("doctor says:\n%s", out)
 	}
