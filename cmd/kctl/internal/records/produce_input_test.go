@@ -229,6 +229,8 @@ func TestEmptyLinesShiftNoFields(t *testing.T) {
 		{`%k\n%v\n`, "a\n1\nb", "a=1;", "line 3 does not match"},
 		{`k=%k\nv=%v\n`, "\nk=a\nv=1\n\n\nk=b\nv=2\n\n", "a=1;b=2;", "<nil>"},
 		{`k=%k\nv=%v\n`, "k=a\n\nv=1\n", "", "line 2 is empty, and could be"},
+		{`k=%k\nv=%v\n`, "k=a\nv=1\nk=b\nk=c\nv=3\n", "a=1;", "line 3 does not match"},
+		{`%k:%v\n--\n`, "a:1\n--\nb\n--\nc:3\n--\n", "a=1;", "line 3 does not match"},
 		{`%k:%v\n\n`, "a:1\n\n\nb:2\n3\n\n", "a=1;b=2\n3;", "<nil>"},
 		{`\n%k\n%v\n`, "\na\n1\n\nb\n\n2\n", "a=1;", "line 6 is empty, and could be"},
 		{`%k\n%v\n--\n`, "a\n1\n\n2\n--\nb\n3\n\n--\n", "a=1\n\n2;", "line 8 is empty, and could be"},

@@ -98,6 +98,8 @@ func (s *parsedLines) Next() (*kgo.Record, error) {
 		return nil, err
 	}
 	switch {
+	case !s.takesEmpty && bytes.IndexByte(r.Key, '\n') >= 0: // it has swallowed the next record
+		return nil, exit.Usagef("line %d does not match --parse: its record's key would span lines", first)
 	case err == nil, errors.Is(err, io.EOF) && !s.oneLine:
 		return r, err
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
