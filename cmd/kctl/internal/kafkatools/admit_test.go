@@ -42,6 +42,8 @@ func TestNothingIsDroppedWithoutAWord(t *testing.T) {
 		{"kafka-consumer-groups --delete --group g --execute", "warning: --execute has no effect"},
 		{"kafka-cluster-mirrors --stop --mirror m --topics t --failed", "error: --failed has no effect"},
 		{"kafka-acls --remove --topic t --operation Read", "warning: --operation has no effect without"},
+		{"kafka-acls --remove --topic t --allow-host h", "error: --allow-host has no effect without"},
+		{producer + "--property parse.key=yes", "parse.key has no effect"},
 		{producer + "--batch-size 1", "warning: --batch-size has no effect"},
 		{producer + "--property parse.keys=true", "parse.keys has no effect"},
 		{producer + "--producer-property partitioner.class=P", "partitioner.class has no effect"},

@@ -127,7 +127,7 @@ var grammars = map[string]grammar{
 			},
 			{
 				name: "remove", takes: aclPlaces + aclEntries + "operation resource-pattern-type force",
-				loses: always, tolerates: "operation allow-host deny-host",
+				loses: always, tolerates: "operation",
 			},
 		},
 		repeats: aclPlaces + aclEntries + "operation principal",

@@ -30,8 +30,15 @@ func (p properties) take(name, otherwise string) string {
 	return value
 }
 
+// takeSwitch reads all but "true" as false, as Kafka does. A word such as "yes" that so leaves a
+// switch off has no effect, and stays.
 func (p properties) takeSwitch(name string, otherwise bool) bool {
-	return strings.EqualFold(strings.TrimSpace(p.take(name, strconv.FormatBool(otherwise))), "true")
+	value := p.take(name, strconv.FormatBool(otherwise))
+	word := strings.ToLower(strings.TrimSpace(value))
+	if !otherwise && word != "true" && word != "false" {
+		p[name] = value
+	}
+	return word == "true"
 }
 
 func (a *aliasCall) warnOfRest(p properties) {
