@@ -25,9 +25,8 @@ import (
 )
 
 var (
-	rounds   = flag.Int("rounds", 1, "how often a failover is measured")
-	duration = flag.Duration("duration", 20*time.Second, "how long faults go on")
-	seed     = flag.Uint64("seed", 0, "seed of the schedule; 0 takes one from the clock")
+	rounds = flag.Int("rounds", 1, "how often a failover is measured")
+	seed   = flag.Uint64("seed", 0, "seed of the schedule; 0 takes one from the clock")
 )
 
 func schedule(t testing.TB) uint64 {

@@ -102,6 +102,8 @@ func (n *nemesis) strike() (string, func()) {
 	}
 }
 
+var duration = flag.Duration("duration", 20*time.Second, "how long TestOSChaosOfFive goes on")
+
 // TestOSChaosOfFive has what a life lacks: a heavy load, and a quorum of five that is cut in halves.
 func TestOSChaosOfFive(t *testing.T) {
 	testkit.NeedsRoot(t)
