@@ -41,7 +41,11 @@ func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
 	case err := <-ended:
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { <-ended })
+	t.Cleanup(func() {
+		if err := <-ended; err != nil {
+			t.Log(err)
+		}
+	})
 
 	w := newWitness(t, n.Addr("PLAINTEXT").String())
 	w.says("topic create orders", 0, "done")

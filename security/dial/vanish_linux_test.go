@@ -15,7 +15,7 @@ import (
 // No timeout of a request helps here, so only the socket can notice.
 func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
 	testkit.SlowParallel(t)
-	l, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
+	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,12 +34,12 @@ func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
 	ended := make(chan error, 1)
 	go func() { ended <- cl.Ping(ctx) }()
 
-	conn, err := l.AcceptTCP()
+	conn, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	raw, err := conn.SyscallConn()
+	raw, err := conn.(*net.TCPConn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -52,7 +52,8 @@ func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
 		testkit.Unable(t, "no packet filter on a socket: %v", err)
 	}
 	select {
-	case <-ended:
+	case err := <-ended:
+		t.Log(err)
 	case <-ctx.Done():
 	}
 	if ctx.Err() != nil {
