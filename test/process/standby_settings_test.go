@@ -11,7 +11,7 @@ import (
 // modelSettings is what users have made of a topic's settings at one site.
 type modelSettings struct {
 	bornAt string            // the site whose defaults the topic has
-	chosen map[string]string // without the retention, and what only one site has
+	chosen map[string]string // without the retention, and what only one site has; "" if unset
 	// changed has the names that users have set or unset here since a failover. It is nil if the
 	// topic has not come by a failover.
 	changed map[string]bool
@@ -82,8 +82,12 @@ func (t *modelSettings) differences(topic string, found topicContent) (wrong []s
 	want := map[string]string{"retention.ms": fmt.Sprint(t.retention)}
 	maps.Copy(want, t.chosen)
 	for name, value := range want {
-		if got := found.settings[name]; got != value {
-			wrong = append(wrong, fmt.Sprintf("%s of %s is %s, want %s", name, topic, got, value))
+		got := found.settings[name]
+		if value == "" && !slices.Contains(found.own, name) {
+			got = ""
+		}
+		if got != value {
+			wrong = append(wrong, fmt.Sprintf("%s of %s is %q, want %q", name, topic, got, value))
 		}
 	}
 	return wrong

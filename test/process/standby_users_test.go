@@ -303,9 +303,6 @@ func (s *service) choose(topic, setting, value string) {
 	t := s.live.topics[topic]
 	t.noteChange(setting)
 	t.chosen[setting] = value
-	if value == "" {
-		delete(t.chosen, setting)
-	}
 }
 
 // alterTopic unsets the setting if the value is empty.
