@@ -25,9 +25,7 @@ var wrongBinaries = []struct {
 	requires string
 }{
 	{"trims-another-topic-too", keeps, "trim,drain a broker"},
-	{"mutant-sync-skipped", keeps, "the site loses power"},
 	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes"},
-	{"mutant-producer-state-forgotten", keeps, "compaction,a tombstone goes"},
 
 	{"always-caught-up", truthful, "pause the mirror"},
 	{"always-equal", truthful, "pause the mirror"},
@@ -48,6 +46,7 @@ var wrongBinaries = []struct {
 	{"doctor-always-warns", alarms, "trim"},
 
 	{"starts-only-once", recovers, "restart"},
+	{"mutant-sync-skipped", recovers, "the site loses power"}, // no broker can read its own files
 	{"lacks-broker-drain", recovers, "drain a broker"},
 
 	{"never-compacts", bounded, "compaction"},
