@@ -27,11 +27,11 @@ func (w *world) settle() {
 	w.endFault()
 	w.makeHealthy(w.live)
 	w.demandUsable()
+	w.judgeExpiry(w.judgeLiveSite(keeps)) // first, or its copy would be blamed for what it has lost
+	w.judgeSettings()
 	if !w.other.lost {
 		w.makeHealthy(w.other)
 	}
-	w.judgeExpiry(w.judgeLiveSite(keeps))
-	w.judgeSettings()
 	w.judgeLogs()
 	w.countPeriods()
 }
