@@ -137,7 +137,11 @@ func shorten(rules string) string {
 	return ruleTimes.ReplaceAllStringFunc(rules, func(found string) string {
 		m := ruleTimes.FindStringSubmatch(found)
 		d, _ := time.ParseDuration(strings.Replace(m[2], "1d", "24h", 1))
-		return fmt.Sprintf("%s%.0fs", m[1], min(max(6*time.Second, d/30), ruleWindow).Seconds())
+		least := 6 * time.Second
+		if m[1] == ":" { // the step of a subquery, whose window needs several
+			least = time.Second
+		}
+		return fmt.Sprintf("%s%.0fs", m[1], min(max(least, d/30), ruleWindow).Seconds())
 	})
 }
 

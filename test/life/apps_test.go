@@ -433,8 +433,16 @@ func (s *session) consume() {
 	}
 	cl := newClient(options)
 	defer cl.Close()
-	for sleep(s.over, 2*pace) {
-		records := cl.PollFetches(s.over).Records()
+	for pause := 2 * pace; sleep(s.over, pause); {
+		fetches := cl.PollFetches(s.over)
+		pause = 2 * pace
+		fetches.EachPartition(func(p kgo.FetchTopicPartition) {
+			// A fetch ends with its segment, and those are small. With pauses, a group would never catch up.
+			if n := len(p.Records); n > 0 && p.HighWatermark-p.Records[n-1].Offset > 200 {
+				pause = 0
+			}
+		})
+		records := fetches.Records()
 		if len(records) == 0 {
 			continue
 		}
