@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
@@ -17,11 +20,10 @@ import (
 )
 
 // Fetch as followers send it on the cluster's port, in protocol.FollowerFetchVersion only. Always a session (KIP-227), which
-// lives as long as its connection; replica id and epoch are checked against the registration (KIP-903). After a response
-// with records, a diverging epoch or an error, a partition is not served until a request names it again.
+// lives as long as its connections; replica id and epoch are checked against the registration (KIP-903).
 //
-// A new fetch may arrive while one is waiting. The waiting fetch is then answered at once, so a follower can add partitions
-// or report a sync at any time.
+// A fetch takes effect when it arrives. It then waits in a queue only as the right to send one response, whatever that
+// will hold. If the queue is full, its oldest fetch is answered at once, so a follower can report something at any time.
 
 // followerAPI serves the fetches of followers.
 type followerAPI struct {
@@ -39,39 +41,33 @@ func (h *followerAPI) apis() []protocol.API {
 	return []protocol.API{protocol.RouteFetch(protocol.FollowerFetchVersion, protocol.FollowerFetchVersion, h.fetch)}
 }
 
-// follower is a follower's fetch session and its parked fetch.
+// follower is a follower's fetch session.
 type follower struct {
-	api  *followerAPI
-	feed *replica.FollowerSession
-	wake func(urgent bool) // called by the feed when there is something to send
+	feed  *replica.FollowerSession
+	ahead bool // the follower keeps protocol.FetchesAhead fetches waiting, instead of one
+	lanes [partition.Lanes]followerLane
+}
+
+// followerLane holds the waiting fetches of one connection of a session.
+type followerLane struct {
+	*follower
+	lane  partition.Lane
+	first atomic.Pointer[protocol.Call] // any call of the connection, for Later
+	timer *time.Timer
+	wake  func(due time.Time) // serveAt, bound once
 
 	mu struct {
-		sync.Mutex              // serializes the fetches of the session
-		epoch      int32        // expected in the next request
-		answered   [2]time.Time // when the last answer and the one before were made
+		sync.Mutex       // serializes the fetches and responses of the connection
+		epoch      int32 // of the last request
+		waiting    []*protocol.Call
+		maxWait    time.Duration
+		deadline   time.Time // when the oldest fetch is answered although there is nothing to send
 		maxBytes   int
 		reads      []replica.FollowerRead
 		resp       protocol.FetchResponse
 		parts      []protocol.FetchPartitionResult
 	}
-
-	// wait holds the fetch that is waiting for records. No other lock may be taken under its lock,
-	// because the wake-up callback takes it while holding other locks.
-	wait struct {
-		sync.Mutex
-		call     *protocol.Call // nil: none
-		resume   func()
-		deadline time.Time
-		timer    *time.Timer
-		soon     bool // the timer was set to offsetUpdateDelay
-	}
 }
-
-const (
-	// offsetUpdateDelay is how long a new high watermark or log start offset is held back, so that it can be sent together with
-	// records.
-	offsetUpdateDelay = 3 * time.Millisecond
-)
 
 // pollDeadline returns when a fetch that finds nothing is answered. The time is rounded to a shared
 // tick, so that an idle process wakes once for all followers.
@@ -89,7 +85,14 @@ func (h *followerAPI) fetch(c *protocol.Call, r *protocol.FetchRequest) {
 		c.ReplyFetch(&protocol.FetchResponse{ErrorCode: codeOf(err)})
 		return
 	}
-	s.fetch(c, r)
+	l := &s.lanes[partition.MainLane]
+	if r.Ahead.Bulk {
+		l = &s.lanes[partition.BulkLane]
+	}
+	if l.first.CompareAndSwap(nil, c) {
+		context.AfterFunc(c.Ctx(), func() { h.endSession(s) })
+	}
+	l.fetch(c, r, min(h.maxBytes, int(r.MaxBytes)))
 }
 
 // session returns the session that the request continues, or starts a new one.
@@ -103,64 +106,76 @@ func (h *followerAPI) session(c *protocol.Call, r *protocol.FetchRequest) (*foll
 	who := replica.Follower{Broker: metadata.BrokerID(r.ReplicaID), Epoch: r.ReplicaEpoch}
 	switch {
 	case r.SessionEpoch == 0:
-		return h.startSession(c, who), nil
+		return h.startSession(who, r.Ahead.Set), nil
 	case s == nil || s.feed.Follower() != who:
 		return nil, errSessionNotFound
 	case s.feed.Ended(): // the follower starts a new session, perhaps on this connection
-		h.mu.Lock()
-		delete(h.mu.byID, r.SessionID)
-		h.mu.Unlock()
+		h.endSession(s)
 		return nil, errSessionNotFound
 	}
 	return s, nil
 }
 
-func (h *followerAPI) startSession(c *protocol.Call, who replica.Follower) *follower {
-	s := &follower{api: h, feed: h.set.OpenFollowerSession(who)}
-	s.wake = s.wakeParkedFetch
-	s.wait.timer = time.AfterFunc(time.Hour, func() { s.wakeParkedFetch(true) })
-	s.wait.timer.Stop()
+func (h *followerAPI) startSession(who replica.Follower, ahead bool) *follower {
+	s := &follower{feed: h.set.OpenFollowerSession(who), ahead: ahead}
+	for lane := range partition.Lanes {
+		l := &s.lanes[lane]
+		l.follower, l.lane, l.wake = s, lane, l.serveAt
+		l.mu.epoch = int32(lane) - 1 // the request with epoch 0 begins the session, on the main lane
+		l.timer = time.AfterFunc(time.Hour, func() { l.serveAt(time.Time{}) })
+		l.timer.Stop()
+	}
 	h.mu.Lock()
 	h.mu.byID[s.feed.ID()] = s
 	h.mu.Unlock()
-	context.AfterFunc(c.Ctx(), func() {
-		s.feed.Close()
-		h.mu.Lock()
-		delete(h.mu.byID, s.feed.ID())
-		h.mu.Unlock()
-		s.wait.timer.Stop()
-	})
 	return s
 }
 
-// fetch applies the request to the session, then responds or parks.
-func (s *follower) fetch(c *protocol.Call, r *protocol.FetchRequest) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if earlier := s.takeParked(); earlier != nil {
-		s.answer(earlier)
+func (h *followerAPI) endSession(s *follower) {
+	s.feed.Close()
+	h.mu.Lock()
+	delete(h.mu.byID, s.feed.ID())
+	h.mu.Unlock()
+}
+
+// fetch applies a request to the session, and queues it for a response.
+func (l *followerLane) fetch(c *protocol.Call, r *protocol.FetchRequest, maxBytes int) {
+	m := &l.mu
+	m.Lock()
+	defer m.Unlock()
+	if len(m.waiting) == protocol.FetchesAhead || len(m.waiting) == 1 && !l.ahead {
+		l.answerLocked()
 	}
-	if r.SessionEpoch != s.mu.epoch {
+	if r.SessionEpoch != m.epoch+1 {
 		c.ReplyFetch(&protocol.FetchResponse{ErrorCode: codeOf(errSessionEpoch)})
 		return
 	}
-	s.mu.epoch++
-	s.mu.maxBytes = min(s.api.maxBytes, int(r.MaxBytes))
-	s.applyRequestToSession(r)
-	s.feed.Touch(s.earliestSendTime(r))
-	if r.MaxWait <= 0 || !s.park(c, pollDeadline(c.Received(), r.MaxWait)) {
-		s.answer(c)
+	m.epoch, m.maxBytes, m.maxWait = r.SessionEpoch, maxBytes, r.MaxWait
+	sent := l.feed.Acknowledge(l.lane, responsesBefore(r))
+	if l.lane == partition.MainLane {
+		l.applyRequestToSession(r)
+		l.feed.Touch(sent, l.ahead)
 	}
+	c.ReleaseRequest()
+	if len(m.waiting) == 0 {
+		m.deadline = pollDeadline(c.Received(), m.maxWait)
+	}
+	m.waiting = append(m.waiting, c)
+	l.serveLocked()
 }
 
-// earliestSendTime returns a time before which the follower cannot have sent r. A follower normally
-// sends a request only after it has received all earlier answers. If the request changes the
-// session and the session's id is known, the last answer may still be outstanding.
-func (s *follower) earliestSendTime(r *protocol.FetchRequest) time.Time {
-	if len(r.Topics)+len(r.Forgotten) > 0 && r.SessionEpoch != 1 {
-		return s.mu.answered[1]
+// responsesBefore returns how many responses the follower had handled when it sent r. A follower of
+// an earlier release does not say. It sends a request after the answers to all earlier ones, unless
+// the request changes the session and the session's id is known: then one may be outstanding.
+func responsesBefore(r *protocol.FetchRequest) int64 {
+	earlier := int64(uint32(r.SessionEpoch))
+	switch {
+	case r.Ahead.Set:
+		return r.Ahead.Handled
+	case len(r.Topics)+len(r.Forgotten) > 0 && earlier > 1:
+		return earlier - 1
 	}
-	return s.mu.answered[0]
+	return earlier
 }
 
 func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
@@ -179,88 +194,49 @@ func (s *follower) applyRequestToSession(r *protocol.FetchRequest) {
 			s.feed.Fetch(replica.FollowerFetch{
 				TopicID: t.ID, Partition: p.Index, Epoch: metadata.LeaderEpoch(p.CurrentEpoch), From: p.Offset,
 				LastEpoch: metadata.LeaderEpoch(p.LastFetchedEpoch), LogStart: p.LogStart, SyncedEnd: p.SyncedEnd, MaxBytes: p.MaxBytes,
-				HighWatermark: p.HighWatermark,
+				HighWatermark: p.HighWatermark, Grant: partition.Grant(p.Grant),
 			})
 		}
 	}
 }
 
-// park makes a fetch wait, unless data is ready for it.
-func (s *follower) park(c *protocol.Call, deadline time.Time) bool {
-	w := &s.wait
-	w.Lock()
-	w.call, w.deadline, w.soon = c, deadline, false
-	w.Unlock()
-	waits, lesser := s.feed.Wait(s.wake)
-	if !waits {
-		s.takeParked()
-		return false
-	}
-	w.Lock()
-	defer w.Unlock()
-	if w.call != c {
-		return true // woken already
-	}
-	left := time.Until(deadline)
-	if lesser || w.soon {
-		w.soon = true
-		left = min(left, offsetUpdateDelay)
-	}
-	w.timer.Reset(left)
-	return true
-}
-
-// wakeParkedFetch wakes the parked fetch. It is called by the replicas, with locks held, and by the
-// timer.
-func (s *follower) wakeParkedFetch(urgent bool) {
-	w := &s.wait
-	w.Lock()
-	defer w.Unlock()
-	switch {
-	case w.call == nil:
-	case urgent:
-		c := w.call
-		c.Later(func() { s.answerParkedFetch(c) })
-	case !w.soon:
-		w.soon = true
-		w.timer.Reset(min(time.Until(w.deadline), offsetUpdateDelay))
+// serveAt has the oldest fetch answered at a time. It is called with other locks held.
+func (l *followerLane) serveAt(due time.Time) {
+	if wait := time.Until(due); wait > 0 {
+		l.timer.Reset(wait)
+	} else {
+		l.first.Load().Later(l.serve)
 	}
 }
 
-// answerParkedFetch answers the waiting fetch. It does nothing if a newer fetch has arrived,
-// because the waiting one was answered then.
-func (s *follower) answerParkedFetch(c *protocol.Call) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	w := &s.wait
-	w.Lock()
-	waits := w.call == c
-	w.Unlock()
-	if waits {
-		s.takeParked()
-		s.answer(c)
+func (l *followerLane) serve() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.serveLocked()
+}
+
+// serveLocked answers the oldest fetch if a response is due, and arranges the next call. It makes
+// one response at a time, so that the next is read only when the connection has taken this one.
+func (l *followerLane) serveLocked() {
+	m := &l.mu
+	if len(m.waiting) > 0 && l.feed.IsDue(l.lane, m.deadline) {
+		l.answerLocked()
+	}
+	if len(m.waiting) > 0 {
+		l.feed.Wait(l.lane, m.deadline, l.wake)
 	}
 }
 
-// takeParked removes and returns the parked fetch, or nil.
-func (s *follower) takeParked() *protocol.Call {
-	s.feed.CancelWait()
-	w := &s.wait
-	w.Lock()
-	defer w.Unlock()
-	c := w.call
-	w.call = nil
-	w.timer.Stop()
-	return c
-}
-
-// answer responds with the partitions that are ready.
-func (s *follower) answer(c *protocol.Call) {
-	m := &s.mu
-	m.answered = [2]time.Time{time.Now(), m.answered[0]}
-	m.reads = s.feed.Read(m.maxBytes, m.reads[:0])
+// answerLocked answers the oldest fetch with the partitions that are ready.
+func (l *followerLane) answerLocked() {
+	m := &l.mu
+	c := m.waiting[0]
+	m.waiting = slices.Delete(m.waiting, 0, 1)
+	m.deadline = pollDeadline(time.Now(), m.maxWait)
+	ahead := protocol.AnswerAhead{Set: l.ahead}
+	m.reads, ahead.After = l.feed.Read(l.lane, m.maxBytes, m.reads[:0])
 	m.parts = resize(m.parts, len(m.reads))
-	m.resp = protocol.FetchResponse{SessionID: s.feed.ID(), Topics: m.resp.Topics[:0]}
+	m.resp = protocol.FetchResponse{SessionID: l.feed.ID(), Ahead: ahead, Topics: m.resp.Topics[:0]}
 	first := 0
 	for i := range m.reads {
 		read := &m.reads[i]
@@ -271,7 +247,7 @@ func (s *follower) answer(c *protocol.Call) {
 		}
 		m.resp.Topics[len(m.resp.Topics)-1].Partitions = m.parts[first : i+1 : i+1]
 	}
-	if s.feed.Ended() {
+	if l.feed.Ended() {
 		m.resp.ErrorCode = codeOf(errSessionNotFound)
 	}
 	c.ReplyFetch(&m.resp)
@@ -285,7 +261,7 @@ func (s *follower) answer(c *protocol.Call) {
 // stable offset field carries the log end offset.
 func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionResult) {
 	*out = protocol.FetchPartitionResult{Index: r.Partition, HighWatermark: -1, StableOffset: -1, LogStart: -1}
-	out.Lacks = r.Lacks
+	out.Lacks, out.Position = r.Lacks, protocol.FetchPosition(r.Position)
 	var outside *commitlog.OffsetRangeError
 	var archived *commitlog.NotLocalError
 	switch {

@@ -40,7 +40,6 @@ type cell struct {
 		cut   map[metadata.BrokerID]bool // cannot be reached
 		conns map[net.Conn]metadata.BrokerID
 		holds bool // proposals get no answer
-		dials int  // connections made
 	}
 }
 
@@ -164,7 +163,6 @@ func (c *cell) dial(ctx context.Context, id metadata.BrokerID) (net.Conn, error)
 		if c.mu.cut[id] { // isolated during the dial
 			conn.Close()
 		}
-		c.mu.dials++
 		c.mu.Unlock()
 	}
 	return conn, err

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/testkit"
 )
@@ -29,27 +30,37 @@ func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
 	}
 }
 
-// TestALostSessionCostsOneRoundTrip: the leader has thrown a follower's session out; it begins anew at once, over the same
-// connection.
-func TestALostSessionCostsOneRoundTrip(t *testing.T) {
-	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
+func TestFollowerWhoseSessionIsLostBeginsAnother(t *testing.T) {
+	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, Timeout: time.Hour}})
 	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
 	c.mustCommit(1, "t", 1)
-	c.mu.Lock()
-	dials := c.mu.dials
-	c.mu.Unlock()
-	for range 10 {
+	for range 5 {
 		for id := metadata.BrokerID(2); id <= 3; id++ {
 			c.nodes[1].set.OpenFollowerSession(replica.Follower{Broker: id}).Close() // ends the one that was there
 		}
 		c.mustCommit(1, "t", 1) // both have it
 	}
 	c.untilEqual("t")
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.mu.dials != dials {
-		t.Errorf("%d more connections", c.mu.dials-dials)
+}
+
+// Small and large batches change lanes all the time, and the connections break with records in flight.
+func TestRecordsInFlightArriveInOrderAcrossCuts(t *testing.T) {
+	c := newCell(t, 3, cellOptions{maxLag: time.Hour, fetch: replica.FetchSettings{MaxWait: time.Hour, MaxBytes: 100_000}})
+	c.topic("t", map[string]string{"min.insync.replicas": "3"}, 1, 2, 3)
+	for i := range 300 {
+		if _, err := c.append(1, "t", []int{1, 1, 6000, 40, 1, 300, 1}[i%7]); err != nil {
+			t.Fatal(err)
+		}
+		if i%100 == 50 {
+			c.isolate(1, true)
+			c.isolate(1, false)
+		}
+		if i%25 == 0 {
+			c.mustCommit(1, "t", 1)
+		}
 	}
+	c.mustCommit(1, "t", 1)
+	c.untilEqual("t")
 }
 
 // gauge reads a metric of a broker about another one; -1: there is none.
@@ -447,7 +458,7 @@ func TestUncommittedRecordsGoToReplicasOnly(t *testing.T) {
 	} {
 		feed := c.nodes[1].set.OpenFollowerSession(q.who)
 		feed.Fetch(replica.FollowerFetch{TopicID: id, LastEpoch: -1, SyncedEnd: -1, MaxBytes: 1 << 20})
-		reads := feed.Read(1<<20, nil)
+		reads, _ := feed.Read(partition.MainLane, 1<<20, nil)
 		if len(reads) != 1 {
 			t.Fatalf("%s: %d answers", q.name, len(reads))
 		}

@@ -77,6 +77,9 @@ func (r *replies) open(c *conn) {
 	r.activity, r.now, r.maxInFlight = &c.activity, c.srv.now, c.srv.opts.MaxInFlight
 	r.heavyQueue = c.srv.heavyQueue
 	r.metrics, r.shed, r.mu.backlog = c.srv.metrics, c.closeSlowReaders, newBacklog(c.srv.memory)
+	if c.srv.opts.Internal { // the fetches that a follower keeps waiting must never stop its connection
+		r.mu.backlog.calls.Free += 2 * FetchesAhead * callBytes
+	}
 	r.wake, r.room = make(chan struct{}, 1), make(chan struct{}, 1)
 }
 

@@ -23,6 +23,7 @@ type FetchRequest struct {
 	Rack         string           // v11+
 	ClusterID    string           // v12+, tag
 	HasClusterID bool
+	Ahead        FetchAhead // Karst's own tag
 
 	partitions []FetchPartition // backing array of the partitions in Topics
 	indexes    []int32          // backing array of the partitions in Forgotten
@@ -42,10 +43,11 @@ type FetchPartition struct {
 	Offset           int64
 	LastFetchedEpoch int32 // v12+; -1: none
 	MaxBytes         int32
-	LogStart         int64     // v5+; a follower's log start, -1 for clients
-	DirectoryID      uuid.UUID // v17+, tag
-	HighWatermark    int64     // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
-	SyncedEnd        int64     // Karst's own tag; the follower's synced offset; -1: absent
+	LogStart         int64      // v5+; a follower's log start, -1 for clients
+	DirectoryID      uuid.UUID  // v17+, tag
+	HighWatermark    int64      // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
+	SyncedEnd        int64      // Karst's own tag; the follower's synced offset; -1: absent
+	Grant            FetchGrant // Karst's own tag
 }
 
 // ForgottenTopic lists partitions that leave a fetch session.
@@ -76,7 +78,8 @@ type FetchResponse struct {
 	SessionID    int32 // v7+; 0: no session
 	Committed    bool  // idle partitions have an empty list of aborted transactions, not a null one
 	Topics       []FetchTopicResult
-	Endpoints    []Endpoint // v16+: addresses of the leaders that the results name
+	Endpoints    []Endpoint  // v16+: addresses of the leaders that the results name
+	Ahead        AnswerAhead // Karst's own tag, sent instead of Endpoints if it is set
 }
 
 // FetchTopicResult holds the results of a topic, which is identified by name or id, as in the
@@ -120,6 +123,8 @@ type FetchPartitionResult struct {
 	SyncNow bool
 	// Lacks is sent to a follower unless it is nil.
 	Lacks *LeaderLacks
+	// Position is sent to a follower unless its run is 0.
+	Position FetchPosition
 }
 
 // LeaderLacks tells a follower that its leader may lack committed records. The numbers are those of

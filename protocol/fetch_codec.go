@@ -97,6 +97,7 @@ func (d *decoder) fetchPartitions(version int16, into []FetchPartition) {
 		}
 		p.CurrentEpoch, p.LastFetchedEpoch, p.LogStart, p.HighWatermark, p.SyncedEnd = -1, -1, -1, math.MaxInt64, -1
 		p.Index, p.MaxBytes, p.DirectoryID = int32(be.Uint32(b)), int32(be.Uint32(b[size-4:])), uuid.UUID{}
+		p.Grant = FetchGrant{}
 		at := 4
 		if version >= 9 {
 			p.CurrentEpoch, at = int32(be.Uint32(b[at:])), at+4
@@ -121,6 +122,8 @@ func (d *decoder) fetchPartitionTags(version int16, p *FetchPartition) {
 			p.HighWatermark = f.int64()
 		case tag == syncedEndTag:
 			p.SyncedEnd = f.int64()
+		case tag == runTag:
+			p.Grant = FetchGrant{f.int64(), f.int64(), f.int32()}
 		case tag == 0: // a tag of a later version is ignored, if it is well formed
 			f.uuid()
 		case tag == 1:
@@ -162,6 +165,8 @@ func (r *FetchRequest) decodeTag(tag uint32, f decoder, version int16) bool {
 			r.ReplicaID, r.ReplicaEpoch = id, epoch
 		}
 		f.skipTags()
+	case tag == aheadTag:
+		r.Ahead = FetchAhead{true, f.int8() != 0, f.int64()}
 	}
 	return !f.bad
 }
@@ -214,6 +219,8 @@ func EncodeFetch(version int16, r *FetchResponse, p *Parts) {
 		p.buf = appendNoTags(p.buf, flexible)
 	}
 	switch {
+	case r.Ahead.Set:
+		p.buf = appendOffsetTag(append(p.buf, 1), aheadTag, r.Ahead.After)
 	case version >= 16:
 		p.buf = appendEndpointsTag(p.buf, r.Endpoints)
 	case flexible:
@@ -328,23 +335,8 @@ const (
 )
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
-	n := byte(0)
-	if r.Diverging != nil {
-		n++
-	}
-	if r.Leader != nil {
-		n++
-	}
-	if r.RemovalVersion != 0 {
-		n++
-	}
-	if r.SyncNow {
-		n++
-	}
-	if r.Lacks != nil {
-		n++
-	}
-	dst = append(dst, n)
+	dst = append(dst, oneIf(r.Diverging != nil)+oneIf(r.Leader != nil)+oneIf(r.RemovalVersion != 0)+oneIf(r.SyncNow)+
+		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0))
 	if d := r.Diverging; d != nil {
 		dst = append(dst, 0, 4+8+1)
 		dst = appendInt32(dst, d.Epoch)
@@ -367,6 +359,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 		if l.Unverified {
 			dst[len(dst)-1] = 1
 		}
+	}
+	if at := r.Position; at.Run != 0 {
+		dst = appendInt64(appendInt64(append(appendUvarint(dst, runTag), 8+8), at.Run), at.From)
 	}
 	return dst
 }

@@ -18,6 +18,39 @@ const syncedEndTag = 10000
 // has lost committed records.
 const highWatermarkTag = 10001
 
+// The tagged fields with which records flow ahead of their acknowledgements. Earlier releases send
+// none, and skip them.
+const (
+	aheadTag = 10005 // FetchAhead in a request, AnswerAhead in its response
+	runTag   = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
+)
+
+// FetchesAhead is how many fetches of one connection wait at a leader, if both sides set the
+// tagged fields for that. Otherwise one waits.
+const FetchesAhead = 32
+
+// FetchAhead is set by a follower that can keep several fetches waiting.
+type FetchAhead struct {
+	Set     bool
+	Bulk    bool  // this is the session's second connection
+	Handled int64 // responses on this connection that the follower had handled before it sent this
+}
+
+// AnswerAhead is set by a leader that lets several fetches wait.
+type AnswerAhead struct {
+	Set   bool
+	After int64 // responses on the session's first connection that must be handled before this one
+}
+
+// FetchGrant is a partition.Grant.
+type FetchGrant struct {
+	Run, Received int64
+	Ahead         int32
+}
+
+// FetchPosition is a partition.Position.
+type FetchPosition struct{ Run, From int64 }
+
 // AppendFollowerFetch appends the whole frame of a follower's fetch, with its size in front. Topics may be named more
 // than once.
 func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte {
@@ -54,9 +87,12 @@ func AppendFollowerFetch(dst []byte, correlation int32, r *FetchRequest) []byte 
 		dst = append(dst, 0)
 	}
 	dst = appendString(dst, r.Rack, true)
-	dst = append(dst, 1, 1, 4+8+1) // one tagged field: replica state
+	dst = append(dst, 1+oneIf(r.Ahead.Set), 1, 4+8+1) // the number of tagged fields; replica state
 	dst = appendInt32(dst, r.ReplicaID)
 	dst = append(appendInt64(dst, r.ReplicaEpoch), 0)
+	if r.Ahead.Set {
+		dst = appendInt64(append(appendUvarint(dst, aheadTag), 1+8, oneIf(r.Ahead.Bulk)), r.Ahead.Handled)
+	}
 	binary.BigEndian.PutUint32(dst[start:], uint32(len(dst)-start-4))
 	return dst
 }
@@ -68,12 +104,23 @@ func appendFollowerPartition(dst []byte, p *FetchPartition) []byte {
 	dst = appendInt32(dst, p.LastFetchedEpoch)
 	dst = appendInt64(dst, p.LogStart)
 	dst = appendInt32(dst, p.MaxBytes)
-	if p.SyncedEnd < 0 {
-		dst = append(dst, 1)
-	} else {
-		dst = appendOffsetTag(append(dst, 2), syncedEndTag, p.SyncedEnd)
+	dst = append(dst, 1+oneIf(p.SyncedEnd >= 0)+oneIf(p.Grant.Run != 0))
+	if p.SyncedEnd >= 0 {
+		dst = appendOffsetTag(dst, syncedEndTag, p.SyncedEnd)
 	}
-	return appendOffsetTag(dst, highWatermarkTag, p.HighWatermark)
+	dst = appendOffsetTag(dst, highWatermarkTag, p.HighWatermark)
+	if g := p.Grant; g.Run != 0 {
+		dst = append(appendUvarint(dst, runTag), 8+8+4)
+		dst = appendInt32(appendInt64(appendInt64(dst, g.Run), g.Received), g.Ahead)
+	}
+	return dst
+}
+
+func oneIf(b bool) byte {
+	if b {
+		return 1
+	}
+	return 0
 }
 
 func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
@@ -84,6 +131,7 @@ func appendOffsetTag(dst []byte, tag int, offset int64) []byte {
 type FollowerAnswer struct {
 	ErrorCode  int16
 	SessionID  int32
+	Ahead      AnswerAhead
 	Partitions []FollowedPartition
 }
 
@@ -103,6 +151,7 @@ type FollowedPartition struct {
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
 	SyncNow                      bool
 	Lacks                        LeaderLacks
+	Position                     FetchPosition // zero from a leader of an earlier release
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.
@@ -123,7 +172,12 @@ func (a *FollowerAnswer) Decode(frame []byte) (correlation int32, err error) {
 		}
 		d.skipTags()
 	}
-	d.skipTags()
+	d.tags(func(tag uint32, f decoder) {
+		if tag == aheadTag {
+			a.Ahead = AnswerAhead{true, f.int64()}
+		}
+		d.bad = d.bad || f.bad
+	})
 	return correlation, d.err()
 }
 
@@ -145,6 +199,8 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.SyncNow = true
 		case lacksTag:
 			p.Lacks = LeaderLacks{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
+		case runTag:
+			p.Position = FetchPosition{f.int64(), f.int64()}
 		}
 		d.bad = d.bad || f.bad
 	})

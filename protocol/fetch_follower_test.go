@@ -16,13 +16,13 @@ import (
 func followerFetch() *FetchRequest {
 	return &FetchRequest{
 		ReplicaID: 3, ReplicaEpoch: 77, MaxWait: 500 * time.Millisecond, MinBytes: 1, MaxBytes: 10 << 20,
-		SessionID: 9, SessionEpoch: 4,
+		SessionID: 9, SessionEpoch: 4, Ahead: FetchAhead{Set: true, Bulk: true, Handled: 3},
 		Topics: []FetchTopic{
 			{ID: uuid.UUID{1}, Partitions: []FetchPartition{
 				{Index: 0, CurrentEpoch: 5, Offset: 100, LastFetchedEpoch: 4, LogStart: 7, MaxBytes: 1 << 20, SyncedEnd: 90, HighWatermark: 80},
 				{Index: 6, CurrentEpoch: 5, Offset: 101, LastFetchedEpoch: -1, LogStart: 0, MaxBytes: 1 << 20, SyncedEnd: -1, HighWatermark: 81},
 			}},
-			{ID: uuid.UUID{2}, Partitions: []FetchPartition{{Index: 1, SyncedEnd: -1}}},
+			{ID: uuid.UUID{2}, Partitions: []FetchPartition{{Index: 1, SyncedEnd: -1, Grant: FetchGrant{4, 5, 6}}}},
 		},
 		Forgotten: []ForgottenTopic{{ID: uuid.UUID{3}, Partitions: []int32{8, 9}}},
 	}
@@ -63,9 +63,9 @@ func TestFollowerFetchIsWhatTheLeaderDecodes(t *testing.T) {
 }
 
 func followerAnswer() *FetchResponse {
-	return &FetchResponse{SessionID: 9, Topics: []FetchTopicResult{
+	return &FetchResponse{SessionID: 9, Ahead: AnswerAhead{true, 8}, Topics: []FetchTopicResult{
 		{ID: uuid.UUID{1}, Partitions: []FetchPartitionResult{
-			{Index: 0, HighWatermark: 100, StableOffset: 99, LogStart: 3, Bytes: realBatch},
+			{Index: 0, HighWatermark: 100, StableOffset: 99, LogStart: 3, Bytes: realBatch, Position: FetchPosition{4, 97}},
 			{Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 		}},
 		{ID: uuid.UUID{2}, Partitions: []FetchPartitionResult{
@@ -88,8 +88,8 @@ func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
 		if err != nil || corr != 42 {
 			t.Fatal(corr, err)
 		}
-		want := FollowerAnswer{SessionID: 9, Partitions: []FollowedPartition{
-			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch},
+		want := FollowerAnswer{SessionID: 9, Ahead: AnswerAhead{true, 8}, Partitions: []FollowedPartition{
+			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch, Position: FetchPosition{4, 97}},
 			{TopicID: uuid.UUID{1}, Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 			{TopicID: uuid.UUID{2}, Index: 1, HighWatermark: 7, StableOffset: 7, HasDiverging: true, Diverging: EpochEnd{3, 5}},
 		}}

@@ -49,12 +49,11 @@ func (s FetchSettings) backoff() tick.Backoff {
 }
 
 // fetchers is the follower's side of replication. It holds one fetcher for each broker that leads a
-// partition which this broker follows. All those partitions share one connection and one fetch
-// session.
+// partition which this broker follows. All those partitions share one fetch session.
 //
 // A request names only the dirty partitions: those that are new, or whose last response was
 // applied, or that have a sync to report. The leader remembers the others, so an idle partition
-// costs nothing. Because the partitions share a connection, none of them may hold it up: after an
+// costs nothing. Because the partitions share connections, none of them may hold those up: after an
 // error or under a throttle, only that partition is delayed, and slow repairs go to other
 // goroutines. A followedPartition belongs to one leader epoch, and the log refuses its appends in a
 // later one.
@@ -89,10 +88,11 @@ type fetcher struct {
 		dirty     []*followedPartition // to be included in the next request
 		forgotten []partitionKey
 		delayed   []*followedPartition
+		runs      int64 // the highest number that a run may have got; see partition.Receiver
 	}
 	answered atomic.Int64  // when the last response came, in nanoseconds since env.began
-	writing  atomic.Bool   // its session is applying a response to the logs
-	wake     chan struct{} // signalled when a partition is dirty, delayed or removed
+	writing  atomic.Int32  // how many responses its session is applying to the logs
+	wake     chan struct{} // signalled when there may be a request to send
 }
 
 // followedPartition is a fetcher's state for one partition, in one leader epoch.
@@ -112,8 +112,11 @@ type followedPartition struct {
 	// syncWanted is the log's end offset at the time when the leader last asked for a sync.
 	syncWanted atomic.Int64
 	kept       atomic.Pointer[partition.Keep] // what runKeeper has last set aside
+	// handling is held while a response is handled, since the two lanes do that concurrently.
+	handling sync.Mutex
 
 	// Guarded by f.mu.
+	receiver    partition.Receiver
 	listed      bool                   // the partition is in f.mu.dirty
 	lastRequest partition.FetchRequest // the last request sent for this partition
 	synced      int64                  // synced end last reported to the leader
@@ -122,8 +125,8 @@ type followedPartition struct {
 	until       time.Time // the partition is not fetched before this time
 	gone        bool
 	// firstRequest is the number of the first request on the present connection that has named the
-	// partition, or 0 before that. See handlePartition.
-	firstRequest uint64
+	// partition, or 0 before that. See answeredLocked.
+	firstRequest int64
 }
 
 // follow assigns p to the leader's fetcher for this epoch, and removes it from any other.
@@ -177,7 +180,7 @@ func (a *fetchers) isBlocked(p *Partition) bool {
 	a.mu.Lock()
 	d := a.mu.of[p]
 	a.mu.Unlock()
-	return d != nil && (d.refused.Load() || d.f.writing.Load() && errors.As(p.log.Unwritable(), new(*files.StallError)))
+	return d != nil && (d.refused.Load() || d.f.writing.Load() > 0 && errors.As(p.log.Unwritable(), new(*files.StallError)))
 }
 
 // isFollowing reports whether p's leader has answered lately, and not with an error for p.
@@ -283,12 +286,26 @@ func (f *fetcher) idle() bool {
 	return len(f.mu.parts) == 0
 }
 
-// refetch includes a partition in the next request.
+// refetch includes a partition in the next request, which begins a new run.
 func (f *fetcher) refetch(d *followedPartition) {
 	f.mu.Lock()
+	defer f.mu.Unlock()
 	d.backoffs = 0
+	d.receiver.End()
 	f.markDirtyLocked(d)
-	f.mu.Unlock()
+}
+
+// acknowledge has a request tell the leader that records were appended, after a throttle's pause.
+func (f *fetcher) acknowledge(d *followedPartition, bytes int, pause time.Duration) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	d.receiver.Appended(bytes)
+	if pause > 0 {
+		f.pauseLocked(d, pause)
+	} else {
+		f.markDirtyLocked(d)
+	}
+	d.backoffs = 0
 }
 
 // reportStart fetches a partition again unless the leader has been told of this log start, for which
@@ -301,19 +318,12 @@ func (f *fetcher) reportStart(d *followedPartition, start int64) {
 	}
 }
 
-// backOff fetches a partition again after an exponential backoff.
+// backOff fetches a partition again after an exponential backoff, in a new run.
 func (f *fetcher) backOff(d *followedPartition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	d.receiver.End()
 	f.pauseLocked(d, f.all.settings.backoff().Pause(d.backoffs))
-}
-
-// pause fetches a partition again after a fixed delay.
-func (f *fetcher) pause(d *followedPartition, pause time.Duration) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.pauseLocked(d, pause)
-	d.backoffs = 0
 }
 
 func (f *fetcher) pauseLocked(d *followedPartition, pause time.Duration) {

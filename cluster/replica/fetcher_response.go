@@ -3,6 +3,7 @@ package replica
 import (
 	"errors"
 	"log/slog"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -16,28 +17,38 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
+// answeredLocked returns the request that a part of a response answers. It returns false if the
+// response may be meant for a log that has since been replaced or rewound. Its records would leave a
+// gap that passes for compaction's.
+func (s *session) answeredLocked(d *followedPartition, res *protocol.FollowedPartition) (partition.FetchRequest, bool) {
+	if res.Position.Run != 0 {
+		return d.receiver.Answered(partition.Position(res.Position), d.machine.NextFetch(d.p.logState()))
+	}
+	// A leader of an earlier release names no position. It may already have meant the offset of the
+	// partition's first request, so a dropped response calls for another.
+	if d.firstRequest == 0 || s.main.handled.Load()+1 < d.firstRequest {
+		s.f.markDirtyLocked(d)
+		return partition.FetchRequest{}, false
+	}
+	return d.lastRequest, true
+}
+
 // handlePartition processes one partition of a fetch response.
-//
-// A response does not say which fetch offset it answers, and two requests may be in flight. So the
-// response to a request from before the partition was followed anew may answer a log that has since
-// been replaced or rewound. Its records would leave a gap that passes for compaction's. Such a
-// response is dropped, and the partition is fetched again, because the leader may already have
-// meant the new offset.
 func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	f := s.f
 	f.mu.Lock()
 	d := f.mu.parts[partitionKey{res.TopicID, res.Index}]
-	var asked partition.FetchRequest
-	var stale bool
-	if d != nil {
-		asked, stale = d.lastRequest, d.firstRequest == 0 || s.received < d.firstRequest
-	}
 	f.mu.Unlock()
-	if d == nil || d.restarting.Load() {
+	if d == nil {
 		return
 	}
-	if stale {
-		f.refetch(d)
+	d.handling.Lock()
+	defer d.handling.Unlock()
+	f.mu.Lock()
+	asked, current := s.answeredLocked(d, res)
+	current = current && !d.gone
+	f.mu.Unlock()
+	if !current || d.restarting.Load() {
 		return
 	}
 	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
@@ -100,16 +111,17 @@ func (s *session) carryOut(d *followedPartition, action partition.Action, res *p
 		d.p.env.requestSync(d.p.log)
 		f.all.reportSync(d.p) // an earlier sync may not be reported yet
 	}
-	if len(res.Records) > 0 {
-		d.p.env.load.fetched.Add(int64(len(res.Records)))
-		d.p.countBacklog(d.p.env.self, len(res.Records))
-		if pause := d.p.fetchDelay(len(res.Records)); pause > 0 {
-			f.pause(d, pause)
-			return
-		}
+	var pause time.Duration
+	if n := len(res.Records); n > 0 {
+		d.p.env.load.fetched.Add(int64(n))
+		d.p.countBacklog(d.p.env.self, n)
+		pause = d.p.fetchDelay(n)
 	}
-	if len(res.Records) > 0 || action.Kind != partition.Append {
+	switch {
+	case action.Kind != partition.Append:
 		f.refetch(d)
+	case len(res.Records) > 0:
+		f.acknowledge(d, len(res.Records), pause)
 	}
 }
 

@@ -3,88 +3,104 @@ package replica
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
 )
 
-// session is one connection of a fetcher to the leading broker. Each response triggers the next
-// request. While that request waits at the leader for records, a second request may carry urgent
-// updates: a newly followed partition, or a log that was synced.
+// session is a fetcher's two connections to the leading broker; see partition.Lane. On each, one
+// goroutine handles responses and another keeps fetches waiting at the leader, so that neither side
+// can block the other with a full socket. A leader of an earlier release gets only the main lane.
 type session struct {
-	f        *fetcher
-	conn     net.Conn
-	frames   frameReader
-	answer   protocol.FollowerAnswer
-	lost     bool                 // the leader lost the session, and no fetch has succeeded since
-	building []*followedPartition // partitions of the request being built; guarded by send
-	received uint64               // responses so far; they come in the order of the requests
+	f          *fetcher
+	main, bulk fetchLane
 
-	send struct {
-		sync.Mutex // held while the request is written: requests must not overtake each other
-		waiting    int
-		sent       uint64 // requests so far; its low bits are the correlation id
-		id, epoch  int32  // of the fetch session; id is 0 until the leader assigns one
-		req        protocol.FetchRequest
-		parts      []protocol.FetchPartition
-		buf        []byte
-	}
+	begun chan struct{} // closed when the first response has set id and ahead
+	id    int32
+	ahead bool // the leader lets protocol.FetchesAhead fetches wait, instead of one
+
+	advanced    chan struct{} // the main lane has handled a response
+	bulkHandled chan struct{} // the bulk lane has
+
+	// Only the main lane's sender uses these.
+	building []*followedPartition // partitions of the request being built
+	parts    []protocol.FetchPartition
 }
+
+// fetchLane is one connection of a session.
+type fetchLane struct {
+	conn    net.Conn
+	handled atomic.Int64 // responses so far; they come in the order of the requests
+	sent    int64        // requests so far
+	req     protocol.FetchRequest
+	buf     []byte // requests that are not written yet
+}
+
+func (l *fetchLane) waiting() int64 { return l.sent - l.handled.Load() }
 
 // dialTimeout bounds one attempt to connect.
 const dialTimeout = 5 * time.Second
 
-// maxInFlight bounds the requests that await a response.
-const maxInFlight = 2
+// responsesAhead is how many full responses of one partition may be in flight. With the default
+// replica.fetch.max.bytes, that is more than TCP's buffers hold.
+const responsesAhead = 8
 
 // maxRequestPartitions is how many partitions one request names at most. Further ones wait for the
 // next request.
 const maxRequestPartitions = 20_000
 
-// runSession connects to the leader and fetches until the connection breaks or ctx ends. It returns
+// errNothingToFollow ends a session whose fetcher has no partitions left.
+var errNothingToFollow = errors.New("no partition is left to follow")
+
+// runSession connects to the leader and fetches until a connection breaks or ctx ends. It returns
 // nil if it ended because no partition is left to follow.
 func (f *fetcher) runSession(ctx context.Context) error {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	dialing, dialed := context.WithTimeout(ctx, min(f.all.settings.Timeout, dialTimeout))
-	conn, err := f.all.dial(dialing, f.source)
-	dialed()
-	if err != nil {
+	s := &session{f: f, begun: make(chan struct{}), advanced: make(chan struct{}, 1), bulkHandled: make(chan struct{}, 1)}
+	ctx, end := context.WithCancelCause(ctx)
+	var bulk sync.WaitGroup
+	bulk.Go(func() {
+		select {
+		case <-s.begun:
+			if s.ahead {
+				s.runLane(ctx, end, &s.bulk, s.sendBulkFetches)
+			}
+		case <-ctx.Done():
+		}
+	})
+	s.runLane(ctx, end, &s.main, s.sendFetches)
+	bulk.Wait()
+	if err := context.Cause(ctx); !f.idle() && !errors.Is(err, errNothingToFollow) {
 		return err
 	}
-	f.markAllDirty()
-	s := &session{f: f, conn: conn, frames: frameReader{conn: conn}}
-	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	defer stop()
-	defer conn.Close()
-	var g sync.WaitGroup
-	defer g.Wait()
-	defer cancel()
-	g.Go(func() { s.sendUpdates(ctx) })
-	for {
-		if err := s.sendFetch(); err != nil {
-			return s.errorUnlessIdle(err)
-		}
-		if err := s.receive(); err != nil {
-			return s.errorUnlessIdle(err)
-		}
-	}
+	return nil
 }
 
-// errorUnlessIdle returns err, or nil if no partition is left to follow.
-func (s *session) errorUnlessIdle(err error) error {
-	if s.f.idle() {
-		return nil
+// runLane connects a lane and runs it until the session ends. Its first error ends the session.
+func (s *session) runLane(ctx context.Context, end func(error), l *fetchLane, send func(context.Context) error) {
+	dialing, dialed := context.WithTimeout(ctx, min(s.f.all.settings.Timeout, dialTimeout))
+	conn, err := s.f.all.dial(dialing, s.f.source)
+	dialed()
+	if err != nil {
+		end(err)
+		return
 	}
-	return err
+	l.conn = conn
+	var g sync.WaitGroup
+	g.Go(func() { end(send(ctx)) })
+	g.Go(func() { end(s.receive(ctx, l)) })
+	<-ctx.Done()
+	_ = conn.Close() // that ends both goroutines
+	g.Wait()
 }
 
 // markAllDirty includes all partitions that are not delayed in the first request.
@@ -94,67 +110,115 @@ func (f *fetcher) markAllDirty() {
 	f.mu.forgotten = nil
 	for _, d := range f.mu.parts {
 		d.synced, d.firstRequest = -1, 0
+		d.receiver.End()
 		if d.until.IsZero() {
 			f.markDirtyLocked(d)
 		}
 	}
 }
 
-// sendUpdates sends additional requests between responses, when partitions become dirty.
-func (s *session) sendUpdates(ctx context.Context) {
+// sendFetches sends the requests of the main lane. It keeps as many waiting as the leader lets
+// wait, and up to as many again if there is something to report.
+func (s *session) sendFetches(ctx context.Context) error {
+	s.f.markAllDirty()
 	t := time.NewTimer(time.Hour)
 	defer t.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-s.f.wake:
-		case <-t.C:
-		}
-		if s.f.idle() {
-			s.conn.Close()
-			return
-		}
+	for l := &s.main; !s.f.idle(); {
 		if next := s.f.resumeDuePartitions(time.Now()); next > 0 {
 			t.Reset(next)
 		}
-		if err := s.sendFetch(); err != nil {
-			s.conn.Close()
-			return
+		least, most := int64(1), int64(1) // the first request only gets the session's id
+		if l.handled.Load() > 0 {
+			if s.ahead {
+				least = protocol.FetchesAhead
+			}
+			most = 2 * least
+		}
+		for n := l.waiting(); n < most && (n < least || s.f.hasNews()); n++ {
+			s.beginRequest(l)
+			if named := s.buildRequest(); named || n < least {
+				l.queueRequest()
+			}
+		}
+		if err := s.write(l); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.f.wake:
+		case <-t.C:
+		}
+	}
+	return errNothingToFollow
+}
+
+// sendBulkFetches keeps fetches waiting on the bulk lane. They name no partition.
+func (s *session) sendBulkFetches(ctx context.Context) error {
+	for l := &s.bulk; ; {
+		for l.waiting() < protocol.FetchesAhead {
+			s.beginRequest(l)
+			l.queueRequest()
+		}
+		if err := s.write(l); err != nil {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-s.bulkHandled:
 		}
 	}
 }
 
-// sendFetch sends a fetch if none is in flight. If one is in flight, it sends a second only if
-// there are updates.
-func (s *session) sendFetch() error {
-	s.send.Lock()
-	defer s.send.Unlock()
-	switch o := &s.send; {
-	case o.waiting == 0:
-		s.f.resumeDuePartitions(time.Now())
-	case o.waiting >= maxInFlight || o.id == 0:
+// beginRequest sets all fields of a lane's next request but its partitions.
+func (s *session) beginRequest(l *fetchLane) {
+	settings, env := &s.f.all.settings, s.f.all.set.env
+	l.req = protocol.FetchRequest{
+		ReplicaID: int32(env.self), ReplicaEpoch: BrokerEpoch(env.incarnation()), MinBytes: settings.MinBytes,
+		MaxBytes: settings.MaxResponseBytes, SessionEpoch: int32(l.sent), Topics: l.req.Topics[:0], Forgotten: l.req.Forgotten[:0],
+		Ahead: protocol.FetchAhead{Set: true, Bulk: l == &s.bulk, Handled: l.handled.Load()},
+	}
+	if l.req.Ahead.Bulk {
+		l.req.SessionEpoch++
+	}
+	if l.req.SessionEpoch != 0 { // the request that begins the session is answered at once
+		l.req.SessionID, l.req.MaxWait = s.id, settings.MaxWait
+	}
+}
+
+func (l *fetchLane) queueRequest() {
+	l.sent++
+	l.buf = protocol.AppendFollowerFetch(l.buf, int32(l.sent), &l.req)
+}
+
+// write sends a lane's queued requests.
+func (s *session) write(l *fetchLane) error {
+	if len(l.buf) == 0 {
 		return nil
 	}
-	named := s.buildRequest()
-	if !named && s.send.waiting > 0 {
-		return nil
+	if l.sent >= math.MaxInt32 {
+		return errors.New("the fetch session has used up its epochs")
 	}
-	s.send.sent++
-	s.send.buf = protocol.AppendFollowerFetch(s.send.buf[:0], int32(s.send.sent), &s.send.req)
-	s.send.waiting++
-	s.send.epoch++
-	if err := s.conn.SetWriteDeadline(time.Now().Add(s.f.all.settings.Timeout)); err != nil {
+	if err := l.conn.SetWriteDeadline(time.Now().Add(s.f.all.settings.Timeout)); err != nil {
 		return err
 	}
-	_, err := s.conn.Write(s.send.buf)
+	_, err := l.conn.Write(l.buf)
+	l.buf = l.buf[:0]
 	return err
 }
 
-// buildRequest builds the next request from the dirty and forgotten partitions, and reports whether
-// there were any.
+// hasNews reports whether a partition waits to be named in a request.
+func (f *fetcher) hasNews() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return len(f.mu.dirty)+len(f.mu.forgotten) > 0
+}
+
+// buildRequest adds the dirty and forgotten partitions to the main lane's next request, and reports
+// whether there were any.
 func (s *session) buildRequest() bool {
-	f, o, settings := s.f, &s.send, &s.f.all.settings
+	f, o := s.f, &s.main
 	f.mu.Lock()
 	n := min(len(f.mu.dirty), maxRequestPartitions)
 	s.building = append(s.building[:0], f.mu.dirty[:n]...)
@@ -169,15 +233,6 @@ func (s *session) buildRequest() bool {
 	f.mu.Unlock()
 	for _, d := range s.building {
 		s.prepareFirstFetch(d)
-	}
-	env := f.all.set.env
-	o.req = protocol.FetchRequest{
-		ReplicaID: int32(env.self), ReplicaEpoch: BrokerEpoch(env.incarnation()), MaxWait: settings.MaxWait,
-		MinBytes: settings.MinBytes, MaxBytes: settings.MaxResponseBytes, SessionID: o.id, SessionEpoch: o.epoch,
-		Topics: o.req.Topics[:0], Forgotten: o.req.Forgotten[:0],
-	}
-	if o.id == 0 {
-		o.req.MaxWait = 0 // get the session id at once, so that updates can follow
 	}
 	s.addPartitions()
 	for _, k := range forgotten {
@@ -204,8 +259,8 @@ func (s *session) prepareFirstFetch(d *followedPartition) {
 
 // addPartitions adds the partitions in s.building to the fetch request.
 func (s *session) addPartitions() {
-	o := &s.send
-	o.parts = o.parts[:0]
+	o := &s.main
+	s.parts = s.parts[:0]
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
 	for _, d := range s.building {
@@ -214,135 +269,76 @@ func (s *session) addPartitions() {
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())
 		d.firstRequest = cmp.Or(d.firstRequest, o.sent+1)
+		s.f.mu.runs++
+		grant := d.receiver.Grant(s.f.mu.runs, d.bytesAhead())
 		synced := d.p.log.SyncedEnd()
 		d.synced, d.start = synced, d.p.durableLogStart()
 		if n := len(o.req.Topics); n == 0 || o.req.Topics[n-1].ID != d.key.topic {
 			o.req.Topics = append(o.req.Topics, protocol.FetchTopic{ID: d.key.topic})
 		}
-		o.parts = append(o.parts, protocol.FetchPartition{
+		s.parts = append(s.parts, protocol.FetchPartition{
 			Index: d.key.index, CurrentEpoch: int32(d.lastRequest.Epoch), Offset: d.lastRequest.From, LastFetchedEpoch: int32(d.lastRequest.LastEpoch),
 			LogStart: d.start, MaxBytes: s.f.all.settings.MaxBytes, SyncedEnd: synced,
-			HighWatermark: d.p.log.HighWatermark(),
+			HighWatermark: d.p.log.HighWatermark(), Grant: protocol.FetchGrant(grant),
 		})
 		t := &o.req.Topics[len(o.req.Topics)-1]
-		t.Partitions = o.parts[len(o.parts)-len(t.Partitions)-1:]
+		t.Partitions = s.parts[len(s.parts)-len(t.Partitions)-1:]
 	}
 	at := 0 // append may have reallocated the slices above
 	for i := range o.req.Topics {
 		n := len(o.req.Topics[i].Partitions)
-		o.req.Topics[i].Partitions = o.parts[at : at+n]
+		o.req.Topics[i].Partitions = s.parts[at : at+n]
 		at += n
 	}
 }
 
-// receive reads and applies one response.
-func (s *session) receive() error {
-	if err := s.conn.SetReadDeadline(time.Now().Add(s.f.all.settings.MaxWait + s.f.all.settings.Timeout)); err != nil {
-		return err
+// bytesAhead returns how many bytes of a partition the leader may send before it hears of them.
+func (d *followedPartition) bytesAhead() int32 {
+	if d.p.isThrottledFollower() || d.p.isThrottledMove(d.p.env.self) {
+		return 0
 	}
-	frame, err := s.frames.next()
-	if err != nil {
-		return err
-	}
-	s.received++
-	if _, err := s.answer.Decode(frame); err != nil {
-		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
-	}
-	if code := s.answer.ErrorCode; code != 0 {
-		return s.handleSessionError(kerr.ErrorForCode(code))
-	}
-	s.lost = false
-	s.send.Lock()
-	s.send.waiting--
-	s.send.id = s.answer.SessionID
-	s.send.Unlock()
-	env := s.f.all.set.env
-	s.f.answered.Store(int64(env.mono().Sub(env.began)))
-	s.f.writing.Store(true)
-	defer s.f.writing.Store(false)
-	for i := range s.answer.Partitions {
-		s.handlePartition(&s.answer.Partitions[i])
-	}
-	return nil
+	return int32(min(responsesAhead*int64(d.f.all.settings.MaxBytes), math.MaxInt32))
 }
 
-// handleSessionError handles an error code for the whole response. If the leader has lost the
-// session, it begins a new one on the same connection. If that fails too, it returns an error so
-// that the fetcher backs off.
-func (s *session) handleSessionError(err error) error {
-	if !errors.Is(err, kerr.FetchSessionIDNotFound) && !errors.Is(err, kerr.InvalidFetchSessionEpoch) {
-		return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
-	}
-	s.send.Lock()
-	defer s.send.Unlock()
-	s.send.waiting--
-	if s.send.id != 0 { // otherwise the session was already reset after an earlier response
-		s.send.id, s.send.epoch = 0, 0
-		s.f.markAllDirty()
-	} else if s.lost && s.send.waiting == 0 && s.send.epoch > 0 {
-		return fmt.Errorf("error in the leader's answer to a fetch that begins a session: %w", err)
-	}
-	s.lost = true
-	return nil
-}
-
-// frameReader splits a stream into responses. A frame is valid until the next call.
-type frameReader struct {
-	conn  net.Conn
-	buf   []byte
-	r, w  int
-	small int // consecutive frames of at most keptFrameBuffer bytes
-}
-
-const (
-	firstFrameBuffer = 16 << 10
-	largestFrame     = 1 << 30
-	keptFrameBuffer  = 256 << 10 // a larger buffer is released after smallFrames small frames
-	smallFrames      = 200
-)
-
-func (f *frameReader) next() ([]byte, error) {
-	if f.r == f.w {
-		f.r, f.w = 0, 0
-		if len(f.buf) > keptFrameBuffer && f.small > smallFrames {
-			f.buf = nil
-		}
-	}
-	if err := f.fillBuffer(4); err != nil {
-		return nil, err
-	}
-	n := int(int32(binary.BigEndian.Uint32(f.buf[f.r:])))
-	if n < 4 || n > largestFrame {
-		return nil, fmt.Errorf("fetch response has an invalid size of %d bytes", n)
-	}
-	if err := f.fillBuffer(4 + n); err != nil {
-		return nil, err
-	}
-	f.small++
-	if n > keptFrameBuffer {
-		f.small = 0
-	}
-	p := f.buf[f.r+4 : f.r+4+n]
-	f.r += 4 + n
-	return p, nil
-}
-
-// fillBuffer reads from the connection until the buffer holds n unread bytes.
-func (f *frameReader) fillBuffer(n int) error {
-	if f.r+n > len(f.buf) {
-		to := f.buf
-		if n > len(f.buf) {
-			to = make([]byte, max(n, firstFrameBuffer))
-		}
-		f.w = copy(to, f.buf[f.r:f.w])
-		f.buf, f.r = to, 0
-	}
-	for f.w-f.r < n {
-		got, err := f.conn.Read(f.buf[f.w:])
-		if got == 0 && err != nil {
+// receive reads and applies a lane's responses until its connection fails.
+func (s *session) receive(ctx context.Context, l *fetchLane) error {
+	var answer protocol.FollowerAnswer
+	frames, env := frameReader{conn: l.conn}, s.f.all.set.env
+	for {
+		if err := l.conn.SetReadDeadline(time.Now().Add(s.f.all.settings.MaxWait + s.f.all.settings.Timeout)); err != nil {
 			return err
 		}
-		f.w += got
+		frame, err := frames.next()
+		if err != nil {
+			return err
+		}
+		_, err = answer.Decode(frame)
+		if err = cmp.Or(err, kerr.ErrorForCode(answer.ErrorCode)); err != nil {
+			return fmt.Errorf("error in the leader's answer to a fetch: %w", err)
+		}
+		if l.handled.Load() == 0 && l == &s.main {
+			s.id, s.ahead = answer.SessionID, answer.Ahead.Set
+			close(s.begun)
+		}
+		s.f.answered.Store(int64(env.mono().Sub(env.began)))
+		for s.main.handled.Load() < answer.Ahead.After {
+			select {
+			case <-s.advanced:
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		}
+		s.f.writing.Add(1)
+		for i := range answer.Partitions {
+			s.handlePartition(&answer.Partitions[i])
+		}
+		s.f.writing.Add(-1)
+		l.handled.Add(1)
+		if l == &s.main {
+			tick.Wake(s.advanced)
+		} else {
+			tick.Wake(s.bulkHandled)
+		}
+		tick.Wake(s.f.wake)
 	}
-	return nil
 }

@@ -2,7 +2,6 @@ package replica
 
 import (
 	"math"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,10 +22,10 @@ type Follower struct {
 // its cursors when its log changes. A fetch reads only that queue instead of visiting every
 // partition, so idle partitions cost nothing.
 //
-// It resembles KIP-227, with one difference: after a response with records or an error, a partition
-// is not sent again until the follower has named it in a new request. So the follower gets no
-// records twice, although it may have two requests in flight. Each broker has at most one session,
-// and a late request of a replaced session changes nothing.
+// It resembles KIP-227, but the leader remembers what it has sent: records follow each other without
+// a new request for the partition, as far as partition.Sender allows. After an error, a partition is
+// not sent again until the follower has named it. Each broker has at most one session, and a late
+// request of a replaced session changes nothing.
 type FollowerSession struct {
 	set      *Set
 	follower Follower
@@ -35,9 +34,8 @@ type FollowerSession struct {
 	mu struct {
 		sync.Mutex
 		cursors map[partitionKey]*cursor
-		ready   cursorList
-		urgent  int        // how many cursors in ready have records or an error
-		wake    func(bool) // wakes the waiting fetch; nil if none waits
+		lanes   [partition.Lanes]followerLane
+		hasBulk bool // the follower has opened the bulk lane
 		ended   bool
 		contact partition.Contact
 	}
@@ -48,54 +46,6 @@ type FollowerSession struct {
 type partitionKey struct {
 	topic uuid.UUID
 	index int32
-}
-
-// cursor is a follower's position in one partition of its FollowerSession.
-type cursor struct {
-	session *FollowerSession
-	key     partitionKey
-	p       *Partition // nil if this broker has no open replica; err then says why
-
-	// Guarded by p.mu. While p is nil, only the fetching goroutine uses them.
-	kept        bool  // the cursor is in p.mu.cursors
-	awaitsFetch bool  // records or an error were sent, and the follower has not fetched since
-	from        int64 // the fetch offset
-	maxBytes    int32
-	sentHW      int64 // the high watermark that was last sent to the follower
-	sentStart   int64
-	answer      partition.FetchResponse // result of Leader.Serve
-	err         error                   // an error to send instead of records
-	paused      bool                    // the follower is throttled and gets no records for a while
-	syncNow     bool                    // the next response asks for a sync; see WaitDurable
-
-	// Guarded by session.mu.
-	listed, urgent bool
-	next           *cursor
-}
-
-// cursorList is a FIFO queue of cursors, linked through cursor.next.
-type cursorList struct{ head, tail *cursor }
-
-func (l *cursorList) push(c *cursor) {
-	c.next = nil
-	if l.tail == nil {
-		l.head = c
-	} else {
-		l.tail.next = c
-	}
-	l.tail = c
-}
-
-func (l *cursorList) pop() *cursor {
-	c := l.head
-	if c == nil {
-		return nil
-	}
-	if l.head = c.next; l.head == nil {
-		l.tail = nil
-	}
-	c.next = nil
-	return c
 }
 
 // followerSessions holds the sessions of all followers, one for each broker. A broker's new session
@@ -169,7 +119,7 @@ func (f *FollowerSession) ID() int32 { return f.id }
 // Follower returns the broker that the session belongs to.
 func (f *FollowerSession) Follower() Follower { return f.follower }
 
-// Close ends the session, and wakes its waiting fetch, if there is one.
+// Close ends the session, and wakes its waiting fetches.
 func (f *FollowerSession) Close() {
 	f.set.sessions.mu.Lock()
 	if f.set.sessions.mu.byBroker[f.follower.Broker] == f {
@@ -177,9 +127,13 @@ func (f *FollowerSession) Close() {
 	}
 	f.set.sessions.mu.Unlock()
 	f.mu.Lock()
-	cursors, wake := f.mu.cursors, f.mu.wake
-	f.mu.cursors, f.mu.wake, f.mu.ended = nil, nil, true
-	f.mu.ready, f.mu.urgent = cursorList{}, 0
+	cursors := f.mu.cursors
+	f.mu.cursors, f.mu.ended = nil, true
+	for i := range f.mu.lanes {
+		l := &f.mu.lanes[i]
+		l.ready, l.urgent = cursorList{}, 0
+		l.solicit()
+	}
 	f.mu.Unlock()
 	all := &f.set.sessions
 	if len(cursors) >= largeSession {
@@ -188,9 +142,6 @@ func (f *FollowerSession) Close() {
 		all.mu.Unlock()
 	} else {
 		detachAll(cursors)
-	}
-	if wake != nil {
-		wake(true)
 	}
 }
 
@@ -203,10 +154,12 @@ func (f *FollowerSession) Ended() bool {
 
 // Touch records that a fetch request has arrived, which confirms this broker's leaderships. The
 // follower sent the request at t or later. Call it after the request's calls of Fetch and Forget.
-func (f *FollowerSession) Touch(t time.Time) {
+// If the follower fetches ahead, the request may be one of many that were queued on the way, and its
+// arrival proves nothing.
+func (f *FollowerSession) Touch(t time.Time, ahead bool) {
 	env := f.set.env
 	c := partition.Contact{Sent: t, Received: env.mono()}
-	if env.unconfirmedAfterPause() {
+	if ahead && !t.IsZero() || env.unconfirmedAfterPause() {
 		c.Received = t
 	}
 	defer env.confirmer.fetches.notify()
@@ -224,13 +177,6 @@ func (f *FollowerSession) LastContact() partition.Contact {
 	return f.mu.contact
 }
 
-// answerNow makes the session's waiting fetch respond at once.
-func (f *FollowerSession) answerNow() {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	f.wakeLocked(true)
-}
-
 // FollowerFetch is what a follower asks about one partition.
 type FollowerFetch struct {
 	TopicID             uuid.UUID
@@ -241,6 +187,7 @@ type FollowerFetch struct {
 	LogStart, SyncedEnd int64                // offsets in the follower's log; SyncedEnd is -1 if not reported
 	HighWatermark       int64                // as far as the follower knows; 0: not reported
 	MaxBytes            int32
+	Grant               partition.Grant
 }
 
 // Fetch records a follower's fetch of one partition. It must not be called concurrently.
@@ -266,15 +213,14 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	}
 	if p == nil {
 		c.err = err
+		c.sender.Fetched(q.From, q.Grant)
 		f.enqueueAndWake(c, true)
 		return
 	}
-	p.mu.Lock()
-	c.err = nil
-	p.mu.Unlock()
 	err = p.handleFetch(c, fetchPosition{
 		FetchRequest: partition.FetchRequest{From: q.From, LastEpoch: q.LastEpoch, Epoch: q.Epoch},
 		maxBytes:     q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd, highWatermark: q.HighWatermark,
+		grant: q.Grant,
 	})
 	if err != nil {
 		p.mu.Lock()
@@ -294,177 +240,4 @@ func (f *FollowerSession) Forget(topic uuid.UUID, index int32) {
 	if c != nil && c.p != nil {
 		c.p.detachCursor(c)
 	}
-}
-
-// awaitEpoch holds the fetch of a follower that knows a later leader epoch than this broker's role
-// r. When this broker applies that epoch, the fetch is answered with an error, so the follower
-// retries once instead of polling. It returns false if the role is no longer r.
-func (c *cursor) awaitEpoch(r *role) bool {
-	c.p.mu.Lock()
-	defer c.p.mu.Unlock()
-	if c.p.role.Load() != r {
-		return false
-	}
-	if !c.session.Ended() {
-		c.awaitsFetch = false
-		c.p.attachLocked(c)
-	}
-	return true
-}
-
-// queueIfChangedLocked queues the cursor for the next response if there are new records or offsets
-// to send to the follower. It is called with the partition's lock held whenever the log's end, high
-// watermark or start may have moved.
-func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
-	start := c.p.log.Start()
-	switch {
-	case c.awaitsFetch || c.paused:
-	case c.answer.Diverging != nil || c.answer.Failure != partition.None || c.from != end || c.from < start || c.syncNow:
-		if c.session.enqueue(c, true, w == nil) {
-			w.add(c.session)
-		}
-	case hw > c.sentHW || start > c.sentStart:
-		c.session.enqueueAndWake(c, false)
-	}
-}
-
-// pauseLocked keeps the cursor out of responses for the duration of pause, to throttle the
-// follower. The caller holds the partition's lock.
-func (c *cursor) pauseLocked(pause time.Duration) {
-	if c.paused {
-		return
-	}
-	c.paused = true
-	time.AfterFunc(pause, func() {
-		c.p.mu.Lock()
-		defer c.p.mu.Unlock()
-		c.paused = false
-		if c.kept && c.p.mu.lead != nil {
-			c.queueIfChangedLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
-		}
-	})
-}
-
-// Wakeups defers the waking of followers, so that one request's appends to several partitions reach a follower in one response. It
-// belongs to one goroutine. A nil Wakeups wakes at once.
-type Wakeups struct{ sessions []*FollowerSession }
-
-func (w *Wakeups) add(f *FollowerSession) {
-	if w != nil && !slices.Contains(w.sessions, f) {
-		w.sessions = append(w.sessions, f)
-	}
-}
-
-// Fire wakes the followers that w has collected. It must be called after the request's last append.
-func (w *Wakeups) Fire() {
-	for _, f := range w.sessions {
-		f.mu.Lock()
-		if f.mu.urgent > 0 {
-			f.wakeLocked(true)
-		}
-		f.mu.Unlock()
-	}
-	clear(w.sessions)
-	w.sessions = w.sessions[:0]
-}
-
-// enqueueAndWake queues a cursor for the next response and notifies the parked fetch. It never
-// blocks.
-func (f *FollowerSession) enqueueAndWake(c *cursor, urgent bool) { f.enqueue(c, urgent, true) }
-
-// enqueue queues a cursor for the next response. With wake, it also notifies the waiting fetch. It
-// reports whether a fetch still waits.
-func (f *FollowerSession) enqueue(c *cursor, urgent, wake bool) (waits bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.mu.ended {
-		return false
-	}
-	if !c.listed {
-		c.listed = true
-		f.mu.ready.push(c)
-	}
-	if urgent && !c.urgent {
-		c.urgent = true
-		f.mu.urgent++
-	}
-	if wake {
-		f.wakeLocked(urgent)
-	}
-	return f.mu.wake != nil
-}
-
-func (f *FollowerSession) wakeLocked(urgent bool) {
-	if wake := f.mu.wake; wake != nil {
-		if urgent {
-			f.mu.wake = nil
-		}
-		wake(urgent)
-	}
-}
-
-// Wait registers a fetch that waits for data. wake is called under a lock and must not block. It
-// gets true, at most once, for records, an error or the end of the session. It gets false for each
-// change of only a high watermark or log start, which the caller may batch. If urgent data is
-// already queued or the session has ended, waits is false and nothing is registered. hasUpdates
-// reports whether changes that are not urgent are queued.
-func (f *FollowerSession) Wait(wake func(urgent bool)) (waits, hasUpdates bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if f.mu.urgent > 0 || f.mu.ended {
-		return false, false
-	}
-	f.mu.wake = wake
-	return true, f.mu.ready.head != nil
-}
-
-// CancelWait cancels a Wait without calling its callback.
-func (f *FollowerSession) CancelWait() {
-	f.mu.Lock()
-	f.mu.wake = nil
-	f.mu.Unlock()
-}
-
-// maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
-const maxResponseSlices = 512
-
-// Read reads the queued partitions, up to maxBytes plus one batch, and appends the results to the
-// given slice. The rest stays queued.
-func (f *FollowerSession) Read(maxBytes int, into []FollowerRead) []FollowerRead {
-	given := 0
-	for maxBytes > 0 && given < maxResponseSlices {
-		f.mu.Lock()
-		c := f.mu.ready.pop()
-		if c == nil {
-			f.mu.Unlock()
-			break
-		}
-		if c.urgent {
-			f.mu.urgent--
-		}
-		c.listed, c.urgent = false, false
-		current := f.mu.cursors[c.key] == c
-		f.mu.Unlock()
-		if !current {
-			continue
-		}
-		res, ok := c.read(maxBytes)
-		if !ok {
-			continue
-		}
-		if n := res.Slice.Len(); n > 0 {
-			maxBytes -= n
-			given++
-		}
-		into = append(into, res)
-	}
-	return into
-}
-
-// read returns the response for one cursor. It returns false if there is nothing to send now.
-func (c *cursor) read(maxBytes int) (FollowerRead, bool) {
-	if c.p == nil {
-		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Err: c.err}, true
-	}
-	return c.readWithRemovals(maxBytes)
 }

@@ -29,7 +29,8 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 		b.append(t, 1)
 	}
 	feed := &FollowerSession{follower: Follower{Broker: 3, Epoch: BrokerEpoch(follower.Incarnation)}}
-	c := &cursor{session: feed, p: b.Partition, from: 1, maxBytes: 1 << 20}
+	c := &cursor{session: feed, p: b.Partition, maxBytes: 1 << 20}
+	c.sender.Fetched(1, partition.Grant{})
 
 	other := batchesOf(t, 3, 7)
 	moved := false
@@ -46,7 +47,7 @@ func TestNothingIsGivenOfALaterLeadership(t *testing.T) {
 		}
 		return nil
 	})
-	res, ok := b.readForFollower(c, 1<<20)
+	res, ok := b.readForFollower(c, partition.MainLane, 1<<20)
 	if !moved || !ok {
 		t.Fatalf("moved %v, answered %v", moved, ok)
 	}
@@ -88,7 +89,7 @@ func TestFetchInAnUnknownLeadershipIsAnsweredWhenThatArrives(t *testing.T) {
 	feed := s.OpenFollowerSession(Follower{Broker: 3, Epoch: BrokerEpoch(follower)})
 	fetch := func(epoch metadata.LeaderEpoch) []FollowerRead {
 		feed.Fetch(FollowerFetch{TopicID: id, Epoch: epoch, LastEpoch: -1, MaxBytes: 100})
-		return feed.Read(100, nil)
+		return readLane(feed, partition.MainLane)
 	}
 	if got := fetch(0); len(got) != 1 || !errors.As(got[0].Err, new(*NotLeaderError)) {
 		t.Fatalf("a fetch in the known leadership gets %+v", got)
@@ -98,7 +99,7 @@ func TestFetchInAnUnknownLeadershipIsAnsweredWhenThatArrives(t *testing.T) {
 	}
 	fence, _ := controller.View{Image: s.im}.Fence(2)
 	s.apply(fence)
-	if got := feed.Read(100, nil); len(got) != 1 || got[0].Err == nil {
+	if got := readLane(feed, partition.MainLane); len(got) != 1 || got[0].Err == nil {
 		t.Fatalf("the follower is not told to fetch again: %+v", got)
 	}
 	if got := fetch(1); len(got) != 1 || got[0].Err != nil {
@@ -149,14 +150,14 @@ func TestLateRequestOfAnEndedSessionConfirmsNothing(t *testing.T) {
 		feed.Fetch(FollowerFetch{TopicID: id, Partition: i, LastEpoch: -1, MaxBytes: 1000})
 	}
 	lead, first := s.get("t", 0).mu.lead, s.env.mono().Add(time.Second)
-	feed.Touch(first)
+	feed.Touch(first, false)
 	if !lead.ConfirmedSince(first) {
 		t.Fatal("a request of an open session confirms nothing")
 	}
 	feed.Close()
 	feed.Forget(id, 0)
 	late := first.Add(time.Second)
-	feed.Touch(late)
+	feed.Touch(late, false)
 	if lead.ConfirmedSince(late) {
 		t.Error("a request that leaves the partition has confirmed its leader")
 	}

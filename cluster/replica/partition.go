@@ -2,7 +2,7 @@
 // that wait for it.
 //
 // Package partition makes the decisions. A leader serves records through one FollowerSession per follower, and a follower copies
-// them through one fetcher per leading broker. One connection carries all those partitions, and idle ones cost nothing.
+// them through one fetcher per leading broker. One session carries all those partitions, and idle ones cost nothing.
 //
 // Lock order: Set, Partition, then FollowerSession, fetcher or commitlog.Log, which take no other lock.
 //

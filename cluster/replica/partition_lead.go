@@ -7,8 +7,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // viewLocked builds the state machine's view from the partition's metadata.
@@ -96,10 +94,12 @@ type fetchPosition struct {
 	logStart      int64 // the follower's log start offset
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
+	grant         partition.Grant
 }
 
 // handleFetch records a follower's log end and positions its cursor there. An error is sent to the follower.
 func (p *Partition) handleFetch(c *cursor, q fetchPosition) error {
+	c.beginFetch(q)
 	for {
 		r := p.role.Load()
 		if r.err == nil && !r.leads && q.Epoch > r.meta.LeaderEpoch {
@@ -161,9 +161,12 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 	}
 	p.attachLocked(c)
 	p.confirmedUntil.Store(0)
-	start, localStart, end := p.log.Start(), p.log.LocalStart(), p.log.End()
+	appended, start, localStart, end := p.appended.Load(), p.log.Start(), p.log.LocalStart(), p.log.End()
 	p.mu.lead.Appended(end, p.endForHighWatermark(end))
-	c.from, c.maxBytes, c.awaitsFetch, c.answer = q.From, q.maxBytes, false, partition.FetchResponse{}
+	c.maxBytes, c.awaitsFetch, c.answer = q.maxBytes, false, partition.FetchResponse{}
+	if q.From == end {
+		c.sentUpTo = appended
+	}
 	if !p.log.Mark().Break.Holes.Empty() {
 		c.sentHW = -1 // answer even without news: the follower may have put the last response off to keep records
 	}
@@ -250,92 +253,4 @@ func (p *Partition) dropCursorsLocked(err error) {
 		c.session.enqueueAndWake(c, true)
 	}
 	p.mu.cursors = nil
-}
-
-// FollowerRead is one partition of a response to a follower.
-type FollowerRead struct {
-	ReadResult
-	TopicID   uuid.UUID
-	Partition int32
-	LogEnd    int64
-	Err       error // an error to send instead of records
-
-	RemovedBelow, RemovalVersion int64 // see partition.Removals
-	SyncNow                      bool
-	Lacks                        *protocol.LeaderLacks
-}
-
-// readForFollower reads the records at a follower's cursor. After records or an error, the follower
-// must fetch the partition again before it gets more. Until then, and while the follower is
-// throttled, readForFollower returns false.
-func (p *Partition) readForFollower(c *cursor, maxBytes int) (res FollowerRead, ok bool) {
-	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index}
-	p.mu.Lock()
-	if c.awaitsFetch {
-		p.mu.Unlock()
-		return res, false
-	}
-	r := p.role.Load()
-	if res.Err = c.err; res.Err == nil {
-		res.Err = r.checkLeader()
-	}
-	if res.Err != nil {
-		c.awaitsFetch = true
-		p.mu.Unlock()
-		return res, true
-	}
-	end, hw := p.log.End(), p.log.HighWatermark()
-	res.HighWatermark, res.StableOffset, res.LogStart, res.LogEnd = hw, hw, p.log.Start(), end
-	from := c.from
-	if from < end {
-		if pause := p.throttleDelay(c.session.follower.Broker, p.role.Load().meta.ISR); pause > 0 {
-			c.pauseLocked(pause)
-			p.mu.Unlock()
-			return res, false
-		}
-	}
-	switch {
-	case c.answer.Failure == partition.Elsewhere:
-		res.Err = r.unconfirmedError()
-	case c.answer.Diverging != nil:
-		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
-	case from < res.LogStart || from > end:
-		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
-	case from < p.log.LocalStart():
-		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
-	case c.answer.Failure != partition.None: // the offset was out of range when the fetch arrived
-		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
-	}
-	if b := p.log.Mark().Break; b.Epoch > 0 || c.answer.Unverified {
-		res.Lacks = &protocol.LeaderLacks{
-			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
-			Unverified: c.answer.Unverified,
-		}
-	}
-	c.sentHW, c.sentStart = hw, res.LogStart
-	res.SyncNow, c.syncNow = c.syncNow, false
-	c.awaitsFetch = res.Err != nil || res.Diverging != nil || from < end
-	maxBytes = min(maxBytes, int(c.maxBytes))
-	p.mu.Unlock()
-	if res.Err != nil || res.Diverging != nil || from >= end {
-		return res, true
-	}
-	var err error
-	res.Slice, err = p.log.Read(commitlog.ReadOptions{From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true})
-	switch now := p.role.Load(); {
-	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read
-		res.Slice.Release()
-		res.Slice, res.Err = commitlog.Slice{}, now.notLeaderError()
-	case err != nil:
-		res.Err = p.handleReadError(err)
-	case res.Slice.Len() == 0: // the log start has moved; read again at the next change
-		p.mu.Lock()
-		c.awaitsFetch = false
-		p.mu.Unlock()
-	default:
-		p.topic.replicated.Add(int64(res.Slice.Len()))
-		p.countBacklog(c.session.follower.Broker, res.Slice.Len())
-		p.countSent(c.session.follower.Broker, res.Slice.Len())
-	}
-	return res, true
 }

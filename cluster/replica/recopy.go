@@ -45,13 +45,13 @@ func removalsIn(res *protocol.FollowedPartition, from int64, compacted bool) par
 
 // readWithRemovals calls readForFollower, and adds the state of the log's removed tombstones and
 // markers that matches the records read.
-func (c *cursor) readWithRemovals(maxBytes int) (FollowerRead, bool) {
+func (c *cursor) readWithRemovals(lane partition.Lane, maxBytes int) (FollowerRead, bool) {
 	if c.p.log == nil {
-		return c.p.readForFollower(c, maxBytes)
+		return c.p.readForFollower(c, lane, maxBytes)
 	}
 	removals := c.p.log.Removals()
 	_, before := removals.Get()
-	res, ok := c.p.readForFollower(c, maxBytes)
+	res, ok := c.p.readForFollower(c, lane, maxBytes)
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
 	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before

@@ -20,7 +20,8 @@ import (
 // ISR members are never delayed, because producers wait for them. A throttle never sleeps on the
 // connection, which other partitions share. The leader leaves the partition out of its responses
 // for a while, and the follower leaves it out of its requests. So a rate holds only on average: a
-// new replica gets its first fetch whole, and the follower waits until the rate has covered it.
+// new replica gets its first fetch whole, and the follower waits until the rate has covered it. A
+// throttled follower lets its leader send nothing ahead.
 const (
 	throttleBurst = time.Second
 	shortestPause = 10 * time.Millisecond
@@ -159,11 +160,16 @@ func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	}
 }
 
+// isThrottledFollower reports whether Kafka's settings throttle this broker as a follower.
+func (p *Partition) isThrottledFollower() bool {
+	return p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
+		!slices.Contains(p.role.Load().meta.ISR, p.env.self)
+}
+
 // fetchDelay charges n fetched bytes to the throttles that apply. It returns how long this broker,
 // as a throttled follower outside the ISR, must wait before it fetches the partition again, or 0.
 func (p *Partition) fetchDelay(n int) (pause time.Duration) {
-	if p.env.followerThrottle.Limits() && p.Settings().followerThrottled.has(p.index, p.env.self) &&
-		!slices.Contains(p.role.Load().meta.ISR, p.env.self) {
+	if p.isThrottledFollower() {
 		pause = throttlePause(&p.env.followerThrottle, n, p.env.mono())
 	}
 	if p.isThrottledMove(p.env.self) {

@@ -41,6 +41,20 @@ func (r *replica) park(again func()) {
 	})
 }
 
+// feed is a leader's side of the runs of one follower.
+type feed struct {
+	sender partition.Sender
+	latest *followerFetch // only this one is served
+}
+
+// followerFetch is a follower's request, and the way back to it.
+type followerFetch struct {
+	partition.Fetch
+	partition.FetchRequest
+	grant partition.Grant
+	reply func(partition.Position, partition.FetchResponse, []byte)
+}
+
 // fetch sends the follower's next request to the leader.
 func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
@@ -58,81 +72,120 @@ func (r *replica) fetch() {
 		archiver{r}.restartFollower(r.log.Start())
 		return
 	}
-	r.asked++
-	id, q, state := r.asked, f.NextFetch(r.state()), r.state()
+	r.n.w.fetches++
+	id, state := r.n.w.fetches, r.state()
 	r.inFlight = id
-	fetch := partition.Fetch{
+	q := &followerFetch{FetchRequest: f.NextFetch(state), grant: r.receiver.Grant(id, int32(4*r.n.w.o.FetchBytes))}
+	q.Fetch = partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 	}
-	answered := func(a partition.FetchResponse, p []byte) {
-		if r.inFlight == id && r.follower == f {
-			r.inFlight = 0
-			r.handleResponse(a, p)
+	// Responses take either lane, and overtake each other more freely than the product's do.
+	q.reply = func(at partition.Position, a partition.FetchResponse, p []byte) {
+		lane := toReplica
+		if len(p) > 0 && r.n.w.chance(0.25) {
+			lane = toReplicaInBulk
 		}
-	}
-	c, back := r.n.conn(leader, toReplica), leader.conn
-	r.n.w.net.request(c, func() {
-		leader.deliver(func() {
-			leader.serveFollower(r.part, fetch, q, func(a partition.FetchResponse, p []byte) {
-				r.n.w.net.send(back(r.n, toReplica), func() { r.n.deliver(func() { answered(a, p) }) })
+		r.n.w.net.send(leader.conn(r.n, lane), func() {
+			r.n.deliver(func() {
+				if r.follower == f && !r.busy {
+					r.handleResponse(at, a, p)
+				}
 			})
 		})
-	})
+	}
+	c := r.n.conn(leader, toReplica)
+	r.n.w.net.request(c, func() { leader.deliver(func() { leader.serveFollower(r.part, q) }) })
 	r.n.later(askTimeout, func() {
 		if r.inFlight == id {
 			c.broken = true
 			r.inFlight = 0
+			r.receiver.End()
 			r.fetch()
 		}
 	})
 }
 
 // serveFollower answers a follower's request, as the leader.
-func (n *node) serveFollower(p part, x partition.Fetch, q partition.FetchRequest, reply func(partition.FetchResponse, []byte)) {
+func (n *node) serveFollower(p part, q *followerFetch) {
 	r := n.replicas[p]
 	if r == nil || r.leader == nil {
-		reply(partition.FetchResponse{To: q, Failure: partition.Elsewhere}, nil)
+		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
 		return
 	}
-	r.serve(x, q, reply, false)
+	to := r.feeds[q.Broker]
+	if to == nil {
+		to = &feed{}
+		r.feeds[q.Broker] = to
+	}
+	to.latest = q
+	to.sender.Fetched(q.From, q.grant)
+	r.serve(to, q, false)
 }
 
-func (r *replica) serve(x partition.Fetch, q partition.FetchRequest, reply func(partition.FetchResponse, []byte), waited bool) {
-	if r.leader == nil {
-		reply(partition.FetchResponse{To: q, Failure: partition.Elsewhere}, nil)
+// refuse answers a request without records.
+func (q *followerFetch) refuse(a partition.FetchResponse) {
+	q.reply(partition.Position{Run: q.grant.Run, From: q.From}, a, nil)
+}
+
+func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
+	if to.latest != q {
+		return
+	}
+	if r.leader == nil || r.feeds[q.Broker] != to {
+		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
 		return
 	}
 	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
 	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
-	a, effects := r.leader.Serve(x, q, log, r.n.mono())
+	a, effects := r.leader.Serve(q.Fetch, q.FetchRequest, log, r.n.mono())
 	r.act(effects)
 	a.Break, a.LogStart = r.log.Mark().Break, r.log.Start()
 	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
 	if a.Failure != partition.None || a.Diverging != nil {
-		reply(a, nil)
+		q.refuse(a)
 		return
 	}
-	x.LeaderSynced = r.log.SyncedEnd()
-	r.act(r.leader.Fetched(x, r.n.mono()))
-	if sent := x.Session.LastContact().Sent; sent.After(r.fetchedAt) {
+	q.LeaderSynced = r.log.SyncedEnd()
+	r.act(r.leader.Fetched(q.Fetch, r.n.mono()))
+	if sent := q.Session.LastContact().Sent; sent.After(r.fetchedAt) {
 		r.fetchedAt = sent
 	}
-	bytes, err := r.read(q.From, r.log.End(), r.n.w.o.FetchBytes)
-	if err != nil {
-		r.n.w.fail("%s: read at %d: %v", r, q.From, err)
-		return
-	}
-	if len(bytes) == 0 && !waited {
-		r.park(func() { r.serve(x, q, reply, true) })
-		return
-	}
 	a.HighWatermark, a.LogStart = r.log.HighWatermark(), r.log.Start()
-	reply(a, bytes)
+	r.sendRecords(&to.sender, q, a)
+	if waited && !to.sender.InFlight() {
+		q.reply(to.sender.Next(), a, nil)
+	} else if !waited || r.n.mono().Sub(q.Session.LastContact().Sent) < askTimeout {
+		r.park(func() { r.serve(to, q, true) })
+	}
+}
+
+// sendRecords sends as many responses with records as the follower's grant allows.
+func (r *replica) sendRecords(s *partition.Sender, q *followerFetch, a partition.FetchResponse) {
+	for !s.InFlight() || s.SendsAhead(r.log.End()) {
+		at, next := s.Next(), int64(0)
+		bytes, err := r.read(at.From, r.log.End(), r.n.w.o.FetchBytes)
+		if err != nil {
+			r.n.w.fail("%s: read at %d: %v", r, at.From, err)
+		}
+		if len(bytes) == 0 {
+			return
+		}
+		for b, rest, err := batch.Next(bytes); err == nil; b, rest, err = batch.Next(rest) {
+			next = b.NextOffset()
+		}
+		s.Sent(at, next, len(bytes))
+		q.reply(at, a, bytes)
+	}
 }
 
 // handleResponse executes the follower's action for a response.
-func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
+func (r *replica) handleResponse(at partition.Position, a partition.FetchResponse, p []byte) {
+	var current bool
+	if a.To, current = r.receiver.Answered(at, r.follower.NextFetch(r.state())); !current {
+		return
+	}
+	r.inFlight = 0
 	if b, _, err := batch.Next(p); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
 	}
@@ -140,6 +193,9 @@ func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
 	action := r.follower.HandleResponse(a, r.state(), r.endOf)
+	if action.Kind != partition.Append {
+		r.receiver.End()
+	}
 	r.keepAside(action.Keep)
 	if action.Kind == partition.Recopy {
 		r.recopy()
@@ -152,15 +208,19 @@ func (r *replica) handleResponse(a partition.FetchResponse, p []byte) {
 	if action.Resign {
 		r.resign()
 	}
-	r.do(action, p)
+	if !r.do(action, p) {
+		r.receiver.End()
+	} else if action.Kind == partition.Append {
+		r.receiver.Appended(len(p))
+	}
 	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
 		return // the next tick asks again
 	}
 	r.fetch()
 }
 
-// do is a follower's work on its log.
-func (r *replica) do(a partition.Action, p []byte) {
+// do is a follower's work on its log. It reports whether the log took it.
+func (r *replica) do(a partition.Action, p []byte) bool {
 	epoch := int32(r.view.LeaderEpoch)
 	var err error
 	switch a.Kind {
@@ -198,12 +258,10 @@ func (r *replica) do(a partition.Action, p []byte) {
 	}
 	var stale *commitlog.StaleEpochError
 	var gap *commitlog.ContinuityError
-	if errors.As(err, &stale) || errors.As(err, &gap) || isRefusal(err) {
-		return
-	}
-	if err != nil {
+	if err != nil && !errors.As(err, &stale) && !errors.As(err, &gap) && !isRefusal(err) {
 		r.n.w.fail("%s: %v", r, err)
 	}
+	return err == nil
 }
 
 // changeISR asks the controller for another ISR.

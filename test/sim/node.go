@@ -105,6 +105,7 @@ const (
 	toRaft connKind = iota
 	toControl
 	toReplica
+	toReplicaInBulk
 	toClient
 )
 
@@ -274,6 +275,7 @@ func (n *node) end() {
 	n.replicas = nil
 	for _, m := range n.w.nodes { // its connections are reset
 		delete(m.conns, connKey{n.host, toReplica})
+		delete(m.conns, connKey{n.host, toReplicaInBulk})
 	}
 }
 

@@ -27,9 +27,10 @@ type replica struct {
 	tail     partition.Tail
 	leader   *partition.Leader
 	follower *partition.Follower
-	begun    bool   // the follower's Begin is done
-	inFlight uint64 // the request that is on its way, 0 for none
-	asked    uint64
+	begun    bool  // the follower's Begin is done
+	inFlight int64 // the last request, until a response has come; else 0
+	receiver partition.Receiver
+	feeds    map[metadata.BrokerID]*feed // of a leader
 	waits    []*wait
 	parked   []*parkedFetch
 	fsync    bool // only what is synced counts for the high watermark
@@ -151,6 +152,8 @@ func (r *replica) become(v partition.View) {
 
 func (r *replica) newRole() {
 	r.leader, r.follower, r.inFlight = nil, nil, 0
+	r.feeds = map[metadata.BrokerID]*feed{}
+	r.receiver.End()
 	r.busy, r.copiesAll = false, false
 	r.endWaits(errNotLeader)
 	r.wake()

@@ -27,14 +27,15 @@ import (
 
 // World is one simulated run.
 type World struct {
-	o     Options
-	rng   *rand.Rand
-	now   time.Duration // since the world began
-	seq   uint64
-	queue eventQueue
-	trace uint64 // hash of all that happened
-	steps int64
-	say   io.Writer // nil: no trace
+	fetches int64 // requests of followers so far; it numbers their runs too
+	o       Options
+	rng     *rand.Rand
+	now     time.Duration // since the world began
+	seq     uint64
+	queue   eventQueue
+	trace   uint64 // hash of all that happened
+	steps   int64
+	say     io.Writer // nil: no trace
 
 	nodes     []*node
 	net       *network

@@ -1,0 +1,77 @@
+package partition
+
+import "time"
+
+// A follower keeps several fetches waiting at its leader, so that a response can leave at any time.
+// It has two connections for that. TCP delivers in order, so on a single one a small write would
+// wait behind the megabytes of its neighbours.
+
+// Lane is one of the connections of a follower's session.
+type Lane int8
+
+// The lanes of a session.
+const (
+	MainLane Lane = iota // all acknowledgements, and the responses that are small
+	BulkLane             // fetches that name nothing, and large responses
+	Lanes                // the number of lanes
+)
+
+const (
+	// mainLaneBytes bounds the unacknowledged records on the main lane. A partition may take a
+	// quarter of what is left of it, so that there is always room for the smallest writes.
+	mainLaneBytes = 256 << 10
+	// responseGap is how much each unacknowledged response lengthens the pause before the next.
+	responseGap = 100 * time.Microsecond
+)
+
+// Pipeline is what a leader knows of the responses on one lane.
+type Pipeline struct {
+	acked   int64          // responses that the follower has handled
+	ackedAt time.Time      // when the last of those was begun
+	open    []openResponse // the later ones, oldest first
+	bytes   int            // of the records in open
+}
+
+type openResponse struct {
+	at    time.Time
+	bytes int
+}
+
+// Begin counts a response that is being made.
+func (p *Pipeline) Begin(now time.Time) { p.open = append(p.open, openResponse{at: now}) }
+
+// Add counts records of the response that is being made.
+func (p *Pipeline) Add(bytes int) {
+	p.open[len(p.open)-1].bytes += bytes
+	p.bytes += bytes
+}
+
+// Responses returns the number of responses so far.
+func (p *Pipeline) Responses() int64 { return p.acked + int64(len(p.open)) }
+
+// Acknowledged records a fetch that the follower has sent after it had handled so many responses.
+// It returns a time before which that fetch cannot have been sent, or zero.
+func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
+	n := min(max(responses-p.acked, 0), int64(len(p.open)))
+	for _, r := range p.open[:n] {
+		p.ackedAt, p.bytes = r.at, p.bytes-r.bytes
+	}
+	p.acked += n
+	p.open = p.open[:copy(p.open, p.open[n:])]
+	return p.ackedAt
+}
+
+// NextAt returns the earliest time for the next response with records. Without a pause, a busy
+// leader would use up the waiting fetches in a burst, and then stand still for a round trip. The
+// pause grows with the responses in flight, so it needs no estimate of the round trip: about 5 are
+// in flight in 2 ms, and 20 in 40 ms.
+func (p *Pipeline) NextAt() time.Time {
+	n := len(p.open)
+	if n < 2 {
+		return time.Time{}
+	}
+	return p.open[n-1].at.Add(time.Duration(n-1) * responseGap)
+}
+
+// Takes reports whether the main lane has room for a partition with so many bytes to send.
+func (p *Pipeline) Takes(bytes int64) bool { return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/4) }

@@ -1,0 +1,86 @@
+package partition
+
+import (
+	"testing"
+	"time"
+)
+
+func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
+	var s Sender
+	want := func(what string, from int64, ahead bool) {
+		t.Helper()
+		if got := s.Next().From; got != from || s.SendsAhead(100) != ahead {
+			t.Errorf("%s: next is %d, sends ahead: %v", what, got, s.SendsAhead(100))
+		}
+	}
+	s.Fetched(10, Grant{Run: 1, Ahead: 50})
+	s.Sent(s.Next(), 20, 30)
+	want("within the grant", 20, true)
+	s.Sent(s.Next(), 30, 30)
+	want("beyond the grant", 30, false)
+	s.Fetched(20, Grant{Run: 1, Received: 30, Ahead: 50})
+	want("after an acknowledgement", 30, true)
+	late := s.Next()
+	s.Fetched(15, Grant{Run: 2, Ahead: 50})
+	s.Sent(late, 40, 30)
+	want("in a new run", 15, true)
+	s.Sent(s.Next(), NoOffset, 30)
+	want("after records of unknown end", NoOffset, false)
+	s.Fetched(17, Grant{Run: 2, Received: 30, Ahead: 50})
+	want("once those are acknowledged", 17, true)
+
+	for range 2 { // a follower of an earlier release gets what each fetch asks for
+		s.Fetched(5, Grant{})
+		want("without a grant", 5, false)
+		s.Sent(s.Next(), 9, 30)
+	}
+}
+
+func TestReceiverTakesOnlyWhatContinuesItsRun(t *testing.T) {
+	var r Receiver
+	if g := r.Grant(7, 50); g != (Grant{Run: 7}) {
+		t.Errorf("a new run grants %+v", g)
+	}
+	r.Appended(30)
+	if g := r.Grant(8, 50); g != (Grant{Run: 7, Received: 30, Ahead: 50}) {
+		t.Errorf("a run that works grants %+v", g)
+	}
+	f, log := Follower{Epoch: 3}, LogState{End: 20, LastEpoch: 3}
+	for from, want := range map[int64]ActionKind{10: Ignore, 20: Append, 30: Ignore} {
+		q, current := r.Answered(Position{7, from}, f.NextFetch(log))
+		if got := f.HandleResponse(FetchResponse{To: q}, log, nil).Kind; !current || got != want {
+			t.Errorf("a response from %d: action %d, want %d", from, got, want)
+		}
+	}
+	r.End()
+	r.Grant(9, 50)
+	if _, current := r.Answered(Position{7, 20}, f.NextFetch(log)); current {
+		t.Error("a response of an ended run is taken")
+	}
+}
+
+// A leader that always has records, with followers at a distance, never runs out of waiting fetches.
+func TestPipelineSpreadsResponsesOverTheRoundTrip(t *testing.T) {
+	for trip, most := range map[time.Duration]int{2 * time.Millisecond: 6, 40 * time.Millisecond: 21, 90 * time.Millisecond: 31} {
+		var p Pipeline
+		var sent []time.Time
+		began, acked, peak := time.Unix(1, 0), 0, 0
+		for now := began; now.Sub(began) < 20*trip; now = now.Add(20 * time.Microsecond) {
+			for ; acked < len(sent) && now.Sub(sent[acked]) >= trip; acked++ {
+				if at := p.Acknowledged(int64(acked + 1)); !at.Equal(sent[acked]) {
+					t.Fatalf("response %d was made at %s, not at %s", acked, sent[acked], at)
+				}
+			}
+			if !now.Before(p.NextAt()) {
+				p.Begin(now)
+				sent = append(sent, now)
+			}
+			if now.Sub(began) > 10*trip {
+				peak = max(peak, len(sent)-acked)
+			}
+		}
+		if peak > most || peak < most-2 {
+			t.Errorf("%d responses are in flight in %s, want about %d", peak, trip, most)
+		}
+	}
+}

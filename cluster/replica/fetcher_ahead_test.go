@@ -1,0 +1,131 @@
+package replica
+
+import (
+	"context"
+	"encoding/binary"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/protocol"
+)
+
+// The tagged fields of package protocol.
+const aheadTag, runTag = 10005, 10006
+
+// aheadLeader is a leader that lets fetches wait on both lanes.
+type aheadLeader struct {
+	*site
+	main, bulk fakeLeader
+	grant      partition.Grant // the last one
+}
+
+func followsAhead(t *testing.T) *aheadLeader {
+	dials := make(chan fakeLeader)
+	l := &aheadLeader{site: follows(t, FetchSettings{Timeout: time.Hour}, func(ctx context.Context) (net.Conn, error) {
+		here, there := net.Pipe()
+		return here, hand(ctx, dials, fakeLeader{t, there})
+	})}
+	l.main = <-dials
+	l.nextGrant()
+	l.main.answer(0, aheadAnswer(0))
+	l.bulk = <-dials
+	for range protocol.FetchesAhead {
+		l.main.next()
+		l.bulk.next()
+	}
+	return l
+}
+
+func aheadAnswer(after int64) *kmsg.FetchResponse {
+	resp := &kmsg.FetchResponse{SessionID: 9}
+	resp.UnknownTags.Set(aheadTag, binary.BigEndian.AppendUint64(nil, uint64(after)))
+	return resp
+}
+
+// nextGrant reads requests up to one that names the partition, and returns its fetch offset.
+func (l *aheadLeader) nextGrant() int64 {
+	for {
+		if req, _ := l.main.next(); len(req.Topics) > 0 {
+			p, be := &req.Topics[0].Partitions[0], binary.BigEndian
+			p.UnknownTags.Each(func(tag uint32, b []byte) {
+				if tag == runTag {
+					l.grant = partition.Grant{Run: int64(be.Uint64(b)), Received: int64(be.Uint64(b[8:])), Ahead: int32(be.Uint32(b[16:]))}
+				}
+			})
+			return p.FetchOffset
+		}
+	}
+}
+
+// send answers with one record at an offset, and returns the end of the follower's log afterwards.
+func (l *aheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
+	p, resp := kmsg.NewFetchResponseTopicPartition(), aheadAnswer(after)
+	p.RecordBatches = keyed(lane.t, offset, "k", "v", 0)
+	p.UnknownTags.Set(runTag, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(run)), uint64(offset)))
+	resp.Topics = []kmsg.FetchResponseTopic{{TopicID: l.get("t", 0).TopicID(), Partitions: []kmsg.FetchResponseTopicPartition{p}}}
+	lane.answer(0, resp)
+	synctest.Wait()
+	return l.get("t", 0).log.End()
+}
+
+func TestBulkResponseWaitsForTheSmallOnesBeforeIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		if end := l.send(l.bulk, l.grant.Run, 1, 2); end != 0 {
+			t.Fatalf("the log ends at %d before its first record has come", end)
+		}
+		if end := l.send(l.main, l.grant.Run, 0, 0); end != 2 {
+			t.Errorf("the log ends at %d, want 2", end)
+		}
+	})
+}
+
+func TestFollowerBeginsANewRunAfterAGap(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		old := l.grant.Run
+		if end := l.send(l.main, old, 1, 0); end != 0 {
+			t.Fatalf("the log has jumped to %d", end)
+		}
+		if from := l.nextGrant(); from != 0 || l.grant.Run == old {
+			t.Fatalf("it fetches from %d with %+v", from, l.grant)
+		}
+		if end := l.send(l.main, old, 0, 0); end != 0 {
+			t.Errorf("a response of the ended run was appended")
+		}
+		if end := l.send(l.main, l.grant.Run, 0, 0); end != 1 {
+			t.Errorf("a response of the new run was not appended")
+		}
+	})
+}
+
+func TestThrottledFollowerLetsNothingBeSentAhead(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		l.send(l.main, l.grant.Run, 0, 0)
+		if l.nextGrant(); l.grant.Ahead == 0 {
+			t.Fatal("a follower without a throttle grants nothing")
+		}
+		p := l.get("t", 0)
+		leader, _ := l.im.Broker(2)
+		l.apply(
+			metadata.SetConfigs{
+				Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "t"},
+				Set:      map[string]string{"follower.replication.throttled.replicas": "*"},
+			},
+			metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{followerRate: "1000000"}},
+			metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+				TopicID: p.TopicID(), Leader: 2, Replicas: []metadata.BrokerID{2, 1}, ISR: []metadata.Member{{Broker: 2, Incarnation: leader.Incarnation}},
+			}}},
+		)
+		if ahead := l.fetchers.mu.of[p].bytesAhead(); ahead != 0 {
+			t.Errorf("a throttled follower grants %d bytes", ahead)
+		}
+	})
+}

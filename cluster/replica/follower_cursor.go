@@ -1,0 +1,266 @@
+package replica
+
+import (
+	"math"
+	"time"
+
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// cursor is a follower's position in one partition of its FollowerSession.
+type cursor struct {
+	session *FollowerSession
+	key     partitionKey
+	p       *Partition // nil if this broker has no open replica; err then says why
+
+	// Guarded by p.mu. While p is nil, only the main lane uses them.
+	sender      partition.Sender
+	sentUpTo    int64 // p.appended when the follower last had been sent all; -1: not in this run
+	sentHW      int64 // the high watermark that was last sent to the follower
+	sentStart   int64
+	answer      partition.FetchResponse // result of Leader.Serve
+	err         error                   // an error to send instead of records
+	maxBytes    int32
+	sentOn      partition.Lane // where the last records were sent
+	kept        bool           // the cursor is in p.mu.cursors
+	awaitsFetch bool           // an error was sent, or a fetch is being checked
+	reading     bool           // a lane reads records for it, without the lock
+	paused      bool           // the follower is throttled and gets no records for a while
+	syncNow     bool           // the next response asks for a sync; see WaitDurable
+
+	// Guarded by session.mu.
+	listed, urgent bool
+	listedOn       partition.Lane
+	next           *cursor
+}
+
+// beginFetch moves the cursor as a fetch asks. Nothing is sent until the fetch has been checked.
+func (c *cursor) beginFetch(q fetchPosition) {
+	c.p.mu.Lock()
+	defer c.p.mu.Unlock()
+	c.err, c.awaitsFetch = nil, true
+	if q.grant.Run != c.sender.Next().Run {
+		c.sentUpTo = -1
+	}
+	c.sender.Fetched(q.From, q.grant)
+}
+
+// unsentLocked estimates the bytes that the follower has not been sent. It reads nothing, since it
+// decides which lane may wait for the disk.
+func (c *cursor) unsentLocked(end int64) int64 {
+	switch {
+	case c.sentOn == partition.BulkLane && c.sender.InFlight(): // later records must not overtake these
+		return math.MaxInt64
+	case c.sender.Next().From >= end || c.failsLocked():
+		return 0
+	case c.sentUpTo < 0:
+		return math.MaxInt64
+	}
+	return c.p.appended.Load() - c.sentUpTo
+}
+
+// failsLocked reports whether the last fetch is answered with something other than records.
+func (c *cursor) failsLocked() bool {
+	return c.err != nil || c.answer.Diverging != nil || c.answer.Failure != partition.None
+}
+
+// waitsLocked reports whether nothing may be sent now. Only records follow records that are in
+// flight. Anything else answers the fetch that acknowledges the last of them.
+func (c *cursor) waitsLocked(end int64) bool {
+	return c.awaitsFetch || c.reading || c.sender.InFlight() && (c.failsLocked() || !c.sender.SendsAhead(end))
+}
+
+// awaitEpoch holds the fetch of a follower that knows a later leader epoch than this broker's role
+// r. When this broker applies that epoch, the fetch is answered with an error, so the follower
+// retries once instead of polling. It returns false if the role is no longer r.
+func (c *cursor) awaitEpoch(r *role) bool {
+	c.p.mu.Lock()
+	defer c.p.mu.Unlock()
+	if c.p.role.Load() != r {
+		return false
+	}
+	if !c.session.Ended() {
+		c.awaitsFetch = false
+		c.p.attachLocked(c)
+	}
+	return true
+}
+
+// queueIfChangedLocked queues the cursor for the next response if there are new records or offsets
+// to send to the follower. It is called with the partition's lock held whenever the log's end, high
+// watermark or start may have moved.
+func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
+	start, from := c.p.log.Start(), c.sender.Next().From
+	switch {
+	case c.paused || c.waitsLocked(end):
+	case c.failsLocked() || from != end || from < start || c.syncNow:
+		if c.session.enqueue(c, c.unsentLocked(end), true, w == nil) {
+			w.add(c.session)
+		}
+	case hw > c.sentHW || start > c.sentStart:
+		c.session.enqueueAndWake(c, false)
+	}
+}
+
+// requeueLocked queues a cursor that was left out of responses for a while.
+func (c *cursor) requeueLocked() {
+	switch {
+	case c.err != nil:
+		c.session.enqueueAndWake(c, true)
+	case c.kept && c.p.mu.lead != nil:
+		c.queueIfChangedLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
+	}
+}
+
+// pauseLocked keeps the cursor out of responses for the duration of pause, to throttle the
+// follower. The caller holds the partition's lock.
+func (c *cursor) pauseLocked(pause time.Duration) {
+	if c.paused {
+		return
+	}
+	c.paused = true
+	time.AfterFunc(pause, func() {
+		c.p.mu.Lock()
+		defer c.p.mu.Unlock()
+		c.paused = false
+		c.requeueLocked()
+	})
+}
+
+// FollowerRead is one partition of a response to a follower.
+type FollowerRead struct {
+	ReadResult
+	TopicID   uuid.UUID
+	Partition int32
+	Position  partition.Position
+	LogEnd    int64
+	Err       error // an error to send instead of records
+
+	RemovedBelow, RemovalVersion int64 // see partition.Removals
+	SyncNow                      bool
+	Lacks                        *protocol.LeaderLacks
+}
+
+// read returns the response for one cursor. It returns false if there is nothing to send now.
+func (c *cursor) read(lane partition.Lane, maxBytes int) (FollowerRead, bool) {
+	if c.p == nil {
+		return FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next(), Err: c.err}, true
+	}
+	return c.readWithRemovals(lane, maxBytes)
+}
+
+// readForFollower reads what a follower gets next. It returns false while the cursor waits for the
+// follower or a throttle, and if the records belong on the other lane.
+func (p *Partition) readForFollower(c *cursor, lane partition.Lane, maxBytes int) (res FollowerRead, ok bool) {
+	p.mu.Lock()
+	r, appended := p.role.Load(), p.appended.Load()
+	res, ok = c.beginResponseLocked(r, lane)
+	from, end := res.Position.From, res.LogEnd
+	reads := ok && res.Err == nil && res.Diverging == nil && from < end
+	c.reading = c.reading || reads
+	maxBytes = min(maxBytes, int(c.maxBytes))
+	p.mu.Unlock()
+	if !reads {
+		return res, ok
+	}
+	next := p.readSliceForFollower(r, &res, maxBytes)
+	if n := res.Slice.Len(); n > 0 {
+		p.topic.replicated.Add(int64(n))
+		p.countBacklog(c.session.follower.Broker, n)
+		p.countSent(c.session.follower.Broker, n)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.reading = false
+	switch {
+	case c.sender.Next().Run != res.Position.Run: // the follower will drop this response
+	case res.Err != nil:
+		c.awaitsFetch = true
+	case res.Slice.Len() > 0:
+		c.sender.Sent(res.Position, next, res.Slice.Len())
+		c.sentOn = lane
+		if next == end {
+			c.sentUpTo = appended
+		}
+	case c.err == nil && p.log.End() == end: // the log start has moved; read again at the next change
+		return res, true
+	}
+	c.requeueLocked()
+	return res, true
+}
+
+// beginResponseLocked returns all of the next response but its records.
+func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res FollowerRead, ok bool) {
+	p := c.p
+	res = FollowerRead{TopicID: c.key.topic, Partition: c.key.index, Position: c.sender.Next()}
+	var end int64
+	if p.log != nil {
+		end = p.log.End()
+	}
+	if c.waitsLocked(end) {
+		return res, false
+	}
+	if res.Err = c.err; res.Err == nil {
+		res.Err = r.checkLeader()
+	}
+	if res.Err != nil {
+		c.awaitsFetch = true
+		return res, true
+	}
+	if unsent := c.unsentLocked(end); lane == partition.MainLane && c.session.laneFor(unsent) != lane {
+		c.session.enqueue(c, unsent, true, true)
+		return res, false
+	}
+	from, hw := res.Position.From, p.log.HighWatermark()
+	res.HighWatermark, res.StableOffset, res.LogStart, res.LogEnd = hw, hw, p.log.Start(), end
+	if from < end {
+		if pause := p.throttleDelay(c.session.follower.Broker, r.meta.ISR); pause > 0 {
+			c.pauseLocked(pause)
+			return res, false
+		}
+	}
+	switch {
+	case c.answer.Failure == partition.Elsewhere:
+		res.Err = r.unconfirmedError()
+	case c.answer.Diverging != nil:
+		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
+	case from < res.LogStart || from > end:
+		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
+	case from < p.log.LocalStart():
+		res.Err = &commitlog.NotLocalError{Offset: from, LocalStart: p.log.LocalStart()}
+	case c.answer.Failure != partition.None: // the offset was out of range when the fetch arrived
+		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: c.answer.LogStart, End: c.answer.LeaderEnd}
+	}
+	if b := p.log.Mark().Break; b.Epoch > 0 || c.answer.Unverified {
+		res.Lacks = &protocol.LeaderLacks{
+			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
+			Unverified: c.answer.Unverified,
+		}
+	}
+	c.sentHW, c.sentStart = hw, res.LogStart
+	res.SyncNow, c.syncNow = c.syncNow, false
+	c.awaitsFetch = res.Err != nil || res.Diverging != nil
+	return res, true
+}
+
+// readSliceForFollower puts records or an error into res, and returns the offset after the records.
+func (p *Partition) readSliceForFollower(r *role, res *FollowerRead, maxBytes int) (next int64) {
+	from, end := res.Position.From, res.LogEnd
+	slice, err := p.log.Read(commitlog.ReadOptions{From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true})
+	next, known := p.log.TrimToBatches(&slice, from, end)
+	switch now := p.role.Load(); {
+	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read
+		slice.Release()
+		res.Err = now.notLeaderError()
+	case err != nil:
+		res.Err = p.handleReadError(err)
+	}
+	res.Slice = slice
+	if !known {
+		return partition.NoOffset
+	}
+	return next
+}

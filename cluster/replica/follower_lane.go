@@ -1,0 +1,226 @@
+package replica
+
+import (
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/partition"
+)
+
+// offsetUpdateDelay is how long a new high watermark or log start offset is held back, so that it
+// can be sent together with records.
+const offsetUpdateDelay = 3 * time.Millisecond
+
+// maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
+const maxResponseSlices = 512
+
+// followerLane is what waits to be sent on one connection of a FollowerSession, whose lock guards it.
+type followerLane struct {
+	pipeline  partition.Pipeline
+	ready     cursorList
+	since     time.Time       // when ready got its first cursor, if that was not urgent
+	urgent    int             // how many cursors in ready have records or an error
+	solicited bool            // the next response leaves at once, even if it is empty
+	wake      func(time.Time) // see Wait; nil if no fetch waits
+	promised  time.Time       // the time that wake's owner knows
+}
+
+// due returns when the next response should leave, at the latest at deadline.
+func (l *followerLane) due(deadline time.Time) time.Time {
+	at := deadline
+	switch {
+	case l.solicited:
+		at = time.Time{}
+	case l.urgent > 0:
+		at = l.pipeline.NextAt()
+	case l.ready.head != nil:
+		at = l.since.Add(offsetUpdateDelay)
+	}
+	if deadline.Before(at) {
+		return deadline
+	}
+	return at
+}
+
+// notify tells the waiting fetch if its response is due sooner than it knows.
+func (l *followerLane) notify() {
+	if at := l.due(l.promised); l.wake != nil && at.Before(l.promised) {
+		l.promised = at
+		l.wake(at)
+	}
+}
+
+func (l *followerLane) solicit() {
+	l.solicited = true
+	l.notify()
+}
+
+// cursorList is a FIFO queue of cursors, linked through cursor.next.
+type cursorList struct{ head, tail *cursor }
+
+func (l *cursorList) push(c *cursor) {
+	c.next = nil
+	if l.tail == nil {
+		l.head = c
+	} else {
+		l.tail.next = c
+	}
+	l.tail = c
+}
+
+func (l *cursorList) pop() *cursor {
+	c := l.head
+	if c == nil {
+		return nil
+	}
+	if l.head = c.next; l.head == nil {
+		l.tail = nil
+	}
+	c.next = nil
+	return c
+}
+
+// Wakeups defers the waking of followers, so that one request's appends to several partitions reach a follower in one response. It
+// belongs to one goroutine. A nil Wakeups wakes at once.
+type Wakeups struct{ sessions []*FollowerSession }
+
+func (w *Wakeups) add(f *FollowerSession) {
+	if w != nil && !slices.Contains(w.sessions, f) {
+		w.sessions = append(w.sessions, f)
+	}
+}
+
+// Fire wakes the followers that w has collected. It must be called after the request's last append.
+func (w *Wakeups) Fire() {
+	for _, f := range w.sessions {
+		f.mu.Lock()
+		for i := range f.mu.lanes {
+			f.mu.lanes[i].notify()
+		}
+		f.mu.Unlock()
+	}
+	clear(w.sessions)
+	w.sessions = w.sessions[:0]
+}
+
+// answerNow makes the session respond at once, so that the follower fetches again.
+func (f *FollowerSession) answerNow() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if l := &f.mu.lanes[partition.MainLane]; l.wake != nil {
+		l.solicit()
+	}
+}
+
+// laneFor returns the lane for a partition that has so many bytes to send.
+func (f *FollowerSession) laneFor(unsent int64) partition.Lane {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.laneForLocked(unsent)
+}
+
+func (f *FollowerSession) laneForLocked(unsent int64) partition.Lane {
+	if f.mu.hasBulk && !f.mu.lanes[partition.MainLane].pipeline.Takes(unsent) {
+		return partition.BulkLane
+	}
+	return partition.MainLane
+}
+
+// enqueueAndWake queues a cursor that has no records to send, and notifies the waiting fetch. It
+// never blocks.
+func (f *FollowerSession) enqueueAndWake(c *cursor, urgent bool) { f.enqueue(c, 0, urgent, true) }
+
+// enqueue queues a cursor for the next response, unless it is queued already. With wake, it also
+// notifies the waiting fetch. It reports whether a fetch waits.
+func (f *FollowerSession) enqueue(c *cursor, unsent int64, urgent, wake bool) (waits bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.ended {
+		return false
+	}
+	if !c.listed {
+		c.listed, c.listedOn = true, f.laneForLocked(unsent)
+		l := &f.mu.lanes[c.listedOn]
+		if l.ready.head == nil && !urgent {
+			l.since = time.Now()
+		}
+		l.ready.push(c)
+	}
+	l := &f.mu.lanes[c.listedOn]
+	if urgent && !c.urgent {
+		c.urgent = true
+		l.urgent++
+	}
+	if wake {
+		l.notify()
+	}
+	return l.wake != nil
+}
+
+// Acknowledge records a fetch on a lane, which the follower has sent after it had handled so many of
+// that lane's responses. It returns a time before which the fetch cannot have been sent.
+func (f *FollowerSession) Acknowledge(lane partition.Lane, responses int64) (earliest time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.hasBulk = f.mu.hasBulk || lane == partition.BulkLane
+	return f.mu.lanes[lane].pipeline.Acknowledged(responses)
+}
+
+// IsDue reports whether a lane's next response should leave now. An empty one leaves at deadline.
+func (f *FollowerSession) IsDue(lane partition.Lane, deadline time.Time) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return time.Until(f.mu.lanes[lane].due(deadline)) <= 0
+}
+
+// Wait calls wake with the time at which a lane's next response is due, and until the next Read
+// again whenever that time moves closer. wake is called under a lock and must not block.
+func (f *FollowerSession) Wait(lane partition.Lane, deadline time.Time, wake func(due time.Time)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	l := &f.mu.lanes[lane]
+	l.wake, l.promised = wake, l.due(deadline)
+	wake(l.promised)
+}
+
+// Read makes a lane's next response. It reads the queued partitions, up to maxBytes plus one batch,
+// and appends the results to the given slice. The rest stays queued. A partition's records can move
+// from the main lane to the bulk lane without a pause, so the follower must first handle the
+// responses of the main lane up to the number after.
+func (f *FollowerSession) Read(lane partition.Lane, maxBytes int, into []FollowerRead) (_ []FollowerRead, after int64) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	l := &f.mu.lanes[lane]
+	l.wake, l.solicited = nil, f.mu.ended
+	l.pipeline.Begin(time.Now())
+	// A cursor that has more to send is queued again, and must not come twice in one response.
+	for last, given := l.ready.tail, 0; last != nil && l.ready.head != nil && maxBytes > 0 && given < maxResponseSlices; {
+		c := l.ready.pop()
+		if c == last {
+			last = nil
+		}
+		if c.urgent {
+			l.urgent--
+		}
+		c.listed, c.urgent = false, false
+		if f.mu.cursors[c.key] != c {
+			continue
+		}
+		f.mu.Unlock()
+		res, ok := c.read(lane, maxBytes)
+		f.mu.Lock()
+		if !ok {
+			continue
+		}
+		if n := res.Slice.Len(); n > 0 {
+			l.pipeline.Add(n)
+			maxBytes -= n
+			given++
+		}
+		into = append(into, res)
+	}
+	if lane == partition.BulkLane {
+		after = f.mu.lanes[partition.MainLane].pipeline.Responses()
+	}
+	return into, after
+}

@@ -1,0 +1,144 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+func readLane(feed *FollowerSession, lane partition.Lane) []FollowerRead {
+	reads, _ := feed.Read(lane, 10<<20, nil)
+	return reads
+}
+
+// flow is a leader of two partitions, and the session of their follower, which has both lanes open.
+type flow struct {
+	*site
+	feed *FollowerSession
+	id   uuid.UUID
+}
+
+func newFlow(t *testing.T) flow {
+	f, follower := flow{site: newSite(t, vfs.NewMem(1)), id: newID()}, newID()
+	f.register()
+	f.apply(
+		metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: follower}},
+		metadata.CreateTopic{ID: f.id, Name: "t", Partitions: [][]metadata.BrokerID{{1, 2}, {1, 2}}},
+	)
+	f.feed = f.OpenFollowerSession(Follower{Broker: 2, Epoch: BrokerEpoch(follower)})
+	f.feed.Acknowledge(partition.BulkLane, 0)
+	for index := range int32(2) {
+		f.fetch(index, 0, 0)
+	}
+	readLane(f.feed, partition.MainLane)
+	return f
+}
+
+// fetch acknowledges so many records and bytes of a partition.
+func (f flow) fetch(index int32, end, bytes int64) {
+	f.feed.Fetch(FollowerFetch{
+		TopicID: f.id, Partition: index, From: end, LastEpoch: metadata.LeaderEpoch(min(end, 1) - 1), MaxBytes: 1 << 20,
+		Grant: partition.Grant{Run: 1, Received: bytes, Ahead: 8 << 20},
+	})
+}
+
+// write appends one record, and returns the size of its batch.
+func (f flow) write(index int32, valueBytes int) int64 {
+	f.t.Helper()
+	b := records(f.t, 1, valueBytes)
+	if _, err := f.get("t", index).Append(b, AppendOptions{Acks: 1, Now: testTime, Records: 1}); err != nil {
+		f.t.Fatal(err)
+	}
+	return int64(len(b))
+}
+
+// wantSent checks a lane's next response, as pairs of a partition and its first offset.
+func (f flow) wantSent(lane partition.Lane, want ...int64) (after int64) {
+	f.t.Helper()
+	reads, after := f.feed.Read(lane, 10<<20, nil)
+	var got []int64
+	for i := range reads {
+		got = append(got, int64(reads[i].Partition), reads[i].Position.From)
+		reads[i].Slice.Release()
+	}
+	if !slices.Equal(got, want) {
+		f.t.Errorf("lane %d has %d, want %d", lane, got, want)
+	}
+	return after
+}
+
+func TestRecordsFlowAheadButOnlyAcknowledgementsCommit(t *testing.T) {
+	f := newFlow(t)
+	var size int64
+	for offset := range int64(3) {
+		size = f.write(0, 10)
+		f.wantSent(partition.MainLane, 0, offset)
+	}
+	for end := range int64(4) {
+		f.fetch(0, end, end*size)
+		if hw := f.get("t", 0).log.HighWatermark(); hw != end {
+			t.Errorf("%d records are acknowledged, and %d committed", end, hw)
+		}
+		if end < 3 {
+			f.wantSent(partition.MainLane)
+		}
+	}
+}
+
+func TestBulkKeepsOutOfTheWayOfSmallWritesAndInItsOwnOrder(t *testing.T) {
+	f := newFlow(t)
+	bytes := f.write(0, 10)
+	f.wantSent(partition.MainLane, 0, 0)
+	bytes += f.write(0, 500_000)
+	f.write(1, 10)
+	if after := f.wantSent(partition.BulkLane, 0, 1); after != 2 {
+		t.Errorf("the large record follows %d responses of the main lane, want 2", after)
+	}
+	f.wantSent(partition.MainLane, 1, 0)
+
+	bytes += f.write(0, 10)
+	f.wantSent(partition.MainLane)
+	f.wantSent(partition.BulkLane, 0, 2)
+	f.fetch(0, 3, bytes)
+	f.write(0, 10)
+	f.wantSent(partition.MainLane, 0, 3)
+
+	f.write(1, 10) // it is queued as small, and has grown when its turn comes
+	f.write(1, 500_000)
+	f.wantSent(partition.MainLane)
+	f.wantSent(partition.BulkLane, 1, 1)
+}
+
+// The follower would take a refusal for the answer about its log's end after the records in flight.
+func TestRefusalAnswersOnlyTheLastAcknowledgement(t *testing.T) {
+	f := newFlow(t)
+	size := f.write(0, 10)
+	f.write(0, 10)
+	f.wantSent(partition.MainLane, 0, 0)
+	f.write(0, 10)
+	refused := FollowerFetch{TopicID: f.id, From: 1, Epoch: 9, Grant: partition.Grant{Run: 1, Received: size, Ahead: 8 << 20}}
+	f.feed.Fetch(refused)
+	f.wantSent(partition.MainLane)
+	refused.From, refused.Grant.Received = 2, 2*size
+	f.feed.Fetch(refused)
+	f.wantSent(partition.MainLane, 0, 2)
+}
+
+func TestFetchThatWasSentAheadConfirmsNothingLater(t *testing.T) {
+	f := newFlow(t)
+	began := f.env.mono()
+	readLane(f.feed, partition.MainLane)
+	if sent := f.feed.Acknowledge(partition.MainLane, 1); sent.IsZero() || sent.After(began) {
+		t.Errorf("a fetch from before the last response was sent %s after that", sent.Sub(began))
+	}
+	long := began.Add(-time.Minute)
+	f.feed.Touch(long, true)
+	if got := f.feed.LastContact(); !got.Received.Equal(long) {
+		t.Errorf("it confirms the leadership for %s longer", got.Received.Sub(long))
+	}
+}
