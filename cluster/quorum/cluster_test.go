@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
@@ -18,6 +19,7 @@ import (
 
 // trio is a quorum of several nodes: over loopback, or over pipes when it is to live in a bubble of virtual time.
 type trio struct {
+	trip    atomic.Int64 // how long each request is on its way, in nanoseconds
 	t       testing.TB
 	pipes   bool
 	dirs    []string // one for each node; "" in memory
@@ -192,8 +194,11 @@ func (tr *trio) deafen(from, to metadata.BrokerID, deaf bool) {
 
 func (tr *trio) count(from, to metadata.BrokerID) {
 	tr.mu.Lock()
-	defer tr.mu.Unlock()
 	tr.mu.sent[way{from, to}]++
+	tr.mu.Unlock()
+	if trip := tr.trip.Load(); trip > 0 {
+		time.Sleep(time.Duration(trip))
+	}
 }
 
 func (tr *trio) isMute(from, to metadata.BrokerID) bool {

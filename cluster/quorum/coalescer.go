@@ -9,30 +9,41 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 )
 
-// coalescer delays AppendEntries requests that carry no entries and no new commit index. Raft sends
-// one every Config.CommitTimeout so that followers learn of commits quickly, and that is most of an
-// idle leader's cost. Such a request waits for a new entry, a commit or maxCoalesceDelay.
-// Heartbeats, on which elections and the leader's lease depend, are only shifted to a shared timer
-// tick; see alignHeartbeat.
+// coalescer holds back AppendEntries requests without entries. Raft sends one every
+// Config.CommitTimeout, and that would be most of an idle leader's cost. Such a request waits for a
+// new entry or maxCoalesceDelay, and is then answered from what the follower has acknowledged; see
+// announce. Heartbeats, on which elections and the leader's lease depend, are only shifted to a
+// shared timer tick; see alignHeartbeat.
 type coalescer struct {
 	closed    <-chan struct{}
 	last      func() uint64 // index of the last entry written here
 	committed func() uint64
+	announce  func() // transport.announce
 
 	mu struct {
 		sync.Mutex
-		sent          map[raft.ServerID]followerState
-		lastHeartbeat map[raft.ServerID]time.Time // when the last heartbeat was answered
-		news          chan struct{}               // closed at the next entry or commit; nil: no waiter
+		followers map[raft.ServerID]*follower
+		news      chan struct{} // closed at the next entry; nil: no waiter
 	}
 }
 
-// followerState is the state that a follower has acknowledged.
-type followerState struct{ term, last, commit uint64 }
+// follower is what a leader's transport knows of another server.
+type follower struct {
+	// acked is a request without entries that follows the last entry which the follower has
+	// acknowledged, with the commit index that it knows. It is zero after a failure.
+	acked         raft.AppendEntriesRequest
+	lastHeartbeat time.Time // when the last heartbeat was answered; zero after a failure
+	announcing    bool
+}
+
+// hasAllOf reports whether r, which has no entries, could only tell the follower of a commit.
+func (f *follower) hasAllOf(r *raft.AppendEntriesRequest) bool {
+	return f.acked.Term == r.Term && f.acked.PrevLogEntry == r.PrevLogEntry
+}
 
 const (
-	// maxCoalesceDelay bounds the delay of a request. A restarted follower may have lost acknowledged state, but its broken connection
-	// ends the delay too.
+	// maxCoalesceDelay is how often a follower is told of the last commit again. A restarted follower may have lost acknowledged
+	// state, but its broken connection ends the delay too.
 	maxCoalesceDelay = 500 * time.Millisecond
 	// heartbeatInterval is the longest that Raft lets pass between two heartbeats to a follower.
 	heartbeatInterval = heartbeatTimeout / 5
@@ -40,12 +51,15 @@ const (
 
 func newCoalescer(closed <-chan struct{}) *coalescer {
 	q := &coalescer{closed: closed}
-	q.mu.sent, q.mu.lastHeartbeat = map[raft.ServerID]followerState{}, map[raft.ServerID]time.Time{}
+	q.mu.followers = map[raft.ServerID]*follower{}
 	return q
 }
 
-func followerStateOf(r *raft.AppendEntriesRequest) followerState {
-	return followerState{r.Term, r.PrevLogEntry, r.LeaderCommitIndex}
+func (q *coalescer) followerLocked(id raft.ServerID) *follower {
+	if q.mu.followers[id] == nil {
+		q.mu.followers[id] = &follower{}
+	}
+	return q.mu.followers[id]
 }
 
 // isHeartbeat reports whether r is only a heartbeat.
@@ -53,29 +67,37 @@ func isHeartbeat(r *raft.AppendEntriesRequest) bool {
 	return len(r.Entries) == 0 && r.PrevLogEntry == 0 && r.LeaderCommitIndex == 0
 }
 
-// delayEmpty blocks while r carries nothing new for the follower.
-func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
+// delayEmpty blocks while r has no entry for the follower. It reports whether r need not be sent.
+// Raft then counts the follower as heard from, so that is allowed only while it answers heartbeats.
+func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (needless bool) {
 	if len(r.Entries) > 0 {
-		return
+		return false
 	}
 	if isHeartbeat(r) {
 		q.alignHeartbeat(to)
-		return
+		return false
 	}
 	q.mu.Lock()
-	if q.mu.sent[to] != followerStateOf(r) {
+	f := q.followerLocked(to)
+	if !f.hasAllOf(r) {
 		q.mu.Unlock()
-		return
+		return false
 	}
 	if q.mu.news == nil {
 		q.mu.news = make(chan struct{})
 	}
-	news := q.mu.news
+	news, began := q.mu.news, time.Now()
 	q.mu.Unlock()
-	if q.last() > r.PrevLogEntry || q.committed() > r.LeaderCommitIndex { // the log moved before the wait was set up
-		return
+	if q.last() <= r.PrevLogEntry { // the log may have moved before the wait was set up
+		tick.SleepOr(q.closed, news, maxCoalesceDelay)
 	}
-	tick.SleepOr(q.closed, news, maxCoalesceDelay)
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	needless = f.hasAllOf(r) && time.Since(f.lastHeartbeat) < 2*heartbeatInterval
+	if needless && time.Since(began) >= maxCoalesceDelay {
+		f.acked.LeaderCommitIndex = 0
+	}
+	return needless
 }
 
 // alignHeartbeat delays a heartbeat until the next wall-clock tick shared by all followers and the process's other periodic work.
@@ -83,7 +105,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) {
 // pause within about one interval.
 func (q *coalescer) alignHeartbeat(to raft.ServerID) {
 	q.mu.Lock()
-	last := q.mu.lastHeartbeat[to]
+	last := q.followerLocked(to).lastHeartbeat
 	q.mu.Unlock()
 	now := time.Now()
 	left := heartbeatInterval - tick.Since(now, heartbeatInterval)
@@ -98,24 +120,28 @@ func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesReques
 ) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	f := q.followerLocked(to)
 	switch {
 	case err != nil:
-		delete(q.mu.sent, to)
-		delete(q.mu.lastHeartbeat, to)
+		f.lastHeartbeat = time.Time{}
+	case isHeartbeat(r):
+		f.lastHeartbeat = time.Now()
+		return
+	}
+	if err != nil || !a.Success {
+		f.acked = raft.AppendEntriesRequest{}
 		q.flushLocked()
 		return
-	case isHeartbeat(r):
-		q.mu.lastHeartbeat[to] = time.Now()
-		return
-	case !a.Success:
-		delete(q.mu.sent, to)
-		return
 	}
-	known := followerStateOf(r)
+	next := *r
 	if n := len(r.Entries); n > 0 {
-		known.last = r.Entries[n-1].Index
+		next.Entries, next.PrevLogEntry, next.PrevLogTerm = nil, r.Entries[n-1].Index, r.Entries[n-1].Term
 	}
-	q.mu.sent[to] = known
+	next.LeaderCommitIndex = min(next.LeaderCommitIndex, next.PrevLogEntry)
+	// An announcement's response may come after that of later entries.
+	if next.Term > f.acked.Term || next.Term == f.acked.Term && next.PrevLogEntry >= f.acked.PrevLogEntry {
+		f.acked = next
+	}
 }
 
 // lastAckedIndex returns the last entry that a follower is known to have written; 0 after a
@@ -123,14 +149,14 @@ func (q *coalescer) recordResponse(to raft.ServerID, r *raft.AppendEntriesReques
 func (q *coalescer) lastAckedIndex(by raft.ServerID) uint64 {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.mu.sent[by].last
+	return q.followerLocked(by).acked.PrevLogEntry
 }
 
 // answersHeartbeats reports whether a follower has answered a heartbeat since the last failure.
 func (q *coalescer) answersHeartbeats(id raft.ServerID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return !q.mu.lastHeartbeat[id].IsZero()
+	return !q.followerLocked(id).lastHeartbeat.IsZero()
 }
 
 // flush releases the delayed requests.

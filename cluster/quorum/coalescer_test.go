@@ -3,12 +3,15 @@ package quorum
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
@@ -44,8 +47,7 @@ func TestAnIdleLeaderSaysLittle(t *testing.T) {
 	})
 }
 
-// TestNewsIsNotHeld: after a while without any, entries are committed at once, and followers learn of commits within the
-// commit timeout.
+// TestNewsIsNotHeld: after a while without any, entries are committed at once, and followers learn of commits soon.
 func TestNewsIsNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tr := begin(t, shape{nodes: 3, pipes: true})
@@ -75,6 +77,78 @@ func TestNewsIsNotHeld(t *testing.T) {
 		}
 		if took := time.Since(begin); took > maxCoalesceDelay/10 {
 			t.Errorf("the transfer of leadership took %s", took)
+		}
+	})
+}
+
+func TestEntriesAndCommitsEachTakeOneTrip(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const trip = 40 * time.Millisecond
+		tr := begin(t, shape{nodes: 3, pipes: true})
+		leader := tr.leader()
+		tr.trip.Store(int64(trip))
+		for n := range 60 {
+			time.Sleep(time.Duration(137*n*(n%3)%700) * time.Millisecond)
+			begin := time.Now()
+			if err := leader.Propose(context.Background(), topic(n)); err != nil {
+				t.Fatal(err)
+			}
+			if n < 6 { // connections are being made
+				continue
+			}
+			if took := time.Since(begin); took != trip {
+				t.Errorf("proposal %d took %s", n, took)
+			}
+			if n%2 == 0 {
+				continue
+			}
+			time.Sleep(2 * trip) // an earlier commit may be on its way
+			synctest.Wait()
+			for _, m := range tr.followers() {
+				if _, ok := m.Image().Topic(topic(n).Name); !ok {
+					t.Errorf("node %d does not know of commit %d", m.id, n)
+				}
+			}
+		}
+	})
+}
+
+// Raft counts a request that is answered for a follower as contact, on which its lease rests.
+func TestRequestsAreSparedOnlyAFollowerThatAnswers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newCoalescer(nil)
+		q.last, q.committed = func() uint64 { return 8 }, func() uint64 { return 7 }
+		nothing, ok := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 7}, &raft.AppendEntriesResponse{Success: true}
+		q.recordResponse("b", nothing, ok, nil)
+		q.recordResponse("b", &raft.AppendEntriesRequest{Term: 2}, ok, nil)
+		if !q.delayEmpty("b", nothing) {
+			t.Error("a new entry waits behind a request without entries")
+		}
+		time.Sleep(leaderLease / 2)
+		if q.delayEmpty("b", nothing) {
+			t.Error("a silent follower counts as heard from")
+		}
+	})
+}
+
+// A replaced leader has learnt of commits from its successor, whose entries may differ.
+func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newCoalescer(nil)
+		q.last, q.committed = func() uint64 { return 7 }, func() uint64 { return 7 }
+		acked := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 7}
+		q.recordResponse(raft.ServerID(serverOf(2).ID), acked, &raft.AppendEntriesResponse{Success: true}, nil)
+		dials := 0
+		streams := newStreamLayer("a", &Network{Dial: func(context.Context, metadata.BrokerID) (net.Conn, error) {
+			dials++
+			return nil, net.ErrClosed
+		}})
+		tr := &transport{NetworkTransport: raft.NewNetworkTransport(streams, 1, time.Second, io.Discard), idle: q}
+		defer tr.Close()
+		tr.leads = func(raft.ServerID, uint64) bool { return false }
+		tr.announce()
+		if synctest.Wait(); dials > 0 {
+			t.Error("it has told a follower of a commit")
 		}
 	})
 }

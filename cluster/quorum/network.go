@@ -223,8 +223,12 @@ func (q *Quorum) transport() raft.Transport {
 	})
 	idle := newCoalescer(s.closed)
 	idle.last, idle.committed = q.log.tail.last, q.commitIndex
+	t := &transport{
+		NetworkTransport: trans, log: q.log, idle: idle, asked: q.filterVotes(trans.Consumer(), s.closed), leads: q.leadsServer,
+	}
+	idle.announce = t.announce
 	q.idle.Store(idle)
-	return &transport{trans, q.log, idle, q.filterVotes(trans.Consumer(), s.closed), q.leadsServer}
+	return t
 }
 
 // commitIndex is the index of the last entry that this node knows to be committed.
@@ -239,6 +243,13 @@ func (q *Quorum) commitIndex() uint64 {
 func (q *Quorum) flushAppends() {
 	if idle := q.idle.Load(); idle != nil {
 		idle.flush()
+	}
+}
+
+// announceCommit tells the followers of a commit, if this server leads.
+func (q *Quorum) announceCommit() {
+	if idle := q.idle.Load(); idle != nil {
+		idle.announce()
 	}
 }
 
@@ -258,7 +269,12 @@ type transport struct {
 func (t *transport) AppendEntries(id raft.ServerID, to raft.ServerAddress, q *raft.AppendEntriesRequest,
 	a *raft.AppendEntriesResponse,
 ) error {
-	t.idle.delayEmpty(id, q)
+	needless := t.idle.delayEmpty(id, q)
+	defer t.announce()
+	if needless {
+		*a = raft.AppendEntriesResponse{Term: q.Term, LastLog: q.PrevLogEntry, Success: true}
+		return nil
+	}
 	for {
 		part, rest := splitAppend(q)
 		err := t.deliver(id, to, part, a)

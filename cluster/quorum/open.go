@@ -143,7 +143,7 @@ func (q *Quorum) newMachine(snap restoredSnapshot) error {
 // onApplied is called after the machine has applied newly committed entries.
 func (q *Quorum) onApplied(index uint64) {
 	q.log.releaseReplayCache(index)
-	q.flushAppends()
+	q.announceCommit()
 }
 
 // newestMembers is the configuration in the newest snapshot.

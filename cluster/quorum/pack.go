@@ -26,6 +26,8 @@ type proposal struct {
 	commands [][]byte
 	own      *proposalAttempt // nil if another node forwarded the proposal
 	answer   func(Answer)     // responds to the node that forwarded the proposal
+	// amend, if set, may replace commands once the entry's index is known; see ProposeWith.
+	amend func(index uint64)
 
 	sent, cancelled bool // guarded by the queue's mutex
 }
@@ -232,6 +234,9 @@ func (q *Quorum) appendAsOneEntry(items []*proposal) {
 	var commands [][]byte
 	size := 0
 	for _, p := range items {
+		if p.amend != nil {
+			p.amend(q.node.Load().LastIndex() + 1)
+		}
 		runs = append(runs, p.run)
 		commands = append(commands, p.commands...)
 		size += p.bytes()

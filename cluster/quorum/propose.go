@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -58,6 +59,33 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	return errs
 }
 
+// ProposeWith proposes a command on the leader, and a second one in the same entry. The function
+// second makes that from the image before the entry and the index that the entry is expected to get,
+// or returns nil. It must not block. Both commands must be of the first level.
+//
+// It reports whether the second command was applied, and returns the first one's error, as Propose.
+// It does not wait for a leader, and returns *NotLeaderError unless this node is one.
+func (q *Quorum) ProposeWith(ctx context.Context, first metadata.Command,
+	second func(im *metadata.Image, index uint64) metadata.Command,
+) (both bool, err error) {
+	commands := [][]byte{metadata.Encode([]metadata.Command{first}), metadata.Encode([]metadata.Command{metadata.SyncTxns{}})}
+	var made atomic.Bool
+	v := q.proposeAsLeader(ctx, q.Term(), commands, func(index uint64) {
+		if c := second(q.Image(), index); c != nil {
+			commands[1] = metadata.Encode([]metadata.Command{c})
+			made.Store(true)
+		}
+	})
+	switch {
+	case v.retry:
+		leader, _ := q.Leader()
+		return false, &NotLeaderError{leader}
+	case v.err != nil:
+		return false, v.err
+	}
+	return made.Load() && v.errs[1] == nil, v.errs[0]
+}
+
 // SetSupport sets the function that returns the feature level which each member supports. Without
 // it, only the level stored in the metadata limits what may be proposed.
 func (q *Quorum) SetSupport(f func() metadata.Support) { q.support.Store(&f) }
@@ -108,7 +136,7 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 		}
 		var v attemptResult
 		if leader == q.o.LocalID {
-			v = q.proposeAsLeader(ctx, term, commands)
+			v = q.proposeAsLeader(ctx, term, commands, nil)
 		} else {
 			v = q.forwardToLeader(ctx, leader, term, commands)
 		}
@@ -122,9 +150,9 @@ func (q *Quorum) propose(ctx context.Context, commands [][]byte) ([]error, error
 }
 
 // proposeAsLeader makes one attempt to propose commands while this node is the leader.
-func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]byte) attemptResult {
+func (q *Quorum) proposeAsLeader(ctx context.Context, term uint64, commands [][]byte, amend func(index uint64)) attemptResult {
 	a := q.machine.attempts.begin(term, commands, nil)
-	p := &proposal{run: q.headerOf(a), commands: commands, own: a}
+	p := &proposal{run: q.headerOf(a), commands: commands, own: a, amend: amend}
 	if err := q.queue.add(p); err != nil {
 		q.machine.attempts.settle(a, attemptResult{err: err})
 	}

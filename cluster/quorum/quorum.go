@@ -39,8 +39,8 @@ const (
 	// leaderLease is how long a leader stays without answers from a majority. It is the longest that
 	// Raft allows, since it must cover the round trip to a far zone. No read relies on it.
 	leaderLease = heartbeatTimeout
-	// commitTimeout is the delay after which a follower learns of a commit if no further entry is
-	// sent.
+	// commitTimeout is Raft's pause before a request without entries. A follower waits for that only
+	// after a failure; see announce.
 	commitTimeout = 5 * time.Millisecond
 	// KeptEntries is how many entries stay in the log after a snapshot, so that a follower that was
 	// away for a minute needs no snapshot. Fewer stay if they are large; see trimmer.
