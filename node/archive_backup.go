@@ -67,3 +67,13 @@ type gatedQuorum struct {
 func (q gatedQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
 	return q.gate.Pass(ctx, cs, q.Quorum.ProposeEach)
 }
+
+func (q gatedQuorum) ProposeWith(ctx context.Context, first metadata.Command,
+	second func(*metadata.Image, uint64) metadata.Command,
+) (both bool, err error) {
+	errs := q.gate.Pass(ctx, []metadata.Command{first}, func(ctx context.Context, _ []metadata.Command) []error {
+		both, err = q.Quorum.ProposeWith(ctx, first, second)
+		return []error{err}
+	})
+	return both, errs[0]
+}

@@ -311,6 +311,119 @@ func (x *PbMarked) GetSync() PbSyncOutcome {
 	return PbSyncOutcome_SYNC_UNKNOWN
 }
 
+// PbTxnBegin asks the coordinator to add partitions to a transaction, because of a first write.
+type PbTxnBegin struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"` // transactional id
+	ProducerId    int64                  `protobuf:"varint,2,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
+	ProducerEpoch int32                  `protobuf:"varint,3,opt,name=producer_epoch,json=producerEpoch" json:"producer_epoch,omitempty"`
+	Partitions    []*PbMarkPartition     `protobuf:"bytes,4,rep,name=partitions" json:"partitions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnBegin) Reset() {
+	*x = PbTxnBegin{}
+	mi := &file_txn_markers_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnBegin) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnBegin) ProtoMessage() {}
+
+func (x *PbTxnBegin) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnBegin.ProtoReflect.Descriptor instead.
+func (*PbTxnBegin) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PbTxnBegin) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *PbTxnBegin) GetProducerId() int64 {
+	if x != nil {
+		return x.ProducerId
+	}
+	return 0
+}
+
+func (x *PbTxnBegin) GetProducerEpoch() int32 {
+	if x != nil {
+		return x.ProducerEpoch
+	}
+	return 0
+}
+
+func (x *PbTxnBegin) GetPartitions() []*PbMarkPartition {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+type PbTxnBegun struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Index         uint64                 `protobuf:"varint,1,opt,name=index" json:"index,omitempty"` // of the metadata log, at which the partitions had been added; 0: they were not
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnBegun) Reset() {
+	*x = PbTxnBegun{}
+	mi := &file_txn_markers_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnBegun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnBegun) ProtoMessage() {}
+
+func (x *PbTxnBegun) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnBegun.ProtoReflect.Descriptor instead.
+func (*PbTxnBegun) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PbTxnBegun) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
 var File_txn_markers_proto protoreflect.FileDescriptor
 
 const file_txn_markers_proto_rawDesc = "" +
@@ -335,7 +448,19 @@ const file_txn_markers_proto_rawDesc = "" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\"U\n" +
 	"\bPbMarked\x12\x1a\n" +
 	"\boutcomes\x18\x01 \x03(\x05R\boutcomes\x12-\n" +
-	"\x04sync\x18\x02 \x01(\x0e2\x19.karst.wire.PbSyncOutcomeR\x04sync*W\n" +
+	"\x04sync\x18\x02 \x01(\x0e2\x19.karst.wire.PbSyncOutcomeR\x04sync\"\xa1\x01\n" +
+	"\n" +
+	"PbTxnBegin\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
+	"\vproducer_id\x18\x02 \x01(\x03R\n" +
+	"producerId\x12%\n" +
+	"\x0eproducer_epoch\x18\x03 \x01(\x05R\rproducerEpoch\x12;\n" +
+	"\n" +
+	"partitions\x18\x04 \x03(\v2\x1b.karst.wire.PbMarkPartitionR\n" +
+	"partitions\"\"\n" +
+	"\n" +
+	"PbTxnBegun\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\x04R\x05index*W\n" +
 	"\rPbSyncOutcome\x12\x10\n" +
 	"\fSYNC_UNKNOWN\x10\x00\x12\r\n" +
 	"\tSYNC_DONE\x10\x01\x12\x0e\n" +
@@ -356,24 +481,27 @@ func file_txn_markers_proto_rawDescGZIP() []byte {
 }
 
 var file_txn_markers_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_txn_markers_proto_goTypes = []any{
 	(PbSyncOutcome)(0),      // 0: karst.wire.PbSyncOutcome
 	(*PbMarks)(nil),         // 1: karst.wire.PbMarks
 	(*PbTxnSync)(nil),       // 2: karst.wire.PbTxnSync
 	(*PbMarkPartition)(nil), // 3: karst.wire.PbMarkPartition
 	(*PbMarked)(nil),        // 4: karst.wire.PbMarked
+	(*PbTxnBegin)(nil),      // 5: karst.wire.PbTxnBegin
+	(*PbTxnBegun)(nil),      // 6: karst.wire.PbTxnBegun
 }
 var file_txn_markers_proto_depIdxs = []int32{
 	3, // 0: karst.wire.PbMarks.partitions:type_name -> karst.wire.PbMarkPartition
 	2, // 1: karst.wire.PbMarks.sync:type_name -> karst.wire.PbTxnSync
 	3, // 2: karst.wire.PbTxnSync.partitions:type_name -> karst.wire.PbMarkPartition
 	0, // 3: karst.wire.PbMarked.sync:type_name -> karst.wire.PbSyncOutcome
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3, // 4: karst.wire.PbTxnBegin.partitions:type_name -> karst.wire.PbMarkPartition
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_txn_markers_proto_init() }
@@ -387,7 +515,7 @@ func file_txn_markers_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_txn_markers_proto_rawDesc), len(file_txn_markers_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   4,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -23,8 +23,9 @@ const (
 
 // Txns implements txncoordinator.Peers.
 type Txns struct {
-	Link wire.Caller // for markers
-	Pool *Pool       // for syncs
+	Link   wire.Caller // for markers
+	Pool   *Pool       // for syncs
+	Begins *Pool       // at wire.BeginTxnLevel
 }
 
 // Mark asks a broker to write transaction markers.
@@ -114,6 +115,32 @@ func (s *Server) serveSync(c *protocol.Call, id string, q *wire.PbTxnSync) {
 		a.Sync = wire.PbSyncOutcome_SYNC_RECORDS_LOST
 	}
 	wire.Mark.Reply(c, a)
+}
+
+// Begin asks the coordinator to add partitions to a transaction. The answer names no reason for a
+// refusal: the caller then decides by itself.
+func (c Txns) Begin(ctx context.Context, broker metadata.BrokerID, b txncoordinator.Begins) (uint64, error) {
+	a, err := wire.BeginTxn.Call(ctx, c.Begins, broker, &wire.PbTxnBegin{
+		Id: b.ID, ProducerId: b.Producer.ID, ProducerEpoch: int32(b.Producer.Epoch), Partitions: encodePartitions(b.Partitions),
+	})
+	if err == nil && a.GetIndex() == 0 {
+		err = fmt.Errorf("broker %d has not added the partitions to the transaction", broker)
+	}
+	return a.GetIndex(), err
+}
+
+func (s *Server) serveBegin(c *protocol.Call, q *wire.PbTxnBegin) {
+	partitions, err := decodePartitions(q.GetPartitions())
+	if err != nil {
+		c.Fail(err)
+		return
+	}
+	producer := txn.Producer{ID: q.GetProducerId(), Epoch: int16(q.GetProducerEpoch())}
+	index, err := s.txns.ServeBegin(c.Ctx(), txncoordinator.Begins{ID: q.GetId(), Producer: producer, Partitions: partitions})
+	if err != nil {
+		index = 0
+	}
+	wire.BeginTxn.Reply(c, &wire.PbTxnBegun{Index: index})
 }
 
 func encodePartitions(partitions []metadata.TxnPartition) (out []*wire.PbMarkPartition) {

@@ -49,6 +49,7 @@ func (s *Server) APIs() []protocol.API {
 	busy := private.ChecksumAnswer{Failure: broker.PrivateFailure(private.ErrBusy)}
 	return []protocol.API{
 		wire.Mark.Route(s.serveTxnMarkers),
+		wire.BeginTxn.Route(s.serveBegin),
 		private.Measure.Route(s.serveLag),
 		private.Checksum.Queue(s.Workers, busy, s.serveChecksum),
 	}

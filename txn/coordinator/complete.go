@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/failpoint"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
 )
 
 // Each prepared transaction is completed by a goroutine of its own, so none waits for a partition
@@ -41,6 +42,7 @@ type completion struct {
 	attempts int                     // attempts left before the transaction is parked
 	epochs   int64                   // sumPartitionEpochs(missing) at the last attempt
 	until    time.Time               // when the transaction stops being parked
+	run      *runningCompletion
 }
 
 // sumPartitionEpochs sums up the partition epochs. The sum grows when a leader or an ISR changes.
@@ -97,7 +99,8 @@ func (c *Coordinator) enqueueCompletion(id string) {
 	}
 	if _, known := c.mu.working[id]; !known && len(c.mu.working) < places {
 		delete(c.mu.parked, id)
-		c.mu.working[id] = struct{}{}
+		w.run = &runningCompletion{revision: w.revision, awaited: make(chan struct{}, 1), done: make(chan struct{})}
+		c.mu.working[id] = w.run
 		c.work <- w // never blocks: the capacity is workQueue
 	}
 }
@@ -115,6 +118,7 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 				c.mu.Lock()
 				defer c.mu.Unlock()
 				delete(c.mu.working, w.id)
+				close(w.run.done)
 				if park {
 					w.until = time.Now().Add(parkTime)
 					c.mu.parked[w.id] = w
@@ -131,18 +135,24 @@ func (c *Coordinator) completeAll(ctx context.Context) {
 // deposed coordinator is fenced by a partition's coordinator epoch or by the revision.
 func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 	backoff := tick.Backoff{First: retryPause, Max: maxRetryPause}
+	var passing sync.WaitGroup
+	defer passing.Wait()
 	for n := 0; c.checkIsCoordinator(ctx) == nil; n++ {
 		im := c.o.Quorum.Image()
 		t, ok := im.Txn(w.id)
 		if !ok || t.Revision != w.revision || failpoint.Here(failpoint.BeforeMarkers, w.id) {
 			return false
 		}
+		if n == 0 && txn.IsAheadOfLog(im, t) { // an entry passes while the markers are written
+			passing.Go(func() { _ = c.confirmImageIsCurrent(ctx) }) // without it, the next transaction begins later
+		}
 		var deposed bool
 		if w.missing, deposed = c.sendMarkers(ctx, im, t, w.missing); deposed {
 			return false
 		}
 		if len(w.missing) == 0 {
-			c.proposeCompletion(ctx, t)
+			passing.Wait()
+			c.proposeCompletion(ctx, t, w.run)
 			return false
 		}
 		w.epochs = sumPartitionEpochs(im, w.missing)
@@ -154,19 +164,6 @@ func (c *Coordinator) complete(ctx context.Context, w *completion) (park bool) {
 		}
 	}
 	return false
-}
-
-func (c *Coordinator) proposeCompletion(ctx context.Context, t *metadata.Txn) {
-	if failpoint.Here(failpoint.BeforeComplete, t.ID) {
-		return
-	}
-	_, err := c.propose(ctx, metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: c.wallMillis()})
-	c.reportProposal(err)
-	if err != nil { // the next sweep retries
-		c.o.Logger.Debug("transaction is marked but not completed", "txn", t.ID, "err", err)
-		return
-	}
-	c.metrics.completed.Inc()
 }
 
 // sendMarkers asks the leaders of some partitions to write a transaction's markers, and returns the

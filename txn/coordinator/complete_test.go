@@ -360,7 +360,9 @@ func TestStuckTransactionsHoldUpNoOther(t *testing.T) {
 				}
 				synctest.Wait()
 			}
-			if x := l.txn("healthy"); err != nil || x.State != metadata.TxnCompleteCommit || time.Since(began) > 0 {
+			time.Sleep(nextTxnWait) // no transaction follows the last
+			synctest.Wait()
+			if x := l.txn("healthy"); err != nil || x.State != metadata.TxnCompleteCommit || time.Since(began) > nextTxnWait {
 				t.Errorf("offline %v: %s after %v, %v", offline, x.State, time.Since(began), err)
 			}
 			if got := asked.Load(); got != n+3 {

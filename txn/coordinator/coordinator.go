@@ -38,7 +38,9 @@ var (
 type Quorum interface {
 	Image() *metadata.Image
 	ProposeEach(ctx context.Context, cs []metadata.Command) []error
+	ProposeWith(ctx context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command) (bool, error)
 	Barrier(ctx context.Context) error
+	Leader() (metadata.BrokerID, bool)
 	IsLeader() bool
 	Term() uint64
 }
@@ -48,7 +50,7 @@ type ProducerIDs interface {
 	ProducerID(ctx context.Context) (int64, error)
 }
 
-// Peers asks other brokers to write markers and to sync.
+// Peers asks other brokers to write markers, to sync, and to begin transactions.
 type Peers interface {
 	// Mark asks a broker to write markers. It returns a result for each partition, or an error if
 	// the broker did not answer.
@@ -56,6 +58,8 @@ type Peers interface {
 	// Sync calls Coordinator.Sync on another broker. It returns nil for a broker whose release
 	// lacks that call.
 	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
+	// Begin calls Coordinator.ServeBegin on another broker. It fails if that broker may lack the call.
+	Begin(ctx context.Context, broker metadata.BrokerID, b Begins) (index uint64, err error)
 }
 
 // Options configures a Coordinator.
@@ -95,9 +99,9 @@ type Coordinator struct {
 
 	mu struct {
 		sync.Mutex
-		changed chan struct{}       // closed at the next change of the image
-		applied chan struct{}       // closed when the local partitions have applied the next image
-		working map[string]struct{} // transactional ids whose completion is running
+		changed chan struct{}                 // closed at the next change of the image
+		applied chan struct{}                 // closed when the local partitions have applied the next image
+		working map[string]*runningCompletion // by transactional id
 		parked  map[string]completion
 		calls   map[metadata.BrokerID]chan struct{} // see callLimiterFor
 	}
@@ -132,7 +136,7 @@ func New(o Options) *Coordinator {
 	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o.Registry)}
 	c.marker.init(o, c.metrics)
 	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
-	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]struct{}{}
+	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]*runningCompletion{}
 	return c
 }
 

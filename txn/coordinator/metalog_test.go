@@ -55,6 +55,8 @@ type seat struct {
 		proposals [][]metadata.Command
 		mark      func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
 		sync      func(broker metadata.BrokerID, s Syncs) error
+		// coordinator is the other broker that leads the log, if this one knows it.
+		coordinator *Coordinator
 	}
 }
 
@@ -112,6 +114,37 @@ func (s *seat) ProposeEach(_ context.Context, cs []metadata.Command) []error {
 	return errs
 }
 
+// ProposeWith applies both commands at one index.
+func (s *seat) ProposeWith(_ context.Context, first metadata.Command, second func(*metadata.Image, uint64) metadata.Command,
+) (bool, error) {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	index := s.log.mu.image.Index() + 1
+	cs := []metadata.Command{first}
+	if c := second(s.log.mu.image, index); c != nil {
+		cs = append(cs, c)
+	}
+	s.change(func() { s.mu.proposals = append(s.mu.proposals, cs) })
+	err := s.log.applyLocked(index, first)
+	return len(cs) == 2 && s.log.applyLocked(index, cs[1]) == nil, err
+}
+
+func (s *seat) Leader() (metadata.BrokerID, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.coordinator != nil {
+		return s.mu.coordinator.o.BrokerID, true
+	}
+	return s.id, s.mu.leads
+}
+
+func (s *seat) Begin(ctx context.Context, _ metadata.BrokerID, b Begins) (uint64, error) {
+	s.mu.Lock()
+	coordinator := s.mu.coordinator
+	s.mu.Unlock()
+	return coordinator.ServeBegin(ctx, b)
+}
+
 func (s *seat) ProducerID(context.Context) (int64, error) {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
@@ -164,7 +197,11 @@ func proposed[C metadata.Command](s *seat) []C {
 func (l *metalog) apply(c metadata.Command) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	im, delta, err := l.mu.image.Apply(l.mu.image.Index()+1, c)
+	return l.applyLocked(l.mu.image.Index()+1, c)
+}
+
+func (l *metalog) applyLocked(index uint64, c metadata.Command) error {
+	im, delta, err := l.mu.image.Apply(index, c)
 	l.mu.image = im
 	for _, s := range l.mu.seats {
 		s.late = append(s.late, logkit.Update{Image: im, Delta: delta})

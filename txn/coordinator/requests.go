@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,7 +29,7 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 		return txn.Producer{}, err
 	}
 	q.FreshID = -1
-	return c.decideAndApply(ctx, q.ID, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
+	return c.decideAndApply(ctx, q.ID, time.Now().Add(completionWait), func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		return c.o.Rules.Init(t, q)
 	})
@@ -47,14 +48,23 @@ func (c *Coordinator) Add(ctx context.Context, id string, p txn.Producer, partit
 // Begin adds partitions that this broker leads to a transaction, because of the first write to them (transaction version 2). It
 // works on every broker, whose partitions know the transaction when it returns. Errors as Add, except for ErrNotCoordinator.
 func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, partitions []metadata.TxnPartition) error {
-	if err := c.add(ctx, id, txn.Add{Producer: p, Partitions: partitions, Version: 2}); err != nil {
-		return err
+	q := txn.Add{Producer: p, Partitions: partitions, Version: 2}
+	// A write that has waited for the previous transaction's marker is checked twice. As in Verify,
+	// the caller's guard makes this broker's image good enough for a yes.
+	if cmp.Or(c.verify(id, p, partitions)...) != nil && !c.beginAtCoordinator(ctx, id, q) {
+		if err := c.add(ctx, id, q); err != nil {
+			return err
+		}
 	}
 	return c.awaitApplied(ctx, id)
 }
 
 func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
-	_, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, _ int64) (txn.Decision, error) {
+	until := time.Now().Add(completionWait)
+	if c.addWithCompletion(ctx, id, q, until) {
+		return nil
+	}
+	_, err := c.decideAndApply(ctx, id, until, func(t *metadata.Txn, _ int64) (txn.Decision, error) {
 		q.NowMillis = c.wallMillis()
 		return c.o.Rules.Add(t, q)
 	})
@@ -119,7 +129,8 @@ func (c *Coordinator) End(ctx context.Context, id string, q txn.End) (txn.Produc
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
-	next, err := c.decideAndApply(ctx, id, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
+	until := time.Now().Add(completionWait)
+	next, err := c.decideAndApply(ctx, id, until, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		d, err := c.o.Rules.End(t, q)
 		if prepare, decides := d.Command.(metadata.PrepareTxn); decides && prepare.Commit {
@@ -138,10 +149,10 @@ type decider func(t *metadata.Txn, fresh int64) (txn.Decision, error)
 
 // decideAndApply calls the function decide and proposes its command, again after each conflict,
 // until a command is applied. A result that needs no command is first confirmed on current
-// metadata: on stale metadata, a request about the next transaction may look like a retry.
-func (c *Coordinator) decideAndApply(ctx context.Context, id string, decide decider) (txn.Producer, error) {
+// metadata: on stale metadata, a request about the next transaction may look like a retry. It waits for
+// the completion of a transaction until the given time.
+func (c *Coordinator) decideAndApply(ctx context.Context, id string, until time.Time, decide decider) (txn.Producer, error) {
 	fresh, certain := int64(-1), c.isOnlyBroker()
-	until := time.Now().Add(completionWait)
 	for range maxDecisions {
 		changed := c.nextChange()
 		t, _ := c.o.Quorum.Image().Txn(id)
@@ -195,7 +206,16 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 	if decides {
 		failpoint.At(failpoint.BeforePrepare, prepare.ID)
 	}
-	err = c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0]
+	applied, err = c.outcomeOf(c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0])
+	if applied && decides {
+		c.enqueueCompletion(prepare.ID)
+		failpoint.At(failpoint.AfterPrepare, prepare.ID)
+	}
+	return applied, err
+}
+
+// outcomeOf turns the metadata log's answer to a command into the results of propose.
+func (c *Coordinator) outcomeOf(err error) (applied bool, _ error) {
 	var refused *metadata.PreconditionError
 	switch {
 	case errors.As(err, new(*metadata.TxnConflictError)):
@@ -205,10 +225,6 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 		return false, err
 	case err != nil:
 		return false, unavailable(err)
-	}
-	if decides {
-		c.enqueueCompletion(prepare.ID)
-		failpoint.At(failpoint.AfterPrepare, prepare.ID)
 	}
 	return true, nil
 }
@@ -225,6 +241,7 @@ func unavailable(err error) error {
 // awaitNewRevision waits until the transactional id has a revision other than the given one.
 func (c *Coordinator) awaitNewRevision(ctx context.Context, id string, revision uint64, changed <-chan struct{}, until time.Time) error {
 	c.enqueueCompletion(id)
+	c.hurryCompletion(id)
 	limit := time.NewTimer(time.Until(until))
 	defer limit.Stop()
 	for {
