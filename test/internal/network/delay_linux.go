@@ -3,7 +3,6 @@ package network
 import (
 	"fmt"
 	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,20 +18,24 @@ var taps atomic.Int32
 func Delay(t testing.TB, a, b []int, roundTrip time.Duration) {
 	t.Helper()
 	name := fmt.Sprint("far", taps.Add(1))
-	tap := openTap(t, name)
+	tap, clock := openTap(t, name), newAlarm(t)
 	var running sync.WaitGroup
-	held := make(chan frame, 1<<14)
+	held := make(chan *frame, 1<<14)
 	running.Go(func() { hold(tap, held, roundTrip/2) })
 	running.Go(func() {
 		for f := range held {
-			time.Sleep(time.Until(f.due))
+			if err := clock.sleepUntil(f.due); err != nil {
+				t.Error(err)
+			}
 			_, _ = tap.Write(f.bytes) // it fails once the tap is closed
+			frames.Put(f)
 		}
 	})
 	t.Cleanup(func() {
 		inHub(t, "nft", remove("netdev "+name))
 		must(t, tap.Close())
 		running.Wait()
+		must(t, clock.file.Close())
 	})
 	rules := ""
 	for _, way := range [][2][]int{{a, b}, {b, a}} {
@@ -49,7 +52,10 @@ type frame struct {
 	bytes []byte
 }
 
-func hold(tap *os.File, held chan<- frame, delay time.Duration) {
+// frames keeps the garbage collector from adding to the delay.
+var frames = sync.Pool{New: func() any { return new(frame) }}
+
+func hold(tap *os.File, held chan<- *frame, delay time.Duration) {
 	defer close(held)
 	buffer := make([]byte, 1<<16)
 	for {
@@ -57,17 +63,48 @@ func hold(tap *os.File, held chan<- frame, delay time.Duration) {
 		if err != nil {
 			return
 		}
-		held <- frame{time.Now().Add(delay), slices.Clone(buffer[:n])}
+		f := frames.Get().(*frame)
+		f.due, f.bytes = time.Now().Add(delay), append(f.bytes[:0], buffer[:n]...)
+		held <- f
 	}
 }
 
-func openTap(t testing.TB, name string) *os.File {
-	fd, err := unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+// alarm is a timer of the kernel. Those of an idle Go program are up to a millisecond late, which
+// is the whole way to a near zone.
+type alarm struct {
+	fd   int
+	file *os.File
+}
+
+func newAlarm(t testing.TB) alarm {
+	fd, err := unix.TimerfdCreate(unix.CLOCK_MONOTONIC, unix.TFD_NONBLOCK|unix.TFD_CLOEXEC)
 	must(t, err)
+	return alarm{fd, os.NewFile(uintptr(fd), "alarm")}
+}
+
+func (a alarm) sleepUntil(due time.Time) error {
+	left := time.Until(due)
+	if left <= 0 {
+		return nil
+	}
+	if err := unix.TimerfdSettime(a.fd, 0, &unix.ItimerSpec{Value: unix.NsecToTimespec(int64(left))}, nil); err != nil {
+		return err
+	}
+	var expirations [8]byte
+	_, err := a.file.Read(expirations[:])
+	return err
+}
+
+func openTap(t testing.TB, name string) *os.File {
+	var fd int
+	must(t, within(namespace(0), func() (err error) {
+		fd, err = unix.Open("/dev/net/tun", unix.O_RDWR|unix.O_NONBLOCK|unix.O_CLOEXEC, 0)
+		return err
+	}))
 	request, err := unix.NewIfreq(name)
 	must(t, err)
 	request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
 	must(t, unix.IoctlIfreq(fd, unix.TUNSETIFF, request))
-	inHub(t, "ip", "link", "set", name, "txqueuelen", "20000", "up")
+	inHub(t, "ip", "link", "set", name, "txqueuelen", "20000", "mtu", "65000", "up")
 	return os.NewFile(uintptr(fd), name)
 }

@@ -1,9 +1,10 @@
 // Package network gives each broker of a test a network namespace of its own, so that the test can
-// cut what goes between them. The test itself runs in one more namespace, the hub, whose bridge
-// joins the others. No route leads out of them. That needs root, ip and nft.
+// cut what goes between them. The test, or only its clients, run in one more namespace, the hub,
+// whose bridge joins the others. No route leads out of them. That needs root, ip and nft.
 package network
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -19,6 +20,9 @@ import (
 // hubVariable has the prefix of the namespaces' names once the tests run in the hub.
 const hubVariable = "KARST_TEST_HUB"
 
+// hub is that prefix, from Main or from Open.
+var hub = os.Getenv(hubVariable)
+
 // Hub is the address at which the hosts reach the test's own servers.
 const Hub = "10.89.0.100"
 
@@ -28,22 +32,13 @@ func Main(m *testing.M, hosts int) int {
 	if Joined() || os.Geteuid() != 0 {
 		return proc.Main(m)
 	}
-	hub := fmt.Sprintf("karst%d", os.Getpid())
-	defer func() {
-		made, _ := filepath.Glob("/run/netns/" + hub + "-*") // the pattern is valid
-		for _, path := range made {
-			_ = ip("netns delete " + filepath.Base(path))
-		}
-	}()
+	defer demolish()
 	executable, err := os.Executable()
-	if err == nil {
-		err = build(hub, hosts)
-	}
-	if err != nil {
+	if err := errors.Join(err, build(hosts)); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
-	self := exec.Command("ip", append([]string{"netns", "exec", namespace(hub, 0), executable}, os.Args[1:]...)...)
+	self := exec.Command("ip", append([]string{"netns", "exec", namespace(0), executable}, os.Args[1:]...)...)
 	self.Env = append(os.Environ(), hubVariable+"="+hub)
 	self.Stdout, self.Stderr = os.Stdout, os.Stderr
 	if err := self.Run(); err != nil {
@@ -52,16 +47,27 @@ func Main(m *testing.M, hosts int) int {
 	return 0
 }
 
+// Open makes a hub until the test ends, for a program whose other tests need the machine's own
+// network and mounts. The test stays outside, and its clients connect with Dial from host 0.
+func Open(t testing.TB) {
+	t.Helper()
+	if hub != "" {
+		t.Fatal("there is a hub already")
+	}
+	t.Cleanup(demolish)
+	must(t, build(0))
+}
+
 // Joined reports whether the test runs in a hub.
 func Joined() bool { return os.Getenv(hubVariable) != "" }
 
 // On returns the options of a broker that runs on a host.
 func On(host int) proc.Options {
-	return proc.Options{Namespace: namespace(os.Getenv(hubVariable), host), Host: address(host)}
+	return proc.Options{Namespace: namespace(host), Host: address(host)}
 }
 
 // namespace names the namespace of a host; 0 is the hub.
-func namespace(hub string, i int) string { return hub + "-" + strconv.Itoa(i) }
+func namespace(i int) string { return hub + "-" + strconv.Itoa(i) }
 
 func address(host int) string { return fmt.Sprintf("10.89.%d.%d", host/256, host%256) }
 
@@ -75,31 +81,52 @@ var added atomic.Int32
 // side.
 func Add(t testing.TB) (host int) {
 	t.Helper()
-	hub, host := os.Getenv(hubVariable), 256+int(added.Add(1))
-	must(t, buildHost(hub, host))
+	host = 256 + int(added.Add(1))
+	must(t, buildHost(host))
 	t.Cleanup(func() {
 		Heal(t, host)
-		must(t, ip("link delete "+port(host), "netns delete "+namespace(hub, host)))
+		must(t, ip("-n "+namespace(0)+" link delete "+port(host), "netns delete "+namespace(host)))
 	})
 	return host
 }
 
-func build(hub string, hosts int) error {
-	in := "-n " + namespace(hub, 0)
+// Widen lets a host and the hub send packets of 60,000 bytes; all other hosts need it too. Delay
+// handles each packet on its own, and would otherwise limit the rate.
+func Widen(t testing.TB, host int) {
+	t.Helper()
+	for _, link := range []struct {
+		host int
+		name string
+	}{{host, "eth0"}, {0, port(host)}, {0, "bridge0"}} {
+		must(t, ip("-n "+namespace(link.host)+" link set "+link.name+" mtu 60000"))
+	}
+}
+
+func build(hosts int) error {
+	hub = fmt.Sprintf("karst%d", os.Getpid())
+	in := "-n " + namespace(0)
 	// Without a hardware address of its own, a bridge changes it as ports come and go.
-	err := ip("netns add "+namespace(hub, 0), in+" link set lo up",
+	err := ip("netns add "+namespace(0), in+" link set lo up",
 		in+" link add bridge0 address 02:00:00:00:00:01 up type bridge", in+" addr add "+Hub+"/16 dev bridge0")
 	for i := 1; i <= hosts && err == nil; i++ {
-		err = buildHost(hub, i)
+		err = buildHost(i)
 	}
 	return err
 }
 
-func buildHost(hub string, host int) error {
-	own := namespace(hub, host)
+func demolish() {
+	made, _ := filepath.Glob("/run/netns/" + hub + "-*") // the pattern is valid
+	for _, path := range made {
+		_ = ip("netns delete " + filepath.Base(path))
+	}
+	hub = ""
+}
+
+func buildHost(host int) error {
+	own := namespace(host)
 	return ip("netns add "+own,
 		fmt.Sprintf("-n %s link add %s master bridge0 up type veth peer name eth0 netns %s",
-			namespace(hub, 0), port(host), own),
+			namespace(0), port(host), own),
 		"-n "+own+" link set lo up", "-n "+own+" addr add "+address(host)+"/16 dev eth0", "-n "+own+" link set eth0 up")
 }
 
