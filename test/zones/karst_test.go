@@ -70,9 +70,8 @@ func (k karst) secure(b *proc.Broker, name, host string) {
 	})
 	pem := certstest.File(t, own.KeyPEM+own.CertPEM)
 	b.Listeners = "PLAINTEXT://" + b.Addr + ",SSL://" + host + ":9094"
-	b.AddSettings("ssl.keystore.location="+pem, "karst.cluster.tls.cert="+pem, "karst.cluster.tls.key="+pem,
-		"karst.cluster.tls.ca="+certstest.File(t, authority.CertPEM),
-		"karst.gossip.key.file="+certstest.File(t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
+	b.AddSettings("ssl.keystore.location=" + pem)
+	b.EncryptPeers(pem, certstest.File(t, authority.CertPEM))
 }
 
 func (k karst) kill(id int)                     { k.s.karst.Broker(id).Kill() }

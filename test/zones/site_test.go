@@ -52,7 +52,7 @@ type site struct {
 	program
 	t     *testing.T
 	karst *proc.Cluster // nil for Kafka, which is measured but not judged
-	dir   string
+	dir   string        // in memory, so that only the test makes a disk slow
 	hosts []int
 	names []string
 	disks []disk
@@ -81,9 +81,7 @@ func newSite(t *testing.T, l layout) *site {
 	testkit.Slow(t)
 	testkit.NeedsRoot(t)
 	awaitRoom(t, l.size)
-	s := &site{layout: l, t: t, dir: t.TempDir(), disks: make([]disk, l.size)}
-	must(t, unix.Mount("tmpfs", s.dir, "tmpfs", 0, "size=8g")) // so that only the test makes a disk slow
-	t.Cleanup(func() { must(t, unix.Unmount(s.dir, unix.MNT_DETACH)) })
+	s := &site{layout: l, t: t, dir: proc.DirInMemory(t), disks: make([]disk, l.size)}
 	for i := range l.size {
 		s.hosts = append(s.hosts, network.Add(t))
 		s.names = append(s.names, fmt.Sprintf("k%d-%d.test", i+1, s.hosts[0]))
@@ -257,21 +255,5 @@ func (s *site) replicas(topic string) kadm.PartitionDetails {
 
 // quorum returns the controller and the voters.
 func (s *site) quorum() (controller int, voters []int) {
-	var q kmsg.DescribeQuorumResponseTopicPartition
-	testkit.AwaitCostly(s.t, func() error {
-		resp, err := s.ask(1, &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{
-			Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1),
-		}}})
-		if err != nil {
-			return err
-		}
-		for _, topic := range resp.(*kmsg.DescribeQuorumResponse).Topics {
-			q = topic.Partitions[0]
-		}
-		return testkit.Unless(q.ErrorCode == 0 && q.LeaderID > 0, "there is no controller: %+v", resp)
-	})
-	for _, v := range q.CurrentVoters {
-		voters = append(voters, int(v.ReplicaID))
-	}
-	return int(q.LeaderID), voters
+	return proc.Quorum(s.t, func(req kmsg.Request) (kmsg.Response, error) { return s.ask(1, req) })
 }

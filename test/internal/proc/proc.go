@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 // patience is how long a broker may take to come up or to end. It is far more than it needs: the machine may be busy.
@@ -232,6 +233,13 @@ func (b *Broker) command(args []string) *exec.Cmd {
 // AddSettings adds name=value settings for the next start; the last one of a name counts.
 func (b *Broker) AddSettings(settings ...string) {
 	b.o.Settings = slices.Concat(b.o.Settings, settings)
+}
+
+// EncryptPeers encrypts the cluster port and the gossip from the next start on. One file has the
+// broker's key and certificate, and the other the certificate of the authority.
+func (b *Broker) EncryptPeers(pem, authority string) {
+	b.AddSettings("karst.cluster.tls.cert="+pem, "karst.cluster.tls.key="+pem, "karst.cluster.tls.ca="+authority,
+		"karst.gossip.key.file="+certstest.File(b.t, "MDEyMzQ1Njc4OWFiY2RlZg=="))
 }
 
 // SetFlags replaces the further flags of serve, from the next start on.
