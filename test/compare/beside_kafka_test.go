@@ -23,6 +23,7 @@ import (
 var (
 	benchRounds   = flag.Int("bench-rounds", 5, "rounds of each workload")
 	benchWarm     = flag.Bool("bench-warm", true, "Kafka first runs each workload uncounted")
+	benchKafka    = flag.Bool("kafka", true, "Kafka takes part; without it no page is written")
 	benchEarlier  = flag.String("earlier", "", "the kctl to find regressions against, or none; default: the last release")
 	earlierRounds = flag.Int("earlier-rounds", 99, "in how many of the last rounds it takes part")
 )
@@ -63,27 +64,31 @@ const sideOurs, sideRival, sideEarlier = 0, 1, 2
 
 // comparison is the programs that are measured side by side.
 type comparison struct {
-	kinds []targetKind
-	names [3]string // that of the earlier binary is empty if there is none
+	kinds [3]targetKind // nil if a side does not take part
+	names [3]string
 }
 
 func TestBesideKafkaAndARelease(t *testing.T) {
-	c := comparison{[]targetKind{targetKarst(proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
+	c := comparison{[3]targetKind{targetKarst(proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
+	if !*benchKafka {
+		c.kinds[sideRival], *pagePath = nil, ""
+	}
 	switch *benchEarlier {
 	case "none":
 	case "":
 		version, path := proc.LastRelease(t)
-		c.kinds, c.names[sideEarlier] = append(c.kinds, targetKarst(path)), version
+		c.kinds[sideEarlier], c.names[sideEarlier] = targetKarst(path), version
 	default:
-		c.kinds = append(c.kinds, targetKarst(*benchEarlier))
+		c.kinds[sideEarlier] = targetKarst(*benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")
 	}
 	publish(t, "machine", machineText(t))
-	n := newNetwork(t)
+	n := newPair(t)
 	t.Run("start", c.measureStart)
 	t.Run("fsync", func(t *testing.T) { c.measureFsync(t, n) })
 	t.Run("one", func(t *testing.T) { c.measureParts(t, n, 1, partsOfOne) })
 	t.Run("three", func(t *testing.T) { c.measureParts(t, n, 3, partsOfThree) })
+	t.Run("distance", c.measureZones)
 	if *pagePath != "" {
 		summarize(t)
 	}
@@ -92,38 +97,47 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 var startWorkload = workload{name: "start to the first acknowledged record", gauges: []gauge{startGauge, memoryGauge}}
 
 func (c comparison) measureStart(t *testing.T) {
-	c.inRounds(t, part{block: "start"}, []workload{startWorkload}, func(_ workload, side int) (s sample) {
+	c.conclude(t, "start", c.inRounds(t, *benchRounds, []workload{startWorkload}, func(_ workload, side int) (s sample) {
 		t.Run("", func(t *testing.T) { s = timeStart(t, c.kinds[side]) })
 		return s
-	})
+	}))
+}
+
+// clusters starts a cluster for each side that takes part.
+func (c comparison) clusters(t *testing.T, s site, brokers int) map[int]target {
+	targets := map[int]target{}
+	for side, kind := range c.kinds {
+		if kind != nil {
+			targets[side] = kind.cluster(t, s, brokers)
+		}
+	}
+	return targets
 }
 
 // measureParts starts a cluster of each program, which all the parts use.
-func (c comparison) measureParts(t *testing.T, n *network, brokers int, parts []part) {
-	var targets []target
-	for _, kind := range c.kinds {
-		targets = append(targets, kind.cluster(t, n, brokers))
-	}
+func (c comparison) measureParts(t *testing.T, n *lan, brokers int, parts []part) {
+	targets := c.clusters(t, site{lan: n}, brokers)
 	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
-			all := p.workloads(t)
-			for i := 0; *benchWarm && i < p.warmUps; i++ {
+			all, rounds := p.workloads(t), *benchRounds
+			if p.once {
+				rounds = 1
+			}
+			for i := 0; *benchKafka && *benchWarm && i < p.warmUps; i++ {
 				for _, w := range all {
 					t.Logf("warm-up, %s: %v", w.name, w.run(t, targets[sideRival]))
 				}
 			}
-			c.inRounds(t, p, all, func(w workload, side int) sample { return w.run(t, targets[side]) })
+			c.conclude(t, p.block, c.inRounds(t, rounds, all, func(w workload, side int) sample {
+				return w.run(t, targets[side])
+			}))
 		})
 	}
 }
 
-// inRounds runs each workload on all sides in turn, and writes the part's table. Who follows whom
-// changes by round, because a run finds the memory that the one before has freed.
-func (c comparison) inRounds(t *testing.T, p part, all []workload, run func(w workload, side int) sample) {
-	rounds := *benchRounds
-	if p.once {
-		rounds = 1
-	}
+// inRounds runs each workload on all sides in turn. Who follows whom changes by round, because a
+// run finds the memory that the one before has freed.
+func (c comparison) inRounds(t *testing.T, rounds int, all []workload, run func(w workload, side int) sample) []result {
 	syscall.Sync()
 	samples := make([][3][]sample, len(all))
 	for round := range rounds {
@@ -135,7 +149,7 @@ func (c comparison) inRounds(t *testing.T, p part, all []workload, run func(w wo
 		for i, w := range all {
 			for _, side := range order {
 				var s sample
-				if side != sideEarlier || c.names[side] != "" && rounds-round <= *earlierRounds {
+				if c.kinds[side] != nil && (side != sideEarlier || rounds-round <= *earlierRounds) {
 					began := time.Now()
 					s = run(w, side)
 					t.Logf("%s, %s, in %.1f s: %v", w.name, c.names[side], time.Since(began).Seconds(), s)
@@ -145,7 +159,7 @@ func (c comparison) inRounds(t *testing.T, p part, all []workload, run func(w wo
 		}
 	}
 	if t.Failed() {
-		return
+		t.FailNow()
 	}
 	var results []result
 	for i, w := range all {
@@ -154,7 +168,7 @@ func (c comparison) inRounds(t *testing.T, p part, all []workload, run func(w wo
 			results = append(results, result{w.name, g, of(sideOurs), of(sideRival), of(sideEarlier)})
 		}
 	}
-	c.conclude(t, p.block, rounds, results)
+	return results
 }
 
 func valuesOf(samples []sample, g gauge) (values []float64) {
@@ -168,14 +182,17 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 	return values
 }
 
-// conclude writes a table, and fails the test for each regression. The page describes this build
-// alone, so the figures of the earlier binary are only logged.
-func (c comparison) conclude(t *testing.T, block string, rounds int, results []result) {
-	ours, rival, earlier := c.names[sideOurs], c.names[sideRival], c.names[sideEarlier]
-	publish(t, block, resultsTable(results, ours, rival, "")+"\nRounds: "+thousands(int64(rounds))+".\n")
-	if earlier != "" && *earlierRounds > 0 {
-		t.Logf("%s, beside Karst %s:\n%s", block, earlier, resultsTable(results, ours, rival, earlier))
-	}
+// conclude judges the results, and writes their table.
+func (c comparison) conclude(t *testing.T, block string, results []result) {
+	c.judge(t, results)
+	table := resultsTable(results, c.names[sideOurs], c.names[sideRival], "")
+	publish(t, block, table+"\nRounds: "+thousands(int64(len(results[0].ours)))+".\n")
+}
+
+// judge logs the results with their goals, and fails the test for each regression.
+func (c comparison) judge(t *testing.T, results []result) {
+	earlier := c.names[sideEarlier]
+	t.Logf("results:\n%s", resultsTable(results, c.names[sideOurs], c.names[sideRival], earlier))
 	for _, r := range results {
 		if r.regressed() {
 			t.Errorf("%s: %s is %.4g, and was %.4g with %s", r.workload, r.name, r.ours, r.earlier, earlier)

@@ -60,7 +60,7 @@ func (c target) kcat(ca, format string, args ...any) *exec.Cmd {
 		flags = []string{"-b", c.tlsAddr, "-X", "security.protocol=ssl", "-X", "ssl.ca.location=" + ca}
 	}
 	flags = append(flags, strings.Fields(fmt.Sprintf(format, args...))...)
-	return inside(c.network.clients, exec.Command("kcat", flags...))
+	return inside(c.lan.clients, exec.Command("kcat", flags...))
 }
 
 // kcatProducer has the flags of all producers; kcat reads \t as a tab.

@@ -79,12 +79,16 @@ func replicatedWorkloads(*testing.T) []workload {
 // topics counts the topics of single runs.
 var topics int
 
+func newTopicName() string {
+	topics++
+	return fmt.Sprint("run", topics)
+}
+
 // onNewTopic returns a run that has a topic of its own.
 func onNewTopic(partitions int, run func(*testing.T, target, string) sample, settings ...string,
 ) func(*testing.T, target) sample {
 	return func(t *testing.T, c target) sample {
-		topics++
-		topic := fmt.Sprint("run", topics)
+		topic := newTopicName()
 		c.create(t, topic, partitions, settings...)
 		defer c.remove(t, topic)
 		return run(t, c, topic)
@@ -107,7 +111,7 @@ func (c target) bench(t *testing.T, topic, args string) sample {
 		args += fmt.Sprint(" --broker-cpu ", p)
 	}
 	args = fmt.Sprint("bench ", args, " -o json -b ", c.addr, " ", topic)
-	cmd := inside(c.network.clients, exec.Command(proc.Binary(t), strings.Fields(args)...))
+	cmd := inside(c.lan.clients, exec.Command(proc.Binary(t), strings.Fields(args)...))
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said
 	done := make(chan error, 1)

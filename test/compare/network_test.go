@@ -4,72 +4,101 @@ package compare
 
 import (
 	"context"
-	"errors"
+	"crypto/tls"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
-	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/test/internal/network"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// network is two namespaces joined by a veth pair: one for all brokers, and one for their clients.
-// Both use TCP Reno, the only congestion control that every kernel allows in a namespace. It is
-// also what an earlier Karst chooses for peers on its own machine.
-type network struct {
-	brokers, clients string
-	hosts            int
+// lan is the network namespaces of brokers and their clients. All use TCP Reno, the only congestion
+// control that every kernel allows in a namespace. It is also what an earlier Karst chooses for
+// peers on its own machine.
+type lan struct {
+	clients string // their namespace
+	// host returns a namespace and a new address for the broker with an index in its cluster.
+	host func(t *testing.T, index int) proc.Options
 }
 
-func newNetwork(t *testing.T) *network {
+// newPair returns two namespaces joined by a veth pair: one for all brokers, and one for clients.
+func newPair(t *testing.T) *lan {
 	name := fmt.Sprint("karst-compare-", os.Getpid())
-	n := &network{brokers: name + "-brokers", clients: name + "-clients"}
-	for _, space := range []string{n.brokers, n.clients} {
+	brokers, clients, hosts := name+"-brokers", name+"-clients", 0
+	for _, space := range []string{brokers, clients} {
 		ip(t, "netns add %s", space)
 		t.Cleanup(func() { ip(t, "netns delete %s", space) })
 		ip(t, "-n %s link set lo up", space)
-		output(t, inside(space, exec.Command("sh", "-c", "echo reno >/proc/sys/net/ipv4/tcp_congestion_control")))
+		useReno(t, space)
 	}
-	ip(t, "-n %s link add eth0 up type veth peer name eth0 netns %s", n.brokers, n.clients)
-	ip(t, "-n %s link set eth0 up", n.clients)
-	ip(t, "-n %s addr add 10.77.0.254/24 dev eth0", n.clients)
-	return n
+	ip(t, "-n %s link add eth0 up type veth peer name eth0 netns %s", brokers, clients)
+	ip(t, "-n %s link set eth0 up", clients)
+	ip(t, "-n %s addr add 10.77.0.254/24 dev eth0", clients)
+	return &lan{clients, func(t *testing.T, _ int) proc.Options {
+		hosts++
+		host := fmt.Sprint("10.77.0.", hosts)
+		ip(t, "-n %s addr add %s/24 dev eth0", brokers, host)
+		return proc.Options{Namespace: brokers, Host: host}
+	}}
 }
 
-// host returns a new address for a broker, on which all ports are free.
-func (n *network) host(t *testing.T) string {
-	n.hosts++
-	host := fmt.Sprint("10.77.0.", n.hosts)
-	ip(t, "-n %s addr add %s/24 dev eth0", n.brokers, host)
-	return host
+// zones gives each broker a namespace of its own, and has a broker of each cluster in each zone.
+// The clients are near all of them.
+type zones struct {
+	lan
+	hosts [3][]int
 }
 
-// dialer lets a client in this process connect from the clients' namespace. The thread returns to
-// its own afterwards: its end would kill the programs that launch has started on it.
-func (n *network) dialer() kgo.Opt {
-	return kgo.Dialer(func(ctx context.Context, kind, addr string) (net.Conn, error) {
-		runtime.LockOSThread()
-		defer runtime.UnlockOSThread()
-		own, err := os.Open("/proc/thread-self/ns/net")
-		if err != nil {
-			return nil, err
+func newZones(t *testing.T) *zones {
+	network.Open(t)
+	z := &zones{lan: lan{clients: network.On(0).Namespace}}
+	useReno(t, z.clients)
+	z.host = func(t *testing.T, index int) proc.Options {
+		host := network.Add(t)
+		z.hosts[index] = append(z.hosts[index], host)
+		network.Widen(t, host)
+		useReno(t, network.On(host).Namespace)
+		return network.On(host)
+	}
+	return z
+}
+
+// separate puts a round trip between any two zones, until the test ends.
+func (z *zones) separate(t *testing.T, roundTrip time.Duration) {
+	for i := range z.hosts {
+		network.Delay(t, z.hosts[i], z.hosts[(i+1)%len(z.hosts)], roundTrip)
+	}
+}
+
+// take returns the places of a cluster's brokers.
+func (n *lan) take(t *testing.T, brokers int) (hosts []proc.Options) {
+	for i := range brokers {
+		hosts = append(hosts, n.host(t, i))
+	}
+	return hosts
+}
+
+// dialer lets a client in this process connect from the clients' namespace.
+func (n *lan) dialer(secure bool) kgo.Opt {
+	return kgo.Dialer(func(ctx context.Context, _, addr string) (net.Conn, error) {
+		conn, err := network.Dial(ctx, n.clients, addr)
+		if err != nil || !secure {
+			return conn, err
 		}
-		defer own.Close()
-		clients, err := os.Open("/run/netns/" + n.clients)
-		if err != nil {
-			return nil, err
-		}
-		defer clients.Close()
-		if err := unix.Setns(int(clients.Fd()), unix.CLONE_NEWNET); err != nil {
-			return nil, err
-		}
-		conn, err := new(net.Dialer).DialContext(ctx, kind, addr)
-		return conn, errors.Join(err, unix.Setns(int(own.Fd()), unix.CLONE_NEWNET))
+		host, _, _ := strings.Cut(addr, ":")
+		return tls.Client(conn, &tls.Config{RootCAs: authority.Pool(), ServerName: host}), nil
 	})
+}
+
+func useReno(t *testing.T, space string) {
+	output(t, inside(space, exec.Command("sh", "-c", "echo reno >/proc/sys/net/ipv4/tcp_congestion_control")))
 }
 
 // inside returns the command in a namespace. It keeps the process id that it is started with.

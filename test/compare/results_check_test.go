@@ -124,7 +124,7 @@ func TestPageHasNoBlockWithoutATest(t *testing.T) {
 		return found
 	}
 	tests, _ := filepath.Glob("*_test.go") // the pattern is valid
-	written := names(`\b(?:(?:report|publish)\(t, |block: +)"([\w-]+)"`, tests...)
+	written := names(`\b(?:(?:report|publish|conclude)\(t, |block: +)"([\w-]+)"`, tests...)
 	written = append(written, names(`Table += "([\w-]+)"`, "../zones/page_test.go")...)
 	placed := names(`<!-- compare:([\w-]+) -->`, "../../docs/performance.md")
 	for _, name := range placed {

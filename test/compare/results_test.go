@@ -14,10 +14,11 @@ import (
 
 // gauge is a figure of a workload, and its goal.
 type gauge struct {
-	name, unit string
-	goal       float64 // for the ratio to the rival; 0: none
-	oursAtMost float64 // 0: no such goal
-	within     float64 // at most this much above the rival; 0: no such goal
+	name, unit  string
+	goal        float64 // for the ratio to the rival; 0: none
+	oursAtMost  float64 // 0: no such goal
+	oursAtLeast float64 // 0: no such goal
+	within      float64 // at most this much above the rival; 0: no such goal
 }
 
 // isCost reports whether less of a figure is better. That holds for all but rates.
@@ -63,6 +64,8 @@ func (r result) judge() figure {
 		f.aim(goalText("≥", r.goal, ""), ratio >= r.goal)
 	case r.oursAtMost > 0:
 		f.oursAtMost(r.oursAtMost)
+	case r.oursAtLeast > 0:
+		f.aim(goalText("≥", r.oursAtLeast, r.unit), f.ours >= r.oursAtLeast)
 	case r.within > 0:
 		f.aim(goalText("≤", r.within, r.unit+" more"), f.ours <= median(r.rival)+r.within)
 	}

@@ -128,24 +128,20 @@ func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sam
 
 // measureFsync compares the two values of karst.durability, each on a broker of its own. The
 // earlier binary has fsync.
-func (c comparison) measureFsync(t *testing.T, n *network) {
+func (c comparison) measureFsync(t *testing.T, n *lan) {
 	c.names[sideOurs], c.names[sideRival] = "`fsync`", "`cache`"
-	var targets []target
-	for side, kind := range c.kinds {
-		durability := "fsync"
-		if side == sideRival {
-			kind, durability = c.kinds[sideOurs], "cache"
-		}
-		targets = append(targets, kind.cluster(t, n, 1))
-		targets[side].create(t, slowTopic, *slowPartitions, "karst.durability="+durability)
+	c.kinds[sideRival] = c.kinds[sideOurs]
+	targets := c.clusters(t, site{lan: n}, 1)
+	for side, on := range targets {
+		on.create(t, slowTopic, *slowPartitions, "karst.durability="+[]string{"fsync", "cache", "fsync"}[side])
 	}
 	w := workload{
 		name:   fmt.Sprintf("%s single records/s over %s partitions", thousands(slowRate), thousands(int64(*slowPartitions))),
 		gauges: []gauge{{name: "acknowledgement p99", unit: "ms", within: 5}, {name: "CPU", unit: "cores", goal: 2}},
 	}
-	c.inRounds(t, part{block: "fsync"}, []workload{w}, func(_ workload, side int) sample {
+	c.conclude(t, "fsync", c.inRounds(t, *benchRounds, []workload{w}, func(_ workload, side int) sample {
 		return timeAcknowledgements(t, targets[side])
-	})
+	}))
 }
 
 // timeAcknowledgements has franz-go write records of 400 bytes to each partition in turn, without

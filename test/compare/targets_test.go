@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/security/certs/certstest"
@@ -25,16 +27,34 @@ import (
 // target is a running cluster that workloads are aimed at.
 type target struct {
 	addr, tlsAddr string
-	network       *network // nil: loopback
+	site          // without a lan: loopback
 	processes     []process
 	dirs          []string
+	replicas      []int32 // of every new partition; nil: the cluster chooses
+}
+
+// site says where and how a cluster runs.
+type site struct {
+	lan      *lan
+	zones    bool // each broker has a rack of its own, and a write needs two replicas
+	tls      bool // between the brokers, and for the clients in this process
+	inMemory bool
+}
+
+func (s site) dir(t *testing.T) string {
+	if s.inMemory {
+		return proc.DirInMemory(t)
+	}
+	return t.TempDir()
 }
 
 // targetKind starts clusters of one program.
 type targetKind interface {
-	cluster(t *testing.T, n *network, brokers int) target
+	cluster(t *testing.T, s site, brokers int) target
 	// empty prepares one broker without data on loopback, which launch starts.
 	empty(t *testing.T) (addr string, launch func() process)
+	// syncSetting makes a topic sync its records before it acknowledges them.
+	syncSetting() string
 }
 
 // targetSettings are all that both programs do not run with as shipped: deleted topics leave the
@@ -44,28 +64,38 @@ var targetSettings = []string{"log.segment.delete.delay.ms=50", "log.cleaner.bac
 // authority has issued the certificates of all brokers.
 var authority = certstest.NewCA("compare")
 
-// listeners makes the broker on that host the one that clients ask first. It returns its listeners
-// and the settings of its TLS.
-func (c *target) listeners(t *testing.T, host string) (string, []string) {
+// admit makes the broker on that host the one that clients ask first. It returns its listeners, the
+// file with its key and certificate, and the settings that both programs take.
+func (c *target) admit(t *testing.T, host string) (listeners, pem string, settings []string) {
 	own := authority.Issue(host, func(c *x509.Certificate) { c.IPAddresses = []net.IP{net.ParseIP(host)} })
+	pem = certstest.File(t, own.KeyPEM+own.CertPEM)
 	c.addr, c.tlsAddr = host+":9092", host+":9094"
-	return "PLAINTEXT://" + c.addr + ",SSL://" + c.tlsAddr,
-		[]string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + certstest.File(t, own.KeyPEM+own.CertPEM)}
+	settings = append([]string{"ssl.keystore.type=PEM", "ssl.keystore.location=" + pem}, targetSettings...)
+	if c.zones {
+		settings = append(settings, "broker.rack="+host, "min.insync.replicas=2")
+	}
+	return "PLAINTEXT://" + c.addr + ",SSL://" + c.tlsAddr, pem, settings
 }
 
 // targetKarst is the path of a kctl.
 type targetKarst string
 
-func (binary targetKarst) cluster(t *testing.T, n *network, brokers int) target {
-	c, listeners := target{network: n}, make([]string, brokers)
+func (targetKarst) syncSetting() string { return "karst.durability=fsync" }
+
+func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
+	c, hosts := target{site: s}, s.lan.take(t, brokers)
 	started := proc.NewClusterOf(t, brokers, func(id int) proc.Options {
-		o := proc.Options{Binary: string(binary), Namespace: n.brokers, Host: n.host(t)}
-		listeners[id-1], o.Settings = c.listeners(t, o.Host)
-		o.Settings = append(o.Settings, targetSettings...)
+		o := hosts[id-1]
+		o.Binary, o.Data = string(binary), filepath.Join(s.dir(t), "data")
 		return o
 	})
 	for i, b := range started.Brokers {
-		b.Listeners = listeners[i]
+		listeners, pem, settings := c.admit(t, hosts[i].Host)
+		b.Listeners = listeners
+		b.AddSettings(settings...)
+		if s.tls {
+			b.EncryptPeers(pem, certstest.File(t, authority.CertPEM))
+		}
 	}
 	started.Start()
 	for _, b := range started.Brokers {
@@ -101,24 +131,45 @@ log.initial.task.delay.ms=1000
 %[6]s
 `
 
-func (targetKafka) cluster(t *testing.T, n *network, brokers int) target {
-	c := target{network: n}
-	var hosts, voters, configs []string
-	for i := range brokers {
-		hosts = append(hosts, n.host(t))
-		voters = append(voters, fmt.Sprint(i+1, "@", hosts[i], ":9093"))
+// kafkaInZones replicates the state of transactions, and lets the kernel size the buffers of
+// sockets as it does for Karst. With Kafka's own sizes, a follower gets 64 KiB in a round trip.
+const kafkaInZones = `transaction.state.log.replication.factor=3
+transaction.state.log.min.isr=2
+transaction.state.log.num.partitions=9
+socket.send.buffer.bytes=-1
+socket.receive.buffer.bytes=-1
+replica.socket.receive.buffer.bytes=-1`
+
+const kafkaPeersWithTLS = `listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:SSL
+inter.broker.listener.name=SSL
+ssl.truststore.type=PEM
+ssl.truststore.location=`
+
+func (targetKafka) syncSetting() string { return "flush.messages=1" }
+
+func (targetKafka) cluster(t *testing.T, s site, brokers int) target {
+	c, hosts := target{site: s}, s.lan.take(t, brokers)
+	var voters, configs []string
+	for i, h := range hosts {
+		voters = append(voters, fmt.Sprint(i+1, "@", h.Host, ":9093"))
 	}
-	for i, host := range hosts {
-		listeners, tls := c.listeners(t, host)
-		c.dirs = append(c.dirs, t.TempDir())
-		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, host+":9093",
-			strings.Join(voters, ","), strings.Join(append(tls, targetSettings...), "\n")))
+	for i, h := range hosts {
+		listeners, _, settings := c.admit(t, h.Host) // of two lines with one name, the last counts
+		if s.zones {
+			settings = append(settings, kafkaInZones)
+		}
+		if s.tls {
+			settings = append(settings, kafkaPeersWithTLS+certstest.File(t, authority.CertPEM))
+		}
+		c.dirs = append(c.dirs, s.dir(t))
+		configs = append(configs, writeFile(t, targetKafkaProperties, i+1, c.dirs[i], listeners, h.Host+":9093",
+			strings.Join(voters, ","), strings.Join(settings, "\n")))
 		jvm.FormatKafka(t, configs[i])
 	}
-	for _, config := range configs {
-		c.processes = append(c.processes, launch(t, inside(n.brokers, jvm.Kafka(t, config))))
+	for i, config := range configs {
+		c.processes = append(c.processes, launch(t, inside(hosts[i].Namespace, jvm.Kafka(t, config))))
 	}
-	awaitKafka(t, c.addr, brokers, n.dialer())
+	awaitKafka(t, c.addr, brokers, s.lan.dialer(false))
 	return c
 }
 
@@ -144,8 +195,11 @@ func timeStart(t *testing.T, kind targetKind) sample {
 }
 
 func (c target) connect(t *testing.T, opts ...kgo.Opt) *kgo.Client {
-	if c.network != nil {
-		opts = append(opts, c.network.dialer())
+	if c.lan != nil {
+		opts = append(opts, c.lan.dialer(c.tls))
+	}
+	if c.tls {
+		return connect(t, c.tlsAddr, opts...)
 	}
 	return connect(t, c.addr, opts...)
 }
@@ -156,13 +210,12 @@ func (c target) create(t *testing.T, topic string, partitions int, settings ...s
 		kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1), kgo.RecordDeliveryTimeout(2*time.Minute),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
 	defer client.Close()
-	configs := map[string]*string{}
-	for _, s := range settings {
-		name, value, _ := strings.Cut(s, "=")
-		configs[name] = &value
-	}
+	req := c.creation(topic, int32(partitions), settings)
 	await(t, "a topic is created", func() bool { // Kafka listens before it has registered
-		_, err := kadm.NewClient(client).CreateTopic(t.Context(), int32(partitions), int16(len(c.dirs)), configs, topic)
+		resp, err := req.RequestWith(t.Context(), client)
+		if err == nil {
+			err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
+		}
 		if err != nil {
 			t.Log(err)
 		}
@@ -173,6 +226,22 @@ func (c target) create(t *testing.T, topic string, partitions int, settings ...s
 		records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: []byte("first"), Value: []byte("first")})
 	}
 	must(t, client.ProduceSync(t.Context(), records...).FirstErr())
+}
+
+func (c target) creation(topic string, partitions int32, settings []string) *kmsg.CreateTopicsRequest {
+	wanted := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: partitions, ReplicationFactor: int16(len(c.dirs))}
+	if c.replicas != nil {
+		wanted.NumPartitions, wanted.ReplicationFactor = -1, -1
+		for p := range partitions {
+			wanted.ReplicaAssignment = append(wanted.ReplicaAssignment,
+				kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: p, Replicas: c.replicas})
+		}
+	}
+	for _, s := range settings {
+		name, value, _ := strings.Cut(s, "=")
+		wanted.Configs = append(wanted.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
+	}
+	return &kmsg.CreateTopicsRequest{TimeoutMillis: 15_000, Topics: []kmsg.CreateTopicsRequestTopic{wanted}}
 }
 
 // remove returns when the topic's files are gone.
