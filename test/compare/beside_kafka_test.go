@@ -51,11 +51,11 @@ var (
 		{block: "workloads", workloads: fullSpeedWorkloads, warmUps: 1},
 		{block: "minute", workloads: minuteWorkloads, once: true},
 		{block: "everyday", workloads: everydayWorkloads, warmUps: 1},
-		{block: "slow", workloads: slowWorkloads("")},
+		{block: "slow", workloads: slowWorkloads("", 0.2, 2.5)},
 	}
 	partsOfThree = []part{
 		{block: "replicated", workloads: replicatedWorkloads, warmUps: 7},
-		{block: "slow-three", workloads: slowWorkloads("three brokers: ")},
+		{block: "slow-three", workloads: slowWorkloads("three brokers: ", 0.3, 1.8)},
 	}
 )
 

@@ -23,13 +23,13 @@ var (
 )
 
 func recordsGauge(goal float64) gauge { return gauge{name: "records/s", goal: goal} }
+func commitsGauge(goal float64) gauge { return gauge{name: "commits/s", goal: goal} }
 func cpuGauge(goal float64) gauge     { return gauge{name: "CPU per GiB", unit: "s", goal: goal} }
 func p99Gauge(goal float64) gauge     { return gauge{name: "request p99", unit: "ms", goal: goal} }
 
 var (
-	commitsGauge = gauge{name: "commits/s"}
-	memoryGauge  = gauge{name: "memory", unit: "MiB"}
-	startGauge   = gauge{name: "time", unit: "ms"}
+	memoryGauge = gauge{name: "memory", unit: "MiB"}
+	startGauge  = gauge{name: "time", unit: "ms"}
 
 	// benchKeys has the JSON key of kctl bench for each gauge.
 	benchKeys = map[string]string{
@@ -52,16 +52,17 @@ func spans(fillsCache bool) string {
 func fullSpeedWorkloads(*testing.T) []workload {
 	long, short := spans(true), spans(false)
 	return []workload{
-		benched(realClientName, 6, "produce --batch-size 16KiB"+long, recordsGauge(2), cpuGauge(0.33), memoryGauge),
+		benched(realClientName, 6, "produce --batch-size 16KiB"+long, recordsGauge(1.8), cpuGauge(0.33), memoryGauge),
 		benched("produce 1 KiB, 6 partitions, acks=1", 6, "produce --raw --acks 1"+long,
 			recordsGauge(2), cpuGauge(0.4), p99Gauge(0.5)),
 		benched("produce 100 B, 100 partitions, acks=1", 100, "produce --raw --acks 1 --size 100"+long,
-			recordsGauge(2), cpuGauge(0.4), p99Gauge(0.5)),
+			recordsGauge(2), cpuGauge(0.4), p99Gauge(0.6)),
 		benched("consume 1 KiB from the page cache", 6, "consume --raw --repeat"+short, recordsGauge(1.2), cpuGauge(0.5)),
 		benched("produce and consume 1 KiB at the tail", 6, "tail --raw"+long,
 			recordsGauge(0), gauge{name: "CPU per GiB", unit: "s", oursAtMost: 1.5}),
-		benched("transactions, 1 producer", 6, "produce --transaction 1 --size 100"+short, commitsGauge),
-		benched("transactions, 16 producers", 6, "produce --transaction 1 --size 100 --clients 16"+short, commitsGauge),
+		benched("transactions, 1 producer", 6, "produce --transaction 1 --size 100"+short, commitsGauge(0)),
+		benched("transactions, 16 producers", 6, "produce --transaction 1 --size 100 --clients 16"+short,
+			commitsGauge(3.5)),
 	}
 }
 

@@ -34,7 +34,7 @@ func slowName() string {
 
 // slowWorkloads measures all rounds of a program in one run. Both programs put off most of their
 // writes for half a minute, so a short run would leave those to the next program's round.
-func slowWorkloads(prefix string) func(*testing.T) []workload {
+func slowWorkloads(prefix string, cpuGoal, bytesGoal float64) func(*testing.T) []workload {
 	return func(t *testing.T) []workload {
 		requireWriteBack(t)
 		lines, rounds := clickEvents(100_000), map[string][]sample{}
@@ -50,9 +50,9 @@ func slowWorkloads(prefix string) func(*testing.T) []workload {
 			return s
 		}
 		return []workload{{prefix + slowName(), []gauge{
-			{name: "CPU", unit: "cores", goal: 0.2},
+			{name: "CPU", unit: "cores", goal: cpuGoal},
 			{name: "writes to the disk", unit: "a second", goal: 1.5},
-			{name: "bytes to the disk", unit: "MB/s", goal: 2.5},
+			{name: "bytes to the disk", unit: "MB/s", goal: bytesGoal},
 		}, nextRound}}
 	}
 }
