@@ -108,10 +108,20 @@ func (c comparison) clusters(t *testing.T, s site, brokers int) map[int]target {
 	targets := map[int]target{}
 	for side, kind := range c.kinds {
 		if kind != nil {
-			targets[side] = kind.cluster(t, s, brokers)
+			on := kind.cluster(t, s, brokers)
+			on.rounds = roundsOf(side, *benchRounds)
+			targets[side] = on
 		}
 	}
 	return targets
+}
+
+// roundsOf returns in how many of the last rounds a side takes part.
+func roundsOf(side, rounds int) int {
+	if side == sideEarlier {
+		return min(rounds, *earlierRounds)
+	}
+	return rounds
 }
 
 // measureParts starts a cluster of each program, which all the parts use.
@@ -119,9 +129,9 @@ func (c comparison) measureParts(t *testing.T, n *lan, brokers int, parts []part
 	targets := c.clusters(t, site{lan: n}, brokers)
 	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
-			all, rounds := p.workloads(t), *benchRounds
-			if p.once {
-				rounds = 1
+			c, all, rounds := c, p.workloads(t), *benchRounds
+			if p.once { // one round cannot show a regression
+				rounds, c.kinds[sideEarlier], c.names[sideEarlier] = 1, nil, ""
 			}
 			for i := 0; *benchKafka && *benchWarm && i < p.warmUps; i++ {
 				for _, w := range all {
@@ -149,7 +159,7 @@ func (c comparison) inRounds(t *testing.T, rounds int, all []workload, run func(
 		for i, w := range all {
 			for _, side := range order {
 				var s sample
-				if c.kinds[side] != nil && (side != sideEarlier || rounds-round <= *earlierRounds) {
+				if c.kinds[side] != nil && rounds-round <= roundsOf(side, rounds) {
 					began := time.Now()
 					s = run(w, side)
 					t.Logf("%s, %s, in %.1f s: %v", w.name, c.names[side], time.Since(began).Seconds(), s)

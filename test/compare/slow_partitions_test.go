@@ -108,7 +108,7 @@ func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sam
 	sendUntil(func(after time.Duration) bool { return allHaveRead(slowRate) || after > time.Minute })
 
 	sentBefore := sent
-	for range 1 + *benchRounds {
+	for range 1 + c.rounds {
 		began, cpuBefore := time.Now(), c.cpuSeconds(t)
 		writesBefore, bytesBefore := diskWrites(t)
 		sendUntil(func(after time.Duration) bool { return after >= *slowTime })

@@ -30,6 +30,7 @@ type target struct {
 	site          // without a lan: loopback
 	processes     []process
 	dirs          []string
+	rounds        int     // in which it takes part
 	replicas      []int32 // of every new partition; nil: the cluster chooses
 }
 
