@@ -33,9 +33,12 @@ const kafkaColumn = "Kafka, 3 brokers"
 // cell is the place of a figure. The page has the rows and columns, and each cell has both sides.
 type cell struct{ table, row, column, side string }
 
+// missedMark follows a figure in the log, but not on the page.
+const missedMark = " (missed)"
+
 func marked(figure string, missed bool) string {
 	if missed {
-		return figure + " **missed**"
+		return figure + missedMark
 	}
 	return figure
 }
@@ -59,7 +62,7 @@ func publish(t *testing.T, at cell, figure string) {
 	}
 	text := &lines[row][slices.Index(lines[0], at.column)]
 	sides := strings.Split(cmp.Or(*text, "– / –"), " / ")
-	sides[slices.Index(bothSides, at.side)] = figure
+	sides[slices.Index(bothSides, at.side)] = strings.TrimSuffix(figure, missedMark)
 	*text = strings.Join(sides, " / ")
 	must(t, perfpage.Rewrite(*pagePath, at.table, perfpage.Markdown(lines)))
 }
