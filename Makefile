@@ -153,6 +153,7 @@ zones: $(if $(KCTL),,build) ## faults in three zones; RUN=Karst/nine/mtu picks c
 
 zonespage: ## `make zones`, also with Kafka and client libraries, into docs/performance.md
 	@scripts/zones.sh $(MAKE) zones FLAGS='-page $(CURDIR)/docs/performance.md $(FLAGS)'
+	@go test -count=1 -run READMEFollows ./test/compare -page $(CURDIR)/docs/performance.md
 
 ROUNDS ?= 3
 CHAOS ?= 40s

@@ -1,8 +1,8 @@
 #!/bin/bash
-# Runs the measurements of docs/performance.md. Installs Java, kcat, and Kafka's jars from Maven Central.
+# Runs the measurements of test/compare. Installs Java, kcat, and Kafka's jars from Maven Central.
 #   scripts/compare.sh [flags of go test and of test/compare]
 #   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
-#   -page FILE     writes the figures into that page, and the README above it; else they are logged
+#   -page FILE     also writes the tables beside Kafka into that page, its chart and the README
 #   BUILD=dir      where the jars are kept (default build/compare)
 #   TMPDIR=dir     where the brokers' data is; the writes of its block device are counted
 set -eu
@@ -12,8 +12,9 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 . scripts/tools.sh
 need kcat kcat
 need ip iproute2
+need nft nftables
 export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
 need_jars "$KAFKA_JARS" kafka/pom.xml
 need_jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
-go test -tags compare -count=1 -timeout 120m -v ./test/compare "$@"
+go test -tags compare -count=1 -timeout 150m -v ./test/compare "$@"

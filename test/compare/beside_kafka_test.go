@@ -82,16 +82,16 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 		c.kinds[sideEarlier] = targetKarst(*benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")
 	}
-	publish(t, "machine", machineText(t))
+	machine := machineText(t)
+	t.Logf("machine:\n%s", machine)
+	publish(t, "machine", machine)
 	n := newPair(t)
 	t.Run("start", c.measureStart)
 	t.Run("fsync", func(t *testing.T) { c.measureFsync(t, n) })
 	t.Run("one", func(t *testing.T) { c.measureParts(t, n, 1, partsOfOne) })
 	t.Run("three", func(t *testing.T) { c.measureParts(t, n, 3, partsOfThree) })
 	t.Run("distance", c.measureZones)
-	if *pagePath != "" {
-		summarize(t)
-	}
+	summarize(t)
 }
 
 var startWorkload = workload{name: "start to the first acknowledged record", gauges: []gauge{startGauge, memoryGauge}}
@@ -195,34 +195,19 @@ func valuesOf(samples []sample, g gauge) (values []float64) {
 // conclude judges the results, and writes their table.
 func (c comparison) conclude(t *testing.T, block string, results []result) {
 	c.judge(t, results)
-	table := resultsTable(results, c.names[sideOurs], c.names[sideRival], "")
+	table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
 	publish(t, block, table+"\nRounds: "+thousands(int64(len(results[0].ours)))+".\n")
 }
 
 // judge logs the results with their goals, and fails the test for each regression.
 func (c comparison) judge(t *testing.T, results []result) {
 	earlier := c.names[sideEarlier]
-	t.Logf("results:\n%s", resultsTable(results, c.names[sideOurs], c.names[sideRival], earlier))
+	t.Logf("results:\n%s", perfpage.Markdown(judgedTable(results, c.names[sideOurs], c.names[sideRival], earlier)))
 	for _, r := range results {
 		if r.regressed() {
 			t.Errorf("%s: %s is %.4g, and was %.4g with %s", r.workload, r.name, r.ours, r.earlier, earlier)
 		}
 	}
-}
-
-// summarize writes the chart and the README's table from the tables that the page now has.
-func summarize(t *testing.T) {
-	text, err := os.ReadFile(*pagePath)
-	must(t, err)
-	page, docs := string(text), filepath.Dir(*pagePath)
-	charted := slices.DeleteFunc(rowsOf(page, "slow", "everyday", "workloads"), func(r row) bool {
-		return isCost(r.figure) && !strings.HasPrefix(r.figure, "CPU")
-	})
-	must(t, os.WriteFile(filepath.Join(docs, "performance.svg"), []byte(chart(charted)), 0o644))
-	all := rowsOf(page, "slow", "slow-three", "everyday", "workloads", "minute", "replicated", "start")
-	must(t, perfpage.Rewrite(filepath.Join(docs, "..", "README.md"), "headline", headline(all,
-		pick{"**typical:** ", slowName(), "CPU"}, pick{"", produceLZ4Name, "CPU"},
-		pick{"", startWorkload.name, startGauge.name}, pick{"", startWorkload.name, memoryGauge.name})))
 }
 
 func machineText(t *testing.T) string {

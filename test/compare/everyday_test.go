@@ -18,9 +18,6 @@ import (
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-// produceLZ4Name names a workload that the README shows.
-const produceLZ4Name = "produce JSON with lz4"
-
 var everydayEvents = flag.Int("events", 500_000, "records of a run of an everyday workload, from 20,000 on")
 
 // clickEvents returns n lines for kcat. Each has one of n/5 keys, a tab and some 400 B of JSON.
@@ -84,7 +81,7 @@ func everydayWorkloads(t *testing.T) []workload {
 	segments := fmt.Sprint("segment.bytes=", max(1<<20, 64*len(lines)))
 	return []workload{
 		{"produce JSON, not compressed", cpu(0.3), e.produce("none", "")},
-		{produceLZ4Name, cpu(0.3), e.produce("lz4", "")},
+		{"produce JSON with lz4", cpu(0.3), e.produce("lz4", "")},
 		{"produce JSON with snappy", cpu(0.3), e.produce("snappy", "")},
 		{"produce JSON with zstd", cpu(0.4), e.produce("zstd", "")},
 		{"produce JSON with gzip", cpu(0.6), e.produce("gzip", "")},

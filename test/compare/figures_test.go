@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"flag"
 	"fmt"
 	"math"
 	"slices"
@@ -12,17 +11,14 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
-
-// figures is one table of the performance page.
+// figures is a table for the log.
 type figures struct {
 	rival string // heads the column of what beside is given
 	rows  []*figure
 }
 
-// report returns the table between the page's markers "<!-- compare:NAME -->" and
-// "<!-- /compare -->". It is written when the test ends. A missed goal is marked there, and fails
-// no test. Its methods are for one goroutine.
+// report returns a table that is logged when the test ends. A missed goal is marked there, and
+// fails no test. Its methods are for one goroutine.
 func report(t testing.TB, name string) *figures {
 	f := &figures{rival: "Kafka"}
 	t.Cleanup(func() {
@@ -33,7 +29,7 @@ func report(t testing.TB, name string) *figures {
 		if t.Failed() {
 			text += "\nThis measurement ended with an error.\n"
 		}
-		publish(t, name, text)
+		t.Logf("%s:\n%s", name, text)
 	})
 	return f
 }
@@ -153,14 +149,4 @@ func thousands(n int64) string {
 		text = text[:i] + "," + text[i:]
 	}
 	return text
-}
-
-// publish logs a block, and with -page writes it.
-func publish(t testing.TB, name, text string) {
-	t.Logf("%s:\n%s", name, text)
-	if *pagePath != "" {
-		if err := perfpage.Rewrite(*pagePath, name, text); err != nil {
-			t.Error(err)
-		}
-	}
 }

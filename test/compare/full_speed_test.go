@@ -38,8 +38,6 @@ var (
 	}
 )
 
-const realClientName = "produce 1 KiB with franz-go, acks=all"
-
 // spans returns the flags of kctl bench for a run. One that fills no cache needs little lead-in.
 func spans(fillsCache bool) string {
 	leadIn := *benchLeadIn
@@ -52,7 +50,8 @@ func spans(fillsCache bool) string {
 func fullSpeedWorkloads(*testing.T) []workload {
 	long, short := spans(true), spans(false)
 	return []workload{
-		benched(realClientName, 6, "produce --batch-size 16KiB"+long, recordsGauge(1.8), cpuGauge(0.33), memoryGauge),
+		benched("produce 1 KiB with franz-go, acks=all", 6, "produce --batch-size 16KiB"+long,
+			recordsGauge(1.8), cpuGauge(0.33), memoryGauge),
 		benched("produce 1 KiB, 6 partitions, acks=1", 6, "produce --raw --acks 1"+long,
 			recordsGauge(2), cpuGauge(0.4), p99Gauge(0.5)),
 		benched("produce 100 B, 100 partitions, acks=1", 100, "produce --raw --acks 1 --size 100"+long,

@@ -3,7 +3,6 @@ package compare
 import (
 	"encoding/xml"
 	"math"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -23,26 +22,28 @@ func someResults() []result {
 	}
 }
 
-// rowsIn returns the results as they are read from a page.
-func rowsIn(results []result) []row {
-	return rowsOf(perfpage.Start("a")+resultsTable(results, "Karst", "Kafka", "old")+perfpage.End, "a", "absent")
+// block returns the results as a page has them.
+func block(name string, results ...result) string {
+	return perfpage.Start(name) + perfpage.Markdown(resultsTable(results, "Karst", "Kafka")) + perfpage.End
 }
 
 func TestTableTakesRatiosWithinRounds(t *testing.T) {
 	slow := result{"sync", gauge{name: "p99", unit: "ms", within: 5}, []float64{8}, []float64{2}, nil}
-	table := resultsTable(append(someResults(), slow), "Karst", "Kafka", "old")
+	bulk := result{"bulk", gauge{name: "MB/s", oursAtLeast: 55}, []float64{20}, []float64{2}, nil}
+	table := perfpage.Markdown(judgedTable(append(someResults(), slow, bulk), "Karst", "Kafka", "old"))
 	for _, want := range []string{
 		"| write | records/s | 40.0 | 10.0 | **3.00** | 1.00–4.00 | ≥ 2 | 20.0 |\n",
 		"| | CPU | 1.00 s | 2.00 s | **0.50** | 0.50–0.50 | ≤ 0.4: **missed** | NaN s |\n",
 		"| 2.00: **regression** |\n",
 		"| ≥ 1: **missed** |",
 		"| ≤ 5 ms more: **missed** |",
+		"| ≥ 55 MB/s: **missed** |",
 	} {
 		if !strings.Contains(table, want) {
 			t.Errorf("%q is not in\n%s", want, table)
 		}
 	}
-	if table := resultsTable(someResults(), "Karst", "Kafka", ""); strings.Contains(table, "20.0") {
+	if table := perfpage.Markdown(judgedTable(someResults(), "Karst", "Kafka", "")); strings.Contains(table, "20.0") {
 		t.Errorf("a column for no earlier binary:\n%s", table)
 	}
 }
@@ -69,14 +70,44 @@ func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
 	}
 }
 
-func TestHeadlineNamesTheWorstOfAllFigures(t *testing.T) {
-	disk := result{"read <hot>", gauge{name: "disk writes"}, []float64{3000}, []float64{2}, nil}
-	results := slices.Insert(someResults(), 3, disk)
-	got := headline(rowsIn(results), pick{"**typical:** ", "write", "CPU"}, pick{"", "unmeasured", "CPU"})
-	want := "| **typical:** write | CPU | 1.00 s | 2.00 s | 0.50 |\n" +
-		"| **worst:** read <hot> | disk writes | 3,000 | 2.00 | 1,500 |\n"
-	if !strings.HasSuffix(got, "|---|\n"+want) {
+func TestHeadlineHasTheRangeTheWorstRowAndTheStalls(t *testing.T) {
+	one := func(workload, figure string, ours, kafka float64) result {
+		return result{workload, gauge{name: figure}, []float64{ours}, []float64{kafka}, nil}
+	}
+	page := block("everyday", one("usual", "CPU", 2, 4), one("dear", "CPU", 3, 4), one("cheap", "CPU", 1, 4)) +
+		block("slow", one("slow", "disk writes", 6, 2)) + block("distance", one("far", "MB/s", 1, 4)) +
+		block("fsync", one("not beside Kafka", "p99", 9, 1)) + perfpage.Start("zones-stalls") + `
+| stall | 3 brokers | 9 brokers | Kafka, 3 brokers |
+| A zone dies. | 0.7 / 0.6 | 20.0 / 1.0 | 9.5 / 13.5 |
+| A port closes. | – / 10.1 (4.4) | 4.5 / 6.3 | 31.2 (10.5) / > 60 (11.3) |
+| A link fails. | 9.0 / 1.0 | 4.5 / 6.3 | 9.0 / 1.0 |
+| Nine are needed. | | 30.0 / 4.4 | |
+` + perfpage.End
+	want := `|---|
+| **best everyday load:** cheap | CPU | 1.00 | 4.00 | 0.25 |
+| **worst everyday load:** dear | CPU | 3.00 | 4.00 | 0.75 |
+| **worst of all:** far | MB/s | 1.00 | 4.00 | 0.25 |
+| **failure:** a zone dies | stall of clients | 0.7 s | 13.5 s | |
+| **worst failure:** a port closes | stall of clients | 10.1 s | > 60 s | |
+`
+	if got := headline(page); !strings.HasSuffix(got, want) {
 		t.Error(got)
+	}
+}
+
+const manualPage, readme = "../../docs/performance.md", "../../README.md"
+
+// With -page it first writes the README's table, as `make zonespage` needs it.
+func TestREADMEFollowsThePage(t *testing.T) {
+	summarize(t)
+	if want := headline(readFile(t, manualPage)); !strings.Contains(readFile(t, readme), want) {
+		t.Errorf("run this test with -page %s, so that the README has\n%s", manualPage, want)
+	}
+}
+
+func TestPageHasNoGoals(t *testing.T) {
+	if found := regexp.MustCompile(`(?i).*\b(goals?|missed)\b.*`).FindString(readFile(t, manualPage)); found != "" {
+		t.Error("goals belong in the log: ", found)
 	}
 }
 
@@ -96,7 +127,7 @@ func TestChartShowsALossLeftOfKafka(t *testing.T) {
 		} `xml:"rect"`
 		Texts []string `xml:"text"`
 	}
-	text := chart(rowsIn(someResults()))
+	text := chart(rowsOf(block("a", someResults()...), "a", "absent"))
 	if err := xml.Unmarshal([]byte(text), &svg); err != nil || strings.Contains(text, "NaN") || len(svg.Rects) != 6 {
 		t.Fatalf("%v in\n%s", err, text)
 	}
@@ -113,26 +144,22 @@ func TestChartShowsALossLeftOfKafka(t *testing.T) {
 func TestPageHasNoBlockWithoutATest(t *testing.T) {
 	names := func(pattern string, files ...string) (found []string) {
 		for _, file := range files {
-			text, err := os.ReadFile(file)
-			if err != nil {
-				t.Fatal(err)
-			}
-			for _, match := range regexp.MustCompile(pattern).FindAllSubmatch(text, -1) {
-				found = append(found, string(match[1]))
+			for _, match := range regexp.MustCompile(pattern).FindAllStringSubmatch(readFile(t, file), -1) {
+				found = append(found, match[1])
 			}
 		}
 		return found
 	}
 	tests, _ := filepath.Glob("*_test.go") // the pattern is valid
-	written := names(`\b(?:(?:report|publish|conclude)\(t, |block: +)"([\w-]+)"`, tests...)
+	written := names(`\b(?:(?:publish|conclude)\(t, |block: +)"([\w-]+)"`, tests...)
 	written = append(written, names(`Table += "([\w-]+)"`, "../zones/page_test.go")...)
-	placed := names(`<!-- compare:([\w-]+) -->`, "../../docs/performance.md")
+	placed := names(`<!-- compare:([\w-]+) -->`, manualPage)
 	for _, name := range placed {
 		if !slices.Contains(written, name) {
 			t.Errorf("no test writes the block %s", name)
 		}
 	}
-	if len(placed) == 0 || !slices.Equal(names(`<!-- compare:(\w+) -->`, "../../README.md"), []string{"headline"}) {
+	if len(placed) == 0 || !slices.Equal(names(`<!-- compare:(\w+) -->`, readme), []string{"headline"}) {
 		t.Error("the markers are gone")
 	}
 }

@@ -2,14 +2,9 @@ package compare
 
 import (
 	"cmp"
-	"fmt"
 	"math"
 	"slices"
-	"strconv"
 	"strings"
-	"unicode/utf8"
-
-	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
 // gauge is a figure of a workload, and its goal.
@@ -65,7 +60,7 @@ func (r result) judge() figure {
 	case r.oursAtMost > 0:
 		f.oursAtMost(r.oursAtMost)
 	case r.oursAtLeast > 0:
-		f.aim(goalText("≥", r.oursAtLeast, r.unit), f.ours >= r.oursAtLeast)
+		f.aim(goalText("≥", r.oursAtLeast, cmp.Or(r.unit, r.name)), f.ours >= r.oursAtLeast)
 	case r.within > 0:
 		f.aim(goalText("≤", r.within, r.unit+" more"), f.ours <= median(r.rival)+r.within)
 	}
@@ -87,101 +82,39 @@ func (r result) regressed() bool {
 	return len(r.ours) >= noiseRounds && loss > max(high-low, earlierHigh-earlierLow, earlier/20)
 }
 
-// resultsTable has a column for the earlier binary if that has a name.
-func resultsTable(results []result, ours, rival, earlier string) string {
-	lines := [][]string{{
-		"workload", "figure", ours, rival, "median of per-round ratios", "range",
-		"goal (a ratio, unless it has a unit)", "Karst " + earlier,
-	}}
+// resultsTable returns the cells of a table for the page.
+func resultsTable(results []result, ours, rival string) [][]string {
+	lines := [][]string{{"workload", "figure", ours, rival, "ratio", "range"}}
 	for i, r := range results {
 		low, mid, high := spreadOf(perRound(r.ours, r.rival))
 		if i > 0 && results[i-1].workload == r.workload {
 			r.workload = ""
 		}
+		lines = append(lines, []string{
+			r.workload, r.name, quantity(median(r.ours), r.unit), quantity(median(r.rival), r.unit),
+			"**" + digits(mid) + "**", digits(low) + "–" + digits(high),
+		})
+	}
+	return lines
+}
+
+// judgedTable is the table for the log. It adds the goals, and the earlier binary if that has a
+// name.
+func judgedTable(results []result, ours, rival, earlier string) [][]string {
+	lines := resultsTable(results, ours, rival)
+	add := func(line int, goal, before string) {
+		lines[line] = append(lines[line], goal)
+		if earlier != "" {
+			lines[line] = append(lines[line], before)
+		}
+	}
+	add(0, "goal (a ratio, unless it has a unit)", "Karst "+earlier)
+	for i, r := range results {
 		f, before := r.judge(), quantity(median(r.earlier), r.unit)
 		if r.regressed() {
 			before += ": **regression**"
 		}
-		lines = append(lines, []string{
-			r.workload, r.name, quantity(median(r.ours), r.unit), quantity(median(r.rival), r.unit),
-			"**" + digits(mid) + "**", digits(low) + "–" + digits(high), verdict(f.goal, f.missed), before,
-		})
+		add(i+1, verdict(f.goal, f.missed), before)
 	}
-	if earlier == "" {
-		for i := range lines {
-			lines[i] = lines[i][:7]
-		}
-	}
-	return perfpage.Markdown(lines)
-}
-
-// row is a line of a resultsTable. The README and the chart are made from the page's rows, so that
-// they stay whole when only one table is measured again.
-type row struct {
-	workload, figure, ours, kafka string
-	low, mid, high                float64 // ratios
-}
-
-// rowsOf returns the rows of the page's blocks with these names.
-func rowsOf(page string, blocks ...string) (rows []row) {
-	number := func(text string) float64 {
-		v, _ := strconv.ParseFloat(strings.ReplaceAll(strings.Trim(text, "*"), ",", ""), 64) // 0 is left out
-		return v
-	}
-	for _, name := range blocks {
-		workload := ""
-		for _, cells := range perfpage.Table(page, name) {
-			if len(cells) < 6 {
-				continue
-			}
-			workload = cmp.Or(cells[0], workload)
-			low, high, _ := strings.Cut(cells[5], "–")
-			r := row{workload, cells[1], cells[2], cells[3], number(low), number(cells[4]), number(high)}
-			if r.low > 0 {
-				rows = append(rows, r)
-			}
-		}
-	}
-	return rows
-}
-
-// lead returns how many times better than Kafka Karst is: at least, in the median and at most.
-func (r row) lead() (low, mid, high float64) {
-	if isCost(r.figure) {
-		return 1 / r.high, 1 / r.mid, 1 / r.low
-	}
-	return r.low, r.mid, r.high
-}
-
-// pick names a row for the README, and says what stands before its workload there.
-type pick struct{ label, workload, figure string }
-
-// headline is the README's table: the typical row, the worst of all rows, and then others.
-func headline(rows []row, typical pick, others ...pick) string {
-	worst := slices.MinFunc(rows, func(a, b row) int {
-		_, first, _ := a.lead()
-		_, second, _ := b.lead()
-		return cmp.Compare(first, second)
-	})
-	lines := [][]string{{"workload", "figure", "Karst", "Kafka 4.4", "ratio"}}
-	for _, p := range append([]pick{typical, {"**worst:** ", worst.workload, worst.figure}}, others...) {
-		for _, r := range rows {
-			if r.workload == p.workload && r.figure == p.figure {
-				lines = append(lines, []string{p.label + r.workload, r.figure, r.ours, r.kafka, digits(r.mid)})
-			}
-		}
-	}
-	return perfpage.Markdown(lines)
-}
-
-// bullet writes an item of a list in lines of at most 100 columns.
-func bullet(format string, args ...any) string {
-	text, line := "", "-"
-	for word := range strings.FieldsSeq(fmt.Sprintf(format, args...)) {
-		if utf8.RuneCountInString(line+" "+word) > 100 {
-			text, line = text+line+"\n", " "
-		}
-		line += " " + word
-	}
-	return text + line + "\n"
+	return lines
 }
