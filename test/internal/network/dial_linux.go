@@ -28,12 +28,12 @@ func within(namespace string, open func() error) error {
 	if err != nil {
 		return err
 	}
-	defer own.Close()
+	defer func() { _ = own.Close() }()
 	other, err := os.Open("/run/netns/" + namespace)
 	if err != nil {
 		return err
 	}
-	defer other.Close()
+	defer func() { _ = other.Close() }()
 	if err := unix.Setns(int(other.Fd()), unix.CLONE_NEWNET); err != nil {
 		return err
 	}
