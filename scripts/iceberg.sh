@@ -1,0 +1,26 @@
+#!/bin/bash
+# Follows docs/iceberg.md through kills of brokers. The test has no network, so this script makes
+# the page's downloads for it: the jars of the page's pom, and the page's Python packages.
+#   BUILD=dir    where they are kept (default build/iceberg)
+set -eu -o pipefail
+cd "$(dirname "$0")/.."
+BUILD=$(mkdir -p "${BUILD:-build/iceberg}" && cd "${BUILD:-build/iceberg}" && pwd)
+
+. scripts/tools.sh
+need ip iproute2
+need_packages python3-venv
+
+# from_page FILE RANGE saves lines of the page. An unchanged file keeps its time, which need_jars reads.
+from_page() {
+  local lines
+  lines=$(sed -n "$2p" docs/iceberg.md)
+  [ "$lines" = "$(cat "$BUILD/$1" 2>/dev/null)" ] || echo "$lines" >"$BUILD/$1"
+}
+from_page pom.xml '/^<project>/,/^<\/project>/'
+need_jars "$BUILD/lib" "$(realpath --relative-to=test/compare "$BUILD/pom.xml")"
+from_page venv.sh '/^python3 -m venv/,/pip install/'
+# Debian's Python, because the test's machines hide /usr/local/bin.
+[ "$BUILD/venv/.complete" -nt "$BUILD/venv.sh" ] ||
+  (cd "$BUILD" && PATH=/usr/bin:$PATH bash -e venv.sh && touch venv/.complete)
+
+go test -count=1 -timeout 30m -v -run TestIcebergPage ./test/process -args -iceberg="$BUILD"

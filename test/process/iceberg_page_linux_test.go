@@ -1,0 +1,124 @@
+package process
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+var icebergDownloads = flag.String("iceberg", "", "the directory with lib and venv of docs/iceberg.md")
+
+// What the sink logs in a commit: its task reports new files in a transaction, its coordinator adds
+// them to the table, and the round ends. A round without records has only the last line.
+const (
+	filesReported = "Sending event of type: DATA_WRITTEN"
+	filesAdded    = "completed commit to table"
+	roundEnded    = "table(s), valid-through"
+)
+
+// TestIcebergPage follows docs/iceberg.md against three brokers, and then kills each of them in the
+// middle of a commit. So the controller, the groups' coordinators and every leader die at least once.
+func TestIcebergPage(t *testing.T) {
+	if *icebergDownloads == "" {
+		t.Skip("slow: `bash .ci/long iceberg` runs it")
+	}
+	s := &icebergSite{site: newSite(t, siteOptions{})}
+	hosts := []string{"k1", "k2", "k3"}
+	for _, host := range hosts {
+		s.startService(host, "listeners="+host+":9092", "karst.bootstrap.expect=3", "karst.join=k1:7946,k2:7946,k3:7946",
+			"offsets.topic.num.partitions=3")
+	}
+	s.sh(`ln -s "` + *icebergDownloads + `"/{lib,venv} .; echo "127.0.1.1 $HOSTNAME" >>etc/admin/hosts
+		export KCTL_BOOTSTRAP_SERVER=k1:9092,k2:9092,k3:9092 AWS_EC2_METADATA_DISABLED=true
+		export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Duser.home=$HOME -Djava.io.tmpdir=$HOME"
+		kctl cluster health --wait --brokers 3; touch connect.log`)
+	t.Cleanup(func() {
+		if t.Failed() {
+			text := regexp.MustCompile(`(?m)^\t\S+ = .*\n`).ReplaceAllString(s.log("connect"), "") // clients' settings
+			t.Logf("Connect:\n%s", text[max(0, len(text)-20000):])
+		}
+	})
+
+	for _, heading := range []string{"2. Write records", "3. Start the sink"} {
+		s.follow(s.section("iceberg.md", heading), nil)
+	}
+	reading := regexp.MustCompile("(?s)```sh\n(.*?)```\n```text\n(.*?)```").
+		FindStringSubmatch(s.section("iceberg.md", "4. Read the table"))
+	read := reading[1]
+	s.rows = strings.Split(strings.TrimSpace(reading[2]), "\n")
+	s.demandRows(s.sh(read))
+
+	for _, host := range hosts {
+		s.pauseInCommit()
+		s.sh("kill -9 $(</run/" + host + ".service); kill -CONT $(<connect.pid)")
+		s.sh(s.produce())
+		s.awaitTable()
+		s.sh(on(host, "systemctl start karst") + "; kctl cluster health --wait --brokers 3")
+	}
+	s.demandRows(s.sh(read))
+}
+
+// An icebergSite has the sink on the administrator's machine.
+type icebergSite struct {
+	*site
+	rows []string // what the page's program must print: a line for each record written
+}
+
+// produce returns a command that writes more records, to all partitions, and expects their rows.
+func (s *icebergSite) produce() string {
+	first := len(s.rows) + 1
+	for i := range 300 {
+		s.rows = append(s.rows, fmt.Sprintf("%d item-%[1]d", first+i))
+	}
+	return fmt.Sprintf(`seq %d %d | sed 's/.*/& {"id":&,"item":"item-&"}/' | kctl produce orders --parse '%%k %%v\n'`,
+		first, len(s.rows))
+}
+
+// pauseInCommit stops Connect's process after the sink has begun to report files, and before it has
+// added them to the table. That takes only milliseconds, so a kill alone would mostly miss it.
+func (s *icebergSite) pauseInCommit() {
+	s.t.Helper()
+	testkit.Poll(s.t, time.Second, 5*time.Minute, func() error {
+		s.sh("from=$(wc -c <connect.log); " + s.produce() + "\n" +
+			"grep -q '" + filesReported + "' <(tail -c +$from -f connect.log 2>&1); kill -STOP $(<connect.pid)")
+		if log := s.log("connect"); strings.LastIndex(log, filesReported) > strings.LastIndex(log, filesAdded) {
+			return nil
+		}
+		s.sh("kill -CONT $(<connect.pid)")
+		return errors.New("each commit had ended before the pause")
+	})
+}
+
+// awaitTable waits until the table has all that the sink will write. The group's offsets commit
+// with the report of the files. The round that is then under way may time out without that report,
+// but the next one has it.
+func (s *icebergSite) awaitTable() {
+	s.t.Helper()
+	s.sh("kctl group wait connect-orders")
+	rounds := func() int { return strings.Count(s.log("connect"), roundEnded) }
+	before := rounds()
+	testkit.Poll(s.t, time.Second, 5*time.Minute, func() error {
+		return testkit.Unless(rounds() >= before+2, "the sink has stopped committing")
+	})
+}
+
+// demandRows fails unless the program has printed each expected row once, and nothing else.
+func (s *icebergSite) demandRows(printed string) {
+	s.t.Helper()
+	got := strings.Split(strings.TrimSpace(printed), "\n")
+	for i := range min(len(got), len(s.rows)) {
+		if got[i] != s.rows[i] {
+			s.t.Fatalf("row %d of %d is %q, want %q of %d", i+1, len(got), got[i], s.rows[i], len(s.rows))
+		}
+	}
+	if len(got) != len(s.rows) {
+		s.t.Fatalf("the table has %d rows for %d records", len(got), len(s.rows))
+	}
+	s.t.Logf("the table has each of %d records once", len(got))
+}
