@@ -23,7 +23,7 @@ const (
 )
 
 // TestIcebergPage follows docs/iceberg.md against three brokers, and then kills each of them in the
-// middle of a commit. So the controller, the groups' coordinators and every leader die at least once.
+// middle of a commit. So no role is spared, be it controller, coordinator or leader.
 func TestIcebergPage(t *testing.T) {
 	if *icebergDownloads == "" {
 		t.Skip("slow: `bash .ci/long iceberg` runs it")
@@ -36,7 +36,8 @@ func TestIcebergPage(t *testing.T) {
 	}
 	s.sh(`ln -s "` + *icebergDownloads + `"/{lib,venv} .; echo "127.0.1.1 $HOSTNAME" >>etc/admin/hosts
 		export KCTL_BOOTSTRAP_SERVER=k1:9092,k2:9092,k3:9092 AWS_EC2_METADATA_DISABLED=true
-		export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData -Duser.home=$HOME -Djava.io.tmpdir=$HOME"
+		export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
+		JAVA_TOOL_OPTIONS+=" -Duser.home=$HOME -Djava.io.tmpdir=$HOME"
 		kctl cluster health --wait --brokers 3; touch connect.log`)
 	t.Cleanup(func() {
 		if t.Failed() {
@@ -80,8 +81,8 @@ func (s *icebergSite) produce() string {
 		first, len(s.rows))
 }
 
-// pauseInCommit stops Connect's process after the sink has begun to report files, and before it has
-// added them to the table. That takes only milliseconds, so a kill alone would mostly miss it.
+// pauseInCommit stops Connect's process after the sink has begun to report files, and before it says
+// that the table has them. That time is short, so a kill alone could miss it unnoticed.
 func (s *icebergSite) pauseInCommit() {
 	s.t.Helper()
 	testkit.Poll(s.t, time.Second, 5*time.Minute, func() error {
