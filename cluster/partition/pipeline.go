@@ -21,7 +21,7 @@ const (
 	// quarter of what is left of it, so that there is always room for the smallest writes.
 	mainLaneBytes = 256 << 10
 	// responseGap is how much each unacknowledged response lengthens the pause before the next.
-	responseGap = 100 * time.Microsecond
+	responseGap = 400 * time.Microsecond
 )
 
 // Pipeline is what a leader knows of the responses on one lane.
@@ -63,14 +63,14 @@ func (p *Pipeline) Acknowledged(responses int64) (earliest time.Time) {
 
 // NextAt returns the earliest time for the next response with records. Without a pause, a busy
 // leader would use up the waiting fetches in a burst, and then stand still for a round trip. The
-// pause grows with the responses in flight, so it needs no estimate of the round trip: about 5 are
-// in flight in 2 ms, and 20 in 40 ms.
+// pause grows with the responses in flight, so it needs no estimate of the round trip: about 3 are
+// in flight in 2 ms, and 10 in 40 ms. A near follower gets one at a time, which saves CPU time.
 func (p *Pipeline) NextAt() time.Time {
 	n := len(p.open)
-	if n < 2 {
+	if n == 0 {
 		return time.Time{}
 	}
-	return p.open[n-1].at.Add(time.Duration(n-1) * responseGap)
+	return p.open[n-1].at.Add(time.Duration(n) * responseGap)
 }
 
 // Takes reports whether the main lane has room for a partition with so many bytes to send.

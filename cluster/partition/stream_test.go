@@ -61,7 +61,7 @@ func TestReceiverTakesOnlyWhatContinuesItsRun(t *testing.T) {
 
 // A leader that always has records, with followers at a distance, never runs out of waiting fetches.
 func TestPipelineSpreadsResponsesOverTheRoundTrip(t *testing.T) {
-	for trip, most := range map[time.Duration]int{2 * time.Millisecond: 6, 40 * time.Millisecond: 21, 90 * time.Millisecond: 31} {
+	for trip, most := range map[time.Duration]int{2 * time.Millisecond: 3, 40 * time.Millisecond: 11, 250 * time.Millisecond: 26} {
 		var p Pipeline
 		var sent []time.Time
 		began, acked, peak := time.Unix(1, 0), 0, 0
