@@ -16,7 +16,8 @@ func TestSharedEntriesKeepRevisionsAtMostOneAheadOfTheLog(t *testing.T) {
 	for round := range 20 {
 		d, _ = m.rules.End(current(), End{Producer: p, Commit: true, Bump: true})
 		m.apply(d.Command)
-		if p = d.Answer; round%3 == 0 {
+		p = d.Answer
+		if round%3 == 0 {
 			m.apply(metadata.SyncTxns{})
 		}
 		index, complete := m.im.Index()+1, metadata.CompleteTxn{ID: "x", Revision: current().Revision}

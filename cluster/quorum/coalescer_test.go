@@ -144,10 +144,11 @@ func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
 			return nil, net.ErrClosed
 		}})
 		tr := &transport{NetworkTransport: raft.NewNetworkTransport(streams, 1, time.Second, io.Discard), idle: q}
-		defer tr.Close()
+		defer func() { _ = tr.Close() }()
 		tr.leads = func(raft.ServerID, uint64) bool { return false }
 		tr.announce()
-		if synctest.Wait(); dials > 0 {
+		synctest.Wait()
+		if dials > 0 {
 			t.Error("it has told a follower of a commit")
 		}
 	})

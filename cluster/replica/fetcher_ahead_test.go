@@ -109,7 +109,8 @@ func TestThrottledFollowerLetsNothingBeSentAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		l.send(l.main, l.grant.Run, 0, 0)
-		if l.nextGrant(); l.grant.Ahead == 0 {
+		l.nextGrant()
+		if l.grant.Ahead == 0 {
 			t.Fatal("a follower without a throttle grants nothing")
 		}
 		p := l.get("t", 0)
