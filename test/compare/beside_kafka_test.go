@@ -232,3 +232,13 @@ func machineText(t *testing.T) string {
 		bullet("**Programs:** Karst built with %s; Apache Kafka 4.4.0 on Java %s, with a heap of 1 GiB; librdkafka %s.",
 			runtime.Version(), after("java.version =", "java", "-XshowSettings:properties", "-version"), librdkafka)
 }
+
+// publish writes a block, if there is a page.
+func publish(t testing.TB, name, text string) {
+	if *pagePath == "" {
+		return
+	}
+	if err := perfpage.Rewrite(*pagePath, name, text); err != nil {
+		t.Error(err)
+	}
+}

@@ -17,16 +17,6 @@ import (
 
 var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
 
-// publish writes a block, if there is a page.
-func publish(t testing.TB, name, text string) {
-	if *pagePath == "" {
-		return
-	}
-	if err := perfpage.Rewrite(*pagePath, name, text); err != nil {
-		t.Error(err)
-	}
-}
-
 // summarize writes the chart and the README's table, if there is a page. They are made from the
 // page's rows, so that they stay whole when only one table is measured again.
 func summarize(t testing.TB) {
