@@ -308,10 +308,12 @@ func (tr *trio) agree() {
 	if err := tr.leader().Barrier(context.Background()); err != nil {
 		tr.t.Fatal(err)
 	}
-	want := tr.leader().Image()
+	// The barrier's entry changes no image, and may still be on its way to a follower.
+	want, last := tr.leader().Image(), tr.leader().node.Load().LastIndex()
 	for _, m := range tr.all() {
-		testkit.Eventually(tr.t, fmt.Sprintf("node %d has the image of %d", m.id, want.Index()), func() bool {
-			return m.Image().Index() >= want.Index()
+		testkit.Eventually(tr.t, fmt.Sprintf("node %d has the image of %d and entry %d", m.id, want.Index(), last), func() bool {
+			node := m.node.Load()
+			return m.Image().Index() >= want.Index() && node != nil && node.LastIndex() >= last
 		})
 		if sum, ok := m.ChecksumAt(want.Index()); !ok || sum != want.Checksum() {
 			tr.t.Errorf("node %d has sum %x (%v) at %d, the leader %x", m.id, sum, ok, want.Index(), want.Checksum())
