@@ -103,14 +103,20 @@ func (r *shareRig) produce(cl *kgo.Client, values ...string) {
 	}
 }
 
-func (r *shareRig) reset(offset int64) error {
-	resp := r.request(&kmsg.AlterShareGroupOffsetsRequest{GroupID: r.name, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
+// reset sets the start offset. It waits for the coordinator, which franz-go does not for this request.
+func (r *shareRig) reset(offset int64) (err error) {
+	r.Helper()
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: r.name, Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{{
 		Topic: r.name, Partitions: []kmsg.AlterShareGroupOffsetsRequestTopicPartition{{StartOffset: offset}},
-	}}}).(*kmsg.AlterShareGroupOffsetsResponse)
-	if resp.ErrorCode != 0 {
-		return kerr.ErrorForCode(resp.ErrorCode)
-	}
-	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+	}}}
+	testkit.Eventually(r.TB, "the coordinator is ready", func() bool {
+		resp := r.request(req).(*kmsg.AlterShareGroupOffsetsResponse)
+		if err = kerr.ErrorForCode(resp.ErrorCode); err == nil {
+			err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
+		}
+		return !kerr.IsRetriable(err)
+	})
+	return err
 }
 
 // position is the start offset and the lag.
