@@ -15,7 +15,7 @@ import (
 // learn it with their next entries.
 func (t *transport) announce() {
 	for _, id := range t.idle.beginAnnouncing() {
-		go func() { // it ends with its first failure, so at the latest when the streams are closed
+		t.announcers.Go(func() { // it ends with its first failure, so at the latest when the streams are closed
 			for {
 				q, ok := t.idle.nextAnnouncement(id)
 				if !ok {
@@ -29,8 +29,15 @@ func (t *transport) announce() {
 				}
 				t.idle.recordResponse(id, &q, &a, err)
 			}
-		}()
+		})
 	}
+}
+
+// Close implements raft.WithClose. Raft calls it after its own goroutines have ended, and only those
+// call announce.
+func (t *transport) Close() error {
+	defer t.announcers.Wait()
+	return t.NetworkTransport.Close()
 }
 
 // beginAnnouncing returns the followers for which an announcement is due and none is under way.

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -354,6 +355,39 @@ func TestEveryNodeProposes(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestTwoCommandsShareAnEntry(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		tr := begin(t, shape{nodes: 3, pipes: true})
+		leader := tr.leader()
+		for _, c := range []struct {
+			name          string
+			first, second metadata.Command
+			both, refused bool
+			topics        int
+		}{
+			{"both are applied", topic(0), topic(1), true, false, 2},
+			{"there is no second", topic(2), nil, false, false, 3},
+			{"the second is refused", topic(3), topic(3), false, false, 4},
+			{"the first is refused", topic(0), nil, false, true, 4},
+		} {
+			var expected uint64
+			both, err := leader.ProposeWith(t.Context(), c.first, func(_ *metadata.Image, index uint64) metadata.Command {
+				expected = index
+				return c.second
+			})
+			im := leader.Image()
+			if both != c.both || (err != nil) != c.refused || im.TopicCount() != c.topics || im.Index() != expected {
+				t.Errorf("%s: got %v, %v and %d topics at index %d of %d", c.name, both, err, im.TopicCount(), im.Index(), expected)
+			}
+		}
+		_, err := tr.followers()[0].ProposeWith(t.Context(), topic(9), func(*metadata.Image, uint64) metadata.Command { return nil })
+		if !errors.As(err, new(*NotLeaderError)) {
+			t.Errorf("a follower answers %v", err)
+		}
+		tr.agree()
+	})
 }
 
 // TestBarrierOutlastsABrokenConnection: a node that starts waits for the log like this, while others may be starting too.

@@ -261,6 +261,8 @@ type transport struct {
 	idle  *coalescer
 	asked <-chan raft.RPC
 	leads func(follower raft.ServerID, term uint64) bool
+
+	announcers sync.WaitGroup
 }
 
 // AppendEntries implements raft.Transport. Raft limits a request by its number of entries, so it can
