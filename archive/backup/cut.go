@@ -95,7 +95,7 @@ func (c *cut) chooseOffsets(ctx context.Context) (*metadata.Image, error) {
 	defer release()
 	defer func(began time.Time) { c.t.metrics.held.Observe(time.Since(began).Seconds()) }(time.Now())
 	var before, after *metadata.Image
-	err := c.t.o.Gate.holdTxnEnds(ctx)
+	err := c.t.o.Gate.HoldTxnEnds(ctx)
 	if err == nil {
 		before, err = c.t.image(ctx)
 	}

@@ -16,7 +16,7 @@ type Proposer func(context.Context, []metadata.Command) []error
 // While a backup chooses its offsets, the gate is closed and holds back the commands that decide or
 // complete a transaction. Otherwise a backup could have a transaction's commit marker in one
 // partition and lack its records in another. Producers and all other commands go on. The gate opens
-// when the context of holdTxnEnds ends, and not by a call, so a backup that hangs cannot block
+// when the context of HoldTxnEnds ends, and not by a call, so a backup that hangs cannot block
 // transactions. The zero Gate is open.
 type Gate struct {
 	mu struct {
@@ -72,9 +72,9 @@ func (g *Gate) leave() {
 	}
 }
 
-// holdTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once
+// HoldTxnEnds closes the gate until ctx ends, even if the caller is stuck by then. It returns once
 // all proposals that passed the gate earlier have been answered.
-func (g *Gate) holdTxnEnds(ctx context.Context) error {
+func (g *Gate) HoldTxnEnds(ctx context.Context) error {
 	opened, drained := make(chan struct{}), make(chan struct{})
 	g.mu.Lock()
 	g.mu.opened = opened
@@ -88,7 +88,7 @@ func (g *Gate) holdTxnEnds(ctx context.Context) error {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		close(opened)
-		if g.mu.opened == opened { // otherwise a later call of holdTxnEnds has closed the gate again
+		if g.mu.opened == opened { // otherwise a later call of HoldTxnEnds has closed the gate again
 			g.mu.opened = nil
 		}
 	})

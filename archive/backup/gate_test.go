@@ -33,7 +33,7 @@ func TestGateHoldsOnlyTheEndsOfTransactionsAndAlwaysOpens(t *testing.T) {
 		synctest.Wait()
 		held, cancel := context.WithTimeout(t.Context(), holdTime)
 		defer cancel()
-		if err := g.holdTxnEnds(held); err != nil {
+		if err := g.HoldTxnEnds(held); err != nil {
 			t.Fatal(err)
 		}
 		want(1, "when the hold returned")

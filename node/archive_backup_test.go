@@ -1,0 +1,27 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/karstlog/karst/archive/backup"
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+// The quorum is nil, so a proposal that passes the gate panics.
+func TestNoTransactionEndsWhileABackupHoldsTheGate(t *testing.T) {
+	q := gatedQuorum{gate: &backup.Gate{}}
+	if err := q.gate.HoldTxnEnds(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	impatient, giveUp := context.WithCancel(t.Context())
+	giveUp()
+	end := metadata.CompleteTxn{ID: "x"}
+	if err := q.ProposeEach(impatient, []metadata.Command{end})[0]; !errors.Is(err, context.Canceled) {
+		t.Errorf("alone, it is answered with %v", err)
+	}
+	if both, err := q.ProposeWith(impatient, end, nil); both || !errors.Is(err, context.Canceled) {
+		t.Errorf("with the next transaction, it is answered with %v, %v", both, err)
+	}
+}
