@@ -79,7 +79,7 @@ func (w *world) newApps() {
 	add(shareGroup, 10, (*session).work, jobs)
 	add("browser", 5, (*session).post, webTopic)
 	add("classic-steady", 1, (*session).consume, orders, clicks)
-	add("classic-once", 1e6, (*session).consume, jobs)
+	add("classic-once", 20, (*session).abandon, jobs)
 	for i, idle := range []float64{20, 40, 60} {
 		protocol := []string{"consumer", "classic"}[i%2]
 		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
@@ -462,6 +462,13 @@ func (s *session) consume() {
 		}
 		confirm()
 		s.w.tally.add(workHeading, protocol+" commits", 1)
+	}
+}
+
+// abandon consumes until its group has an offset, and then leaves that to expire.
+func (s *session) abandon() {
+	if !s.w.hasCommitted(s.name) {
+		s.consume()
 	}
 }
 

@@ -85,7 +85,11 @@ func (w *world) refute(c claim, where string, wrong ...string) {
 // tooLate refutes a claim because something has not happened in time, unless the machine has
 // starved the test meanwhile.
 func (w *world) tooLate(c claim, where string, err error) {
-	if w.starved(time.Now().Add(-patience)) {
+	allowed := patience
+	if c == flows {
+		allowed = longestStall
+	}
+	if w.slowed(time.Now().Add(-allowed)) {
 		w.notJudged = fmt.Sprintf("%s: %v", where, err)
 		panic(worldEnds{})
 	}

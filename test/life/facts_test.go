@@ -70,6 +70,18 @@ func (l *ledger) forget(text string) {
 	}
 }
 
+// hasCommitted reports whether a group was told that it has an offset, and not that this is gone.
+func (l *ledger) hasCommitted(group string) bool {
+	l.Lock()
+	defer l.Unlock()
+	for name, f := range l.facts {
+		if strings.HasPrefix(name, offsetKind+"of "+group+" ") && !slices.Contains(f.values(time.Now()), "") {
+			return true
+		}
+	}
+	return false
+}
+
 // possible returns the changes that a site can show if it has all that were known at since. The
 // first is the last of those.
 func (f *fact) possible(since time.Time) []*change {

@@ -1,6 +1,9 @@
 package life
 
 import (
+	"os"
+	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,13 +23,52 @@ type wait struct {
 
 func watchHunger(t *testing.T) *hunger {
 	const nap, usual = 50 * time.Millisecond, 20 * time.Millisecond
+	last := time.Now()
+	return noteLosses(t, nap, func() time.Duration {
+		late := time.Since(last) - nap
+		last = time.Now()
+		if late <= usual {
+			return 0
+		}
+		return late
+	})
+}
+
+// watchTheft measures the time that a hypervisor gives to other machines. It takes that in slices
+// too short for watchHunger, so it only slows the brokers' work down.
+func watchTheft(t *testing.T) *hunger {
+	total := func() time.Duration {
+		stat, _ := os.ReadFile("/proc/stat") // other systems do not tell
+		return stolenIn(string(stat))
+	}
+	last := total()
+	return noteLosses(t, time.Second, func() time.Duration {
+		before := last
+		last = total()
+		return last - before
+	})
+}
+
+// stolenIn returns the time that the average core has lost, by the text of /proc/stat.
+func stolenIn(stat string) time.Duration {
+	const stealField, tick = 8, 10 * time.Millisecond
+	fields, cores := strings.Fields(stat), strings.Count(stat, "\ncpu")
+	if len(fields) <= stealField || cores == 0 {
+		return 0
+	}
+	ticks, _ := strconv.ParseInt(fields[stealField], 10, 64) // 0 if it is no number
+	return time.Duration(ticks) * tick / time.Duration(cores)
+}
+
+// noteLosses notes after each nap how much time was lost since the last one.
+func noteLosses(t *testing.T, nap time.Duration, lost func() time.Duration) *hunger {
 	h := &hunger{}
 	var watching sync.WaitGroup
 	watching.Go(func() {
-		for last := time.Now(); sleep(t.Context(), nap); last = time.Now() {
-			if late := time.Since(last) - nap; late > usual {
+		for sleep(t.Context(), nap) {
+			if d := lost(); d > 0 {
 				h.mu.Lock()
-				h.waits = append(h.waits, wait{time.Now(), late})
+				h.waits = append(h.waits, wait{time.Now(), d})
 				h.mu.Unlock()
 			}
 		}
@@ -55,5 +97,12 @@ func TestStarvationIsAShareOfTheTime(t *testing.T) {
 	h := hunger{waits: []wait{{now.Add(-time.Hour), time.Minute}, {now, 20 * time.Second}}}
 	if !h.starved(now.Add(-time.Minute)) || h.starved(now.Add(-10*time.Minute)) {
 		t.Error("20 s are starvation within a minute, and only there")
+	}
+}
+
+func TestTheftIsSharedAmongTheCores(t *testing.T) {
+	const stat = "cpu  1 2 3 4 5 6 7 600 0 0\ncpu0 1 1 1 1 1 1 1 400 0 0\ncpu1 0 1 2 3 4 5 6 200 0 0\nintr 9\n"
+	if got, none := stolenIn(stat), stolenIn(""); got != 3*time.Second || none != 0 {
+		t.Errorf("got %s and %s", got, none)
 	}
 }

@@ -35,6 +35,7 @@ func TestMain(m *testing.M) {
 type life struct {
 	*plan
 	*hunger
+	theft     *hunger
 	subject   string    // the binary under test
 	least     time.Time // until when it goes on in any case
 	latest    time.Time // by when all that it requires must have occurred
@@ -50,8 +51,8 @@ func newLife(t *testing.T, subject, requirements string, least time.Duration) *l
 	}
 	end, overtime := time.Now().Add(least), time.Duration(5+len(p.required[stepsHeading]))*time.Minute
 	return &life{
-		plan: p, hunger: watchHunger(t), subject: subject, least: end, latest: end.Add(overtime),
-		endsAt: func(refutation) bool { return false },
+		plan: p, hunger: watchHunger(t), theft: watchTheft(t), subject: subject, least: end,
+		latest: end.Add(overtime), endsAt: func(refutation) bool { return false },
 	}
 }
 
@@ -61,7 +62,7 @@ func TestLifeWithUpgrades(t *testing.T) {
 	t.Logf("seed %d; this life requires:%s", *seed, l.required)
 	began := time.Now()
 	l.run(t, *seed)
-	if missing := l.missing(); l.notJudged == "" && len(missing) > 0 && l.starved(began) {
+	if missing := l.missing(); l.notJudged == "" && len(missing) > 0 && l.slowed(began) {
 		l.notJudged = "there was no time for" + missing.String()
 	}
 	t.Logf("seed %d has had:%s\nthe test itself has waited %s for the machine", *seed, l.tally, l.lost(began))
@@ -106,6 +107,9 @@ func (l *life) run(t *testing.T, seed uint64) {
 
 // worldEnds is the value of the panic that leaves a world.
 type worldEnds struct{}
+
+// slowed reports whether the machine may be why something has taken too long since then.
+func (l *life) slowed(since time.Time) bool { return l.starved(since) || l.theft.starved(since) }
 
 // over reports whether the life ends before its time.
 func (l *life) over() bool {
