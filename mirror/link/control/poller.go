@@ -20,14 +20,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-const (
-	// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
-	// request has the client's own timeout.
-	pollTimeout = 5 * time.Minute
-	// pollPauseFactor keeps polls from overloading a source that is slow to describe its topics: the
-	// pause after a poll is at least this many times as long as the poll took.
-	pollPauseFactor = 4
-)
+// pollTimeout bounds one round of requests to a source, which may have thousands of topics. Each
+// request has the client's own timeout.
+const pollTimeout = 5 * time.Minute
 
 // poller is the controller's work for one mirror. It is replaced when the mirror's settings change.
 //
@@ -43,7 +38,9 @@ type poller struct {
 	copier *extras.Copier
 	source *source
 	stop   func()
-	due    time.Time // when the next refresh is due; only the main goroutine uses it
+	// Only the main goroutine uses due, the time of the next refresh, and pace.
+	due  time.Time
+	pace mirror.PollPace
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
 	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
@@ -199,7 +196,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		d, err = p.s.syncTopics(ctx, p.name, l, false)
 	}
 	if err == nil {
-		p.due = time.Now().Add(max(p.s.o.Config.Refresh, pollPauseFactor*time.Since(began)))
+		p.due = time.Now().Add(max(p.s.o.Config.Refresh, p.pace.PauseAfter(time.Since(began))))
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
 		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), l.others)
 		atSource := make(map[string]bool, len(l.topics))

@@ -26,10 +26,20 @@ func (l *sourceListing) sourcesOf(topics []*metadata.MirrorTopic) (found []mirro
 	return found
 }
 
-// offsets sends ListOffsets for all partitions of topics. It leaves out the partitions for which
-// the source returns an error.
+// offsets returns only the offsets of listOffsets.
 func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
 ) map[mirror.PartitionName]int64 {
+	found := map[mirror.PartitionName]int64{}
+	for at, p := range s.listOffsets(ctx, topics, timestamp, isolation) {
+		found[at] = p.Offset
+	}
+	return found
+}
+
+// listOffsets sends ListOffsets for all partitions of topics. It leaves out the partitions for
+// which the source returns an error.
+func (s *source) listOffsets(ctx context.Context, topics []mirror.SourceTopic, timestamp int64, isolation int8,
+) map[mirror.PartitionName]kmsg.ListOffsetsResponseTopicPartition {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
 	for _, t := range topics {
@@ -41,7 +51,7 @@ func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, times
 		}
 		req.Topics = append(req.Topics, asked)
 	}
-	found := map[mirror.PartitionName]int64{}
+	found := map[mirror.PartitionName]kmsg.ListOffsetsResponseTopicPartition{}
 	if len(topics) == 0 {
 		return found
 	}
@@ -50,7 +60,7 @@ func (s *source) offsets(ctx context.Context, topics []mirror.SourceTopic, times
 		for i := 0; ok && shard.Err == nil && i < len(resp.Topics); i++ {
 			for _, p := range resp.Topics[i].Partitions {
 				if p.ErrorCode == 0 && p.Offset >= 0 {
-					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p.Offset
+					found[mirror.PartitionName{Topic: resp.Topics[i].Topic, Partition: p.Partition}] = p
 				}
 			}
 		}
@@ -96,7 +106,7 @@ func (s *source) logEnds(ctx context.Context, topics []mirror.SourceTopic) map[m
 func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) map[string][]mirror.SourceEnd {
 	starts := s.offsets(ctx, topics, earliest, readUncommitted)
 	stable := s.offsets(ctx, topics, latest, readCommitted)
-	high := s.offsets(ctx, topics, latest, readUncommitted)
+	high := s.listOffsets(ctx, topics, latest, readUncommitted)
 	written := s.logEnds(ctx, topics)
 	ends := make(map[string][]mirror.SourceEnd, len(topics))
 	for _, t := range topics {
@@ -104,9 +114,12 @@ func (s *source) endOffsets(ctx context.Context, topics []mirror.SourceTopic) ma
 			at := mirror.PartitionName{Topic: t.Name, Partition: int32(i)}
 			_, hasStable := stable[at]
 			_, hasHigh := high[at]
+			if hasHigh { // a broker that is cut off lists old epochs, which do not belong to the leader's offsets
+				epoch = max(epoch, high[at].LeaderEpoch)
+			}
 			ends[t.Name] = append(ends[t.Name], mirror.SourceEnd{
-				Known: hasStable && hasHigh, Stable: stable[at], HighWatermark: high[at], End: written[at], Epoch: epoch,
-				Start: starts[at],
+				Known: hasStable && hasHigh, Stable: stable[at], HighWatermark: high[at].Offset, End: written[at],
+				Epoch: epoch, Start: starts[at],
 			})
 		}
 	}

@@ -3,6 +3,8 @@ package control_test
 import (
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
@@ -41,6 +43,28 @@ func TestStoppedTopicWithLateRecordsIsNotCutOver(t *testing.T) {
 			r.change(wholeCutover)
 			r.awaitState(private.Stopped)
 		})
+	}
+}
+
+// The source has become a copy of this cluster, and the broker that lists its topics is cut off.
+func TestCopiedRecordsAreNotLateDespiteAnOldListing(t *testing.T) {
+	r := newStoppedRig(t, private.MirrorCutover)
+	linktest.Script(r.source, func(_ int32, resp *kmsg.MetadataResponse) {
+		for _, topic := range resp.Topics {
+			for i := range topic.Partitions {
+				topic.Partitions[i].LeaderEpoch = 0
+			}
+		}
+	})
+	local, _ := r.Quorum.Image().Topic("t")
+	r.source.WithPartition("t", 0, func(p *linktest.Partition) {
+		p.Epoch = int32(local.Partitions[0].LeaderEpoch) + 1
+		p.Write("d", "e")
+	})
+	r.change(wholeCutover)
+	r.awaitState(private.Stopped)
+	if late := r.status().Topics[0].LateRecords; late != 0 {
+		t.Errorf("%d records are late", late)
 	}
 }
 

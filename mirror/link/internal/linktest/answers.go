@@ -125,7 +125,7 @@ func (st *State) listOffsets(broker int32, req *kmsg.ListOffsetsRequest, resp *k
 			case q.Timestamp != latest:
 				out.Offset = p.Start
 			case req.IsolationLevel == 0:
-				out.Offset = p.End
+				out.Offset, out.LeaderEpoch = p.End, p.Epoch
 			default:
 				out.Offset = p.End - p.Unstable
 			}
