@@ -7,6 +7,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -46,8 +47,12 @@ func together(calls ...func()) {
 type clientWork func(context.Context, *kgo.Client) error
 
 // as runs work with a new client of a user. Faults begin and end meanwhile.
-func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) (err error) {
-	ctx, cancel := context.WithTimeout(w.t.Context(), 2*requestTime)
+func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) error {
+	return w.asFor(2*requestTime, s, login, work, more...)
+}
+
+func (w *world) asFor(limit time.Duration, s *site, login scram.Auth, work clientWork, more ...kgo.Opt) (err error) {
+	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
 	done := make(chan struct{})
 	defer func() {
 		cancel()
@@ -63,10 +68,10 @@ func (w *world) as(s *site, login scram.Auth, work clientWork, more ...kgo.Opt) 
 	return err
 }
 
-// look reads all topics and facts of a site.
+// look reads all topics and facts of a site. An old one has thousands of segments, each a fetch.
 func (w *world) look(s *site) (v view, err error) {
 	v = view{site: s.name, logs: map[string][]log{}, facts: map[string]string{}}
-	err = w.as(s, admin, func(ctx context.Context, cl *kgo.Client) error {
+	err = w.asFor(patience, s, admin, func(ctx context.Context, cl *kgo.Client) error {
 		// The copies come before the payments, so that each output's input is read too.
 		for _, name := range slices.Sorted(maps.Keys(w.topics)) {
 			logs, err := readTopic(ctx, cl, name, w.topics[name].partitions)
