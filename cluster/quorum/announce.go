@@ -33,7 +33,7 @@ func (t *transport) announce() {
 	}
 }
 
-// Close implements raft.WithClose. Raft calls it after its own goroutines have ended, and only those
+// Close waits for the announcers. Raft calls it after its own goroutines have ended, and only those
 // call announce.
 func (t *transport) Close() error {
 	defer t.announcers.Wait()

@@ -24,6 +24,7 @@ type coalescer struct {
 		sync.Mutex
 		followers map[raft.ServerID]*follower
 		news      chan struct{} // closed at the next entry; nil: no waiter
+		suspended int           // calls of suspend that have not ended
 	}
 }
 
@@ -79,7 +80,7 @@ func (q *coalescer) delayEmpty(to raft.ServerID, r *raft.AppendEntriesRequest) (
 	}
 	q.mu.Lock()
 	f := q.followerLocked(to)
-	if !f.hasAllOf(r) {
+	if q.mu.suspended > 0 || !f.hasAllOf(r) {
 		q.mu.Unlock()
 		return false
 	}
@@ -157,6 +158,19 @@ func (q *coalescer) answersHeartbeats(id raft.ServerID) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return !q.followerLocked(id).lastHeartbeat.IsZero()
+}
+
+// suspend releases the delayed requests, and delays none until resume is called.
+func (q *coalescer) suspend() (resume func()) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.suspended++
+	q.flushLocked()
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		q.mu.suspended--
+	}
 }
 
 // flush releases the delayed requests.

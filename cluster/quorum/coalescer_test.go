@@ -131,6 +131,21 @@ func TestRequestsAreSparedOnlyAFollowerThatAnswers(t *testing.T) {
 	})
 }
 
+func TestSuspendedCoalescerDelaysNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newCoalescer(nil)
+		q.last = func() uint64 { return 7 }
+		nothing := &raft.AppendEntriesRequest{Term: 2, PrevLogEntry: 7}
+		q.recordResponse("b", nothing, &raft.AppendEntriesResponse{Success: true}, nil)
+		resume := q.suspend()
+		during := timed(func() { q.delayEmpty("b", nothing) })
+		resume()
+		if after := timed(func() { q.delayEmpty("b", nothing) }); during != 0 || after != maxCoalesceDelay {
+			t.Errorf("a request was held for %s while suspended, and for %s afterwards", during, after)
+		}
+	})
+}
+
 // A replaced leader has learnt of commits from its successor, whose entries may differ.
 func TestReplacedLeaderAnnouncesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -208,7 +208,11 @@ func (q *Quorum) TransferLeadershipTo(ctx context.Context, to metadata.BrokerID)
 }
 
 func (q *Quorum) transfer(ctx context.Context, node *raft.Raft, to raft.Server) error {
-	q.flushAppends() // delayed requests would slow the transfer
+	// A transfer may wait for a request without entries, and no new entry would release that.
+	if idle := q.idle.Load(); idle != nil {
+		resume := idle.suspend()
+		defer resume()
+	}
 	err := runUntilCancelled(ctx, func() error { return node.LeadershipTransferToServer(to.ID, to.Address).Error() })
 	if err != nil && node.State() == raft.Leader {
 		return fmt.Errorf("transfer leadership of the metadata log to %s: %w", to.ID, err)
