@@ -22,19 +22,6 @@ import (
 // removes a topic, because the copy may be the last one. If a topic is gone at the source, or has
 // another id there, the local leaders of its partitions notice that and mark them as failed.
 
-// PollPace keeps polls from overloading a source that is slow to describe its topics.
-type PollPace struct{ last time.Duration }
-
-// PauseAfter returns the least pause after a poll that took so long. It goes by the quicker of the
-// last two polls: one that has waited for a hung broker says nothing about the source's load, and a
-// long pause would hide the source's changes just after it has recovered.
-func (p *PollPace) PauseAfter(took time.Duration) time.Duration {
-	const factor = 4
-	usual := min(p.last, took)
-	p.last = took
-	return factor * usual
-}
-
 // SourceTopic is a topic as the source describes it.
 type SourceTopic struct {
 	Name   string

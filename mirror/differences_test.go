@@ -266,12 +266,3 @@ func TestTopicDeletedInBothClustersLeavesTheLagKnown(t *testing.T) {
 		t.Fatalf("the mirror has the lag %d and the topics %+v", s.LagRecords, s.Topics)
 	}
 }
-
-func TestOnlyASourceThatStaysSlowIsPolledLessOften(t *testing.T) {
-	var pace PollPace
-	for i, poll := range []struct{ took, pause time.Duration }{{1, 0}, {1, 4}, {25, 4}, {1, 4}, {20, 4}, {25, 80}, {1, 4}} {
-		if got := pace.PauseAfter(poll.took * time.Second); got != poll.pause*time.Second {
-			t.Errorf("poll %d is followed by a pause of %s", i, got)
-		}
-	}
-}

@@ -40,7 +40,7 @@ type poller struct {
 	stop   func()
 	// Only the main goroutine uses due, the time of the next refresh, and pace.
 	due  time.Time
-	pace mirror.PollPace
+	pace pollPace
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
 	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
@@ -196,7 +196,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		d, err = p.s.syncTopics(ctx, p.name, l, false)
 	}
 	if err == nil {
-		p.due = time.Now().Add(max(p.s.o.Config.Refresh, p.pace.PauseAfter(time.Since(began))))
+		p.due = time.Now().Add(max(p.s.o.Config.Refresh, p.pace.pauseAfter(time.Since(began))))
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
 		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), l.others)
 		atSource := make(map[string]bool, len(l.topics))
