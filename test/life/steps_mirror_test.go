@@ -100,9 +100,7 @@ func (w *world) catchUpFrom(before view) {
 	w.until(recovers, func() error {
 		since = w.letMirrorPoll()
 		if err = w.mendMirror(err); err == nil {
-			status := w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "5s")
-			// A site that is back has the members of its groups until their sessions expire, and says so.
-			err = cmp.Or(status.err(), unless(!strings.Contains(status.out, "has members here"), "%s", status))
+			err = w.run(w.other, "mirror", "status", w.live.name, "--wait", "--timeout", "5s").err()
 		}
 		if err == nil && w.disturbed(since) {
 			return errors.New("the mirror has caught up only during faults, when its word may be old")

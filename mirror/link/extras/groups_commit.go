@@ -69,6 +69,10 @@ var errInUse = errors.New("has members here, so its offsets are not copied")
 // is being cut over cannot be copied, and after the cut-over they never would be.
 var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
+// errOldMembers keeps a mirror from having caught up. A site that is back has its groups' old
+// members until their sessions expire, and a failover meanwhile would find its old offsets.
+var errOldMembers = errors.New("it still has members here, which have not committed since the topic became a copy")
+
 // commitCopiedOffsets serves one call from the controller, and returns a result for each group in
 // it.
 func (s *Service) commitCopiedOffsets(ctx context.Context, q *wire.PbCopyOffsets) *wire.PbOffsetsCopied {
@@ -185,12 +189,15 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 		c.local.Rewound = t != nil && wasRewound(im, name, t, c.Partition)
 		switch {
 		case t == nil:
-		case g.local.inUse:
-			if isStopping(im, t) && mirror.LeftBehind(c.source, c.local) {
-				g.err = errLeftBehind
+		case !g.local.inUse:
+			if mirror.MayWrite(c.source, c.local) {
+				g.due = append(g.due, c)
 			}
-		case mirror.MayWrite(c.source, c.local):
-			g.due = append(g.due, c)
+		case !mirror.LeftBehind(c.source, c.local):
+		case isStopping(im, t):
+			g.err = errLeftBehind
+		case errors.Is(g.err, errInUse) && g.local.subscribed[c.Topic] && adoptedMillis(im, name, c.Topic) != 0:
+			g.err = errOldMembers
 		}
 		supplied[c.TopicPartition], topics[c.Topic] = c.source, true
 	}

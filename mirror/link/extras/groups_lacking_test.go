@@ -167,6 +167,21 @@ func TestSourceWinsInAnAdoptedTopicAndNoGroupSkipsRecords(t *testing.T) {
 	r.wantOffset("only here", 2)
 }
 
+func TestOffsetsStayDueWhileAGroupHasMembersFromBeforeTheAdoption(t *testing.T) {
+	r := newRig(t, nil)
+	r.commitHere("g", 1, 0, r.adopt())
+	r.join("g")
+	for _, c := range []struct {
+		source int64
+		due    bool
+	}{{4, true}, {1, false}} {
+		r.setGroup("g", linktest.Group{Offsets: at(c.source)})
+		if r.wantOffset("g", 1); r.copier.Retries() != c.due {
+			t.Errorf("with the source at %d, the report is %+v", c.source, r.copier.Report())
+		}
+	}
+}
+
 func TestCutoverWaitsForMembersWithAnOffsetFromBeforeTheAdoption(t *testing.T) {
 	r := newRig(t, nil)
 	before := r.adopt()
