@@ -136,6 +136,18 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 // PendingProducers lists the producers whose open transaction has pending offsets in the group.
 func (g *Group) PendingProducers() []int64 { return slices.Sorted(maps.Keys(g.pend.byProducer)) }
 
+// PendingOffsets lists the offsets that open transactions have written.
+func (g *Group) PendingOffsets() (all []CommittedOffset) {
+	for _, producer := range g.PendingProducers() {
+		for _, r := range g.pend.byProducer[producer] {
+			if r.Offset != nil {
+				all = append(all, CommittedOffset{TopicPartition{r.Topic, r.Partition}, *r.Offset})
+			}
+		}
+	}
+	return all
+}
+
 // Unstable reports whether an open transaction has a pending offset for the partition.
 func (g *Group) Unstable(topic string, partition int32) bool {
 	return g.pend.unstable[TopicPartition{topic, partition}] > 0

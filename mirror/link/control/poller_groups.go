@@ -36,7 +36,9 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 				accessErr = p.copier.CopyAccess(bounded, p.source.client)
 				users.Go(func() { p.copier.ListUsers(ctx, p.source.client) })
 			}
-			if err = p.copier.CopyGroups(bounded, p.source.client); err == nil && !p.copier.Retries() {
+			err = p.copier.CopyGroups(bounded, p.source.client)
+			// Coordinators skip a topic while it is paused, which a change during the round may have done.
+			if now, _ := p.currentMirror(); err == nil && !p.copier.Retries() && now != nil && now.Version == m.Version {
 				p.offsetsDue.Store(&after)
 				p.offsetsCut.Store(cuts)
 				failures = 0

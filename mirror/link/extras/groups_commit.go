@@ -69,9 +69,26 @@ var errInUse = errors.New("has members here, so its offsets are not copied")
 // is being cut over cannot be copied, and after the cut-over they never would be.
 var errLeftBehind = errors.New("it has members here, and would not go on where it stopped at the source")
 
-// errOldMembers keeps a mirror from having caught up. A site that is back has its groups' old
-// members until their sessions expire, and a failover meanwhile would find its old offsets.
-var errOldMembers = errors.New("it still has members here, which have not committed since the topic became a copy")
+// These keep a mirror from having caught up, because a failover would find offsets that the group
+// has left behind. A site that is back has its old members and transactions until they expire.
+var (
+	errOldMembers = errors.New("it still has members here, and an offset that must change; those that have died " +
+		"leave when their sessions expire, and you must stop the others or add the group to groups.exclude")
+	errOldTxn = errors.New("a transaction from before the return has offsets of it; wait for its timeout, or " +
+		"find it with `kctl txn list` and end it with `kctl txn abort`")
+)
+
+// blockedByMembers notes that the group's members keep its offset o in t from being corrected.
+// atCutover is what a cut-over then waits for.
+func (g *groupCopy) blockedByMembers(im *metadata.Image, name string, t *metadata.Topic, o mirror.LocalOffset,
+	atCutover error,
+) {
+	if isStopping(im, t) {
+		g.err = atCutover
+	} else if o.Inherited || adoptedMillis(im, name, t.Name) != 0 {
+		g.err = errOldMembers
+	}
+}
 
 // commitCopiedOffsets serves one call from the controller, and returns a result for each group in
 // it.
@@ -189,17 +206,19 @@ func (s *Service) findOffsetsToWrite(ctx context.Context, name string, source *w
 		c.local.Rewound = t != nil && wasRewound(im, name, t, c.Partition)
 		switch {
 		case t == nil:
-		case !g.local.inUse:
-			if mirror.MayWrite(c.source, c.local) {
-				g.due = append(g.due, c)
+		case g.local.inUse:
+			if mirror.LeftBehind(c.source, c.local) {
+				g.blockedByMembers(im, name, t, c.local, errLeftBehind)
 			}
-		case !mirror.LeftBehind(c.source, c.local):
-		case isStopping(im, t):
-			g.err = errLeftBehind
-		case errors.Is(g.err, errInUse) && g.local.subscribed[c.Topic] && adoptedMillis(im, name, c.Topic) != 0:
-			g.err = errOldMembers
+		case mirror.MayWrite(c.source, c.local):
+			g.due = append(g.due, c)
 		}
 		supplied[c.TopicPartition], topics[c.Topic] = c.source, true
+	}
+	for _, o := range g.local.pending {
+		if targetTopic(im, name, o.TopicPartition) != nil && o.CommitTime < adoptedMillis(im, name, o.Topic) {
+			g.err = errOldTxn
+		}
 	}
 	for _, tp := range sortedPartitions(g.local.offsets) {
 		local := g.local.offsets[tp]
@@ -348,7 +367,7 @@ func (g *groupCopy) result(name string) *wire.PbGroupCopied {
 	case is(errPastCut):
 		return &wire.PbGroupCopied{Outcome: wire.PbGroupCopied_REFUSED, Reason: errPastCut.Error()}
 	case is(errLeftBehind):
-		return refused("stop its members here", g.err)
+		return refused("stop its members here, and let the sessions of dead ones expire", g.err)
 	case is(group.ErrMetadataTooLarge):
 		return refused("raise offset.metadata.max.bytes", g.err)
 	case is(errOtherType, group.ErrNotFound):

@@ -46,8 +46,8 @@ func (g *groupCopy) planLacking(im *metadata.Image, name string, lacking []*wire
 			// Members that read the topic from a copied offset have chosen to go on from there.
 			if !g.local.inUse {
 				g.gone = append(g.gone, group.CommittedOffset{TopicPartition: tp, Offset: o.stored})
-			} else if isStopping(im, t) && (!o.Copied || !g.local.subscribed[tp.Topic]) {
-				g.err = errLeftBehind
+			} else if !o.Copied || !g.local.subscribed[tp.Topic] {
+				g.blockedByMembers(im, name, t, o.LocalOffset, errLeftBehind)
 			}
 			continue
 		}
@@ -57,8 +57,8 @@ func (g *groupCopy) planLacking(im *metadata.Image, name string, lacking []*wire
 			if at == cut || o.acknowledged {
 				g.cut = append(g.cut, cutOffset{tp, o, cut})
 			}
-		} else if ok && o.Inherited && at > cut && isStopping(im, t) {
-			g.err = errPastCut
+		} else if ok && o.Inherited && at > cut {
+			g.blockedByMembers(im, name, t, o.LocalOffset, errPastCut)
 		}
 		if o.Inherited || o.Unread && !o.Copied && l.Confirmed {
 			g.remark = cmp.Or(g.remark, keptRemark(tp, o, at))

@@ -182,6 +182,35 @@ func TestOffsetsStayDueWhileAGroupHasMembersFromBeforeTheAdoption(t *testing.T) 
 	}
 }
 
+func TestOffsetsStayDueWhileMembersKeepAnOffsetPastTheCut(t *testing.T) {
+	r := newRig(t, nil)
+	r.commitHere("only here", 5, 0, r.adopt())
+	r.join("only here")
+	r.loseAndRecover("w", "x", "y", "z")
+	r.wantOffset("only here", 5)
+	if r.wantNotes(r.copier.Report().Skipped, "still has members here"); !r.copier.Retries() {
+		t.Error("the round counts as complete")
+	}
+}
+
+func TestOffsetsStayDueWhileATransactionFromBeforeTheAdoptionIsOpen(t *testing.T) {
+	r := newRig(t, nil)
+	before := r.adopt()
+	for id, when := range map[string]time.Time{"old": before, "new": time.Now()} {
+		r.setGroup(id, linktest.Group{Offsets: at(4)})
+		r.commitHere(id, 1, 0, before)
+		r.must(r.Groups.View(id, func(g *group.Group) {
+			g.ApplyTxn(7, &group.OffsetRecord{Topic: "t", Offset: &group.Offset{Offset: 2, CommitTime: when.UnixMilli()}})
+		}))
+	}
+	r.wantOffset("new", 4)
+	if r.wantNotes(r.copier.Report().Skipped, `"old" is not copied yet: a transaction`); !r.copier.Retries() {
+		t.Error("the round counts as complete")
+	}
+	r.must(r.Groups.View("old", func(g *group.Group) { g.EndTxn(7, false) }))
+	r.wantOffset("old", 4)
+}
+
 func TestCutoverWaitsForMembersWithAnOffsetFromBeforeTheAdoption(t *testing.T) {
 	r := newRig(t, nil)
 	before := r.adopt()

@@ -28,7 +28,8 @@ type localGroup struct {
 	inUse      bool            // the group has members
 	subscribed map[string]bool // has each topic with offsets, and says whether members read it
 	committed  []group.CommittedOffset
-	states     []share.Position // the partitions for which a share group has a state
+	pending    []group.CommittedOffset // in open transactions
+	states     []share.Position        // the partitions for which a share group has a state
 	offsets    map[group.TopicPartition]localOffset
 }
 
@@ -44,7 +45,8 @@ type localOffset struct {
 func viewGroup(g *group.Group) *localGroup {
 	l := &localGroup{
 		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.Share, inUse: g.Members() > 0,
-		subscribed: map[string]bool{}, committed: g.Offsets(), states: coordinator.SharePartitions(g),
+		subscribed: map[string]bool{}, committed: g.Offsets(), pending: g.PendingOffsets(),
+		states: coordinator.SharePartitions(g),
 	}
 	for _, o := range l.committed {
 		l.subscribed[o.Topic] = l.inUse && g.Subscribed(o.Topic)
