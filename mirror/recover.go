@@ -51,9 +51,9 @@ func (t Target) Recover(r Recovery) (a Action, failed error) {
 		}
 		deletes := listed && s.Replaces(mt) && !controller.OwnedByRegistry(t.Image, mt.Name)
 		if !listed || len(s.Epochs) < len(local.Partitions) && !deletes {
-			failed = refused("the source has no topic %s with %d partitions or more; keep the copy with "+
+			failed = refused("the source has no topic %s with at least %s; keep the copy with "+
 				"`kctl mirror failover %s --topics %[1]s`, or delete it with `kctl topic delete %[1]s`",
-				mt.Name, len(local.Partitions), t.Mirror.Name)
+				mt.Name, humanize.Count(len(local.Partitions), "partition"), t.Mirror.Name)
 			return
 		}
 		for _, n := range t.toRecover(mt, r) {
