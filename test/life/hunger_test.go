@@ -1,12 +1,11 @@
 package life
 
 import (
-	"os"
-	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/prometheus/procfs"
 )
 
 // hunger measures how long the machine keeps the test itself waiting. The brokers share that
@@ -37,9 +36,16 @@ func watchHunger(t *testing.T) *hunger {
 // watchTheft measures the time that a hypervisor gives to other machines. It takes that in slices
 // too short for watchHunger, so it only slows the brokers' work down.
 func watchTheft(t *testing.T) *hunger {
-	total := func() time.Duration {
-		stat, _ := os.ReadFile("/proc/stat") // other systems do not tell
-		return stolenIn(string(stat))
+	system, err := procfs.NewDefaultFS()
+	if err != nil { // other systems than Linux do not tell
+		return &hunger{}
+	}
+	total := func() time.Duration { // what the average core has lost
+		stat, err := system.Stat()
+		if err != nil {
+			t.Error(err)
+		}
+		return time.Duration(stat.CPUTotal.Steal*float64(time.Second)) / time.Duration(max(1, len(stat.CPU)))
 	}
 	last := total()
 	return noteLosses(t, time.Second, func() time.Duration {
@@ -47,17 +53,6 @@ func watchTheft(t *testing.T) *hunger {
 		last = total()
 		return last - before
 	})
-}
-
-// stolenIn returns the time that the average core has lost, by the text of /proc/stat.
-func stolenIn(stat string) time.Duration {
-	const stealField, tick = 8, 10 * time.Millisecond
-	fields, cores := strings.Fields(stat), strings.Count(stat, "\ncpu")
-	if len(fields) <= stealField || cores == 0 {
-		return 0
-	}
-	ticks, _ := strconv.ParseInt(fields[stealField], 10, 64) // 0 if it is no number
-	return time.Duration(ticks) * tick / time.Duration(cores)
 }
 
 // noteLosses notes after each nap how much time was lost since the last one.
@@ -97,12 +92,5 @@ func TestStarvationIsAShareOfTheTime(t *testing.T) {
 	h := hunger{waits: []wait{{now.Add(-time.Hour), time.Minute}, {now, 20 * time.Second}}}
 	if !h.starved(now.Add(-time.Minute)) || h.starved(now.Add(-10*time.Minute)) {
 		t.Error("20 s are starvation within a minute, and only there")
-	}
-}
-
-func TestTheftIsSharedAmongTheCores(t *testing.T) {
-	const stat = "cpu  1 2 3 4 5 6 7 600 0 0\ncpu0 1 1 1 1 1 1 1 400 0 0\ncpu1 0 1 2 3 4 5 6 200 0 0\nintr 9\n"
-	if got, none := stolenIn(stat), stolenIn(""); got != 3*time.Second || none != 0 {
-		t.Errorf("got %s and %s", got, none)
 	}
 }
