@@ -24,6 +24,7 @@ type activeController struct {
 	// It coordinates the transactions too.
 	clock      txn.Clock
 	completing map[*metadata.Txn]time.Duration // when the markers of a decision are asked for again
+	following  map[*metadata.Txn]txn.Add       // what waits for the completion of a decision
 }
 
 const beatEvery = 100 * time.Millisecond
@@ -40,7 +41,7 @@ func (n *node) self() metadata.Member {
 // beginControl starts the controller. The barrier has passed, so the image is current.
 func (n *node) beginControl() {
 	b := &activeController{n: n, alive: controller.NewLiveness(n.mono()), fencing: map[metadata.BrokerID]bool{}}
-	b.completing = map[*metadata.Txn]time.Duration{}
+	b.completing, b.following = map[*metadata.Txn]time.Duration{}, map[*metadata.Txn]txn.Add{}
 	b.spells = map[metadata.BrokerID]brokerSpell{}
 	n.controller = b
 	b.tick()

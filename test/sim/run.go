@@ -22,6 +22,7 @@ type Result struct {
 	Simulated   time.Duration // simulated duration of the run
 	Recoveries  int64         // unavoidable data losses
 	Commits     int64         // of transactions, acknowledged
+	Shared      int64         // entries that have completed a transaction and begun the next
 	Rewrites    int64         // of lost markers
 	Replays     int64         // of journals
 	Passes      int64         // of compaction
@@ -43,8 +44,7 @@ func Run(o Options, say io.Writer) Result {
 	r := Result{
 		Options: o, Err: w.failure, Trace: w.trace, Events: w.steps, Faults: w.faults, Acked: w.ackCount, Simulated: w.now,
 		Commits: w.commitCount, Rewrites: w.rewrites, Passes: w.passes, Recopies: w.recopies, Rewinds: w.rewinds,
-		Replays:     w.replays,
-		Comparisons: w.comparisons,
+		Replays: w.replays, Comparisons: w.comparisons, Shared: w.shared,
 	}
 	r.Recoveries = int64(lossesIn(w))
 	if w.store != nil {

@@ -43,6 +43,19 @@ func TestTransactionsSurvivePowerCuts(t *testing.T) {
 	}
 }
 
+// TestTransactionsShareEntries: one that begins with the completion of the last is a transaction
+// like any other, also when leaders change and the power fails.
+func TestTransactionsShareEntries(t *testing.T) {
+	sum := scenario(t, 20, func(seed uint64) Options {
+		o := Draw(seed).Only(PowerCutMany, KillLeader, Isolate, Resign)
+		o.TxnProducers, o.Producers, o.Consumers, o.Chaos = 4, 0, 0, 4*time.Second
+		return o
+	})
+	if sum.Shared == 0 {
+		t.Error("no entry was shared")
+	}
+}
+
 // TestCompactedTransactionsSurvivePowerCuts: compaction removes nothing that a lost marker needs.
 func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	scenario(t, 80, func(seed uint64) Options {

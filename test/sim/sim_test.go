@@ -111,6 +111,7 @@ func (r *Result) add(o Result) {
 	r.Faults += o.Faults
 	r.Acked += o.Acked
 	r.Commits += o.Commits
+	r.Shared += o.Shared
 	r.Passes += o.Passes
 	r.Rewrites += o.Rewrites
 	r.Replays += o.Replays

@@ -183,12 +183,17 @@ func (p *txnProducer) write() {
 	})
 }
 
-// adding is the rule that adds a partition to the transaction.
-func (x *transaction) adding(to part) txnRule {
+func (x *transaction) addition(to part) txn.Add {
 	q := txn.Add{Producer: x.producer, Partitions: []metadata.TxnPartition{to.inTxn()}}
 	if x.by.bumps {
 		q.Version = 2
 	}
+	return q
+}
+
+// adding is the rule that adds a partition to the transaction.
+func (x *transaction) adding(to part) txnRule {
+	q := x.addition(to)
 	return func(t *metadata.Txn, _, now int64) (txn.Decision, error) {
 		if x.overtaken() {
 			return txn.Decision{}, errTimeout

@@ -113,7 +113,7 @@ func (b *activeController) complete(t *metadata.Txn) {
 	marked := func(at metadata.TxnPartition) {
 		missing = slices.DeleteFunc(missing, func(p metadata.TxnPartition) bool { return p == at })
 		if len(missing) == 0 {
-			n.proposeOne(metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: n.wall().UnixMilli()}, func(error) {})
+			b.proposeCompletion(t)
 		}
 	}
 	for _, at := range t.Partitions {
@@ -130,6 +130,39 @@ func (b *activeController) complete(t *metadata.Txn) {
 			leader.txns().mark(t, int32(term), at, func() { reply(func() { marked(at) }) })
 		})
 	}
+}
+
+// proposeCompletion also begins the producer's next transaction, if that waits. The entry gets
+// another index than the expected one if others are in flight.
+func (b *activeController) proposeCompletion(t *metadata.Txn) {
+	n := b.n
+	complete := metadata.CompleteTxn{ID: t.ID, Revision: t.Revision, NowMillis: n.wall().UnixMilli()}
+	commands := []metadata.Command{complete}
+	if q, waits := b.following[t]; waits {
+		q.NowMillis = complete.NowMillis
+		if c := n.w.o.TxnRules.BeginNext(n.image, uint64(n.applied)+1, complete, q); c != nil {
+			commands = append(commands, c)
+		}
+	}
+	n.propose(commands, func(errs []error, _ error) {
+		if len(errs) > 1 && errs[1] == nil {
+			n.w.shared++
+		}
+	})
+}
+
+// offerNext hands an addition that has to wait to the coordinator's completion.
+func (n txnShell) offerNext(id string, q txn.Add) {
+	to := n.raftLeader
+	if to == nil {
+		return
+	}
+	n.call(to, func(func(func())) {
+		t, _ := to.image.Txn(id)
+		if d, _ := n.w.o.TxnRules.Add(t, q); d.Wait && to.controller != nil {
+			to.controller.following[t] = q
+		}
+	})
 }
 
 // call runs do on another broker, with a way to answer. Either message may be lost.

@@ -72,6 +72,7 @@ func (n txnShell) produceInTxn(x *transaction, p part, b batch.Batch, done func(
 // addOrVerify makes sure that the partition is in the producer's open transaction.
 func (n txnShell) addOrVerify(x *transaction, p part, done func(error)) {
 	if x.by.bumps {
+		n.offerNext(x.by.id, x.addition(p))
 		n.decideAndApply(x.by.id, x.adding(p), func(_ txn.Producer, err error) { done(err) })
 		return
 	}

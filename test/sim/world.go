@@ -55,6 +55,7 @@ type World struct {
 	commits      map[metadata.PrepareTxn]*transaction // proposed
 	txnCount     int
 	commitCount  int64 // acknowledged
+	shared       int64 // entries that have completed a transaction and begun the next
 	rewrites     int64 // of lost markers
 	replays      int64 // of journals
 	passes       int64 // of compaction
