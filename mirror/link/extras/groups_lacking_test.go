@@ -176,7 +176,8 @@ func TestOffsetsStayDueWhileAGroupHasMembersFromBeforeTheAdoption(t *testing.T) 
 		due    bool
 	}{{4, true}, {1, false}} {
 		r.setGroup("g", linktest.Group{Offsets: at(c.source)})
-		if r.wantOffset("g", 1); r.copier.Retries() != c.due {
+		r.wantOffset("g", 1)
+		if r.copier.Retries() != c.due {
 			t.Errorf("with the source at %d, the report is %+v", c.source, r.copier.Report())
 		}
 	}
@@ -188,7 +189,8 @@ func TestOffsetsStayDueWhileMembersKeepAnOffsetPastTheCut(t *testing.T) {
 	r.join("only here")
 	r.loseAndRecover("w", "x", "y", "z")
 	r.wantOffset("only here", 5)
-	if r.wantNotes(r.copier.Report().Skipped, "still has members here"); !r.copier.Retries() {
+	r.wantNotes(r.copier.Report().Skipped, "still has members here")
+	if !r.copier.Retries() {
 		t.Error("the round counts as complete")
 	}
 }
@@ -204,7 +206,8 @@ func TestOffsetsStayDueWhileATransactionFromBeforeTheAdoptionIsOpen(t *testing.T
 		}))
 	}
 	r.wantOffset("new", 4)
-	if r.wantNotes(r.copier.Report().Skipped, `"old" is not copied yet: a transaction`); !r.copier.Retries() {
+	r.wantNotes(r.copier.Report().Skipped, `"old" is not copied yet: a transaction`)
+	if !r.copier.Retries() {
 		t.Error("the round counts as complete")
 	}
 	r.must(r.Groups.View("old", func(g *group.Group) { g.EndTxn(7, false) }))
