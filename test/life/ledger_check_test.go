@@ -1,6 +1,7 @@
 package life
 
 import (
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -128,6 +129,28 @@ func TestPlanMissesWhatHasNotOccurred(t *testing.T) {
 	}
 	if _, err := newPlan("trim,kil"); err == nil {
 		t.Error("a plan takes an unknown name")
+	}
+}
+
+func TestEveryOrderOfMovesReachesThemAll(t *testing.T) {
+	for seed := range uint64(100) {
+		p, err := newPlan("fail over,cut over,mirror again,return")
+		if err != nil {
+			t.Fatal(err)
+		}
+		home := &site{}
+		w := &world{life: &life{plan: p}, dice: rand.New(rand.NewPCG(seed, 0)), main: home, live: home, other: &site{}}
+		w.mirrored = true
+		for s, ok := w.nextProcedure(); ok; s, ok = w.nextProcedure() {
+			p.tally.add(stepsHeading, s.name, 1)
+			w.mirrored = s.name == "mirror again"
+			if !w.mirrored {
+				w.live, w.other = w.other, w.live
+			}
+		}
+		if missing := p.missing(); len(missing) > 0 {
+			t.Fatalf("seed %d never reaches%s", seed, missing)
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -130,15 +131,25 @@ func (w *world) grow() {
 	w.judgeLogs()
 }
 
-// round prefers what has not occurred yet. Once the time is up it takes no other procedure, but for
-// those that lead back to where the missing ones apply.
-func (w *world) round() {
+// nextProcedure prefers what has not occurred yet. Once the time is up it takes no other procedure,
+// but for those that lead to where the missing ones apply.
+func (w *world) nextProcedure() (step, bool) {
 	procedure, ok := w.next(procedures(), true)
-	if back := w.wayBack(); back != nil && (!ok || w.dice.IntN(3) > 0) {
-		procedure, ok = *back, true
-	} else if !ok && time.Now().Before(w.least) {
-		procedure, ok = w.next(procedures(), false)
+	switch back := w.wayBack(); {
+	case back != nil && (!ok || w.dice.IntN(3) > 0):
+		return *back, true
+	case ok:
+		return procedure, true
+	case time.Now().Before(w.least):
+		return w.next(procedures(), false)
+	case slices.Contains(w.missing()[stepsHeading], "return"): // a failover has led back in its place
+		return w.next(moves(), false)
 	}
+	return step{}, false
+}
+
+func (w *world) round() {
+	procedure, ok := w.nextProcedure()
 	if !procedure.alone {
 		w.planFault()
 	}

@@ -86,9 +86,15 @@ func procedures() []step {
 
 		{name: "pause the mirror", size: short, when: isMirrored, take: (*world).pauseMirror, alone: true},
 		{name: "throttle the mirror", when: isMirrored, take: (*world).throttleMirror, alone: true},
+	}, moves())
+}
+
+// moves take the applications to the other site.
+func moves() []step {
+	return []step{
 		{name: "fail over", size: short, when: isMirrored, take: (*world).failOver},
 		{name: "cut over", when: func(w *world) bool { return w.mirrored && atMain(w) }, take: (*world).cutOver},
-	})
+	}
 }
 
 // returns lead back to a live main site with a standby.
