@@ -61,10 +61,9 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
 	if f.committed {
-		if f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.followersConfirm(now) {
-			return false
-		}
-		return keepsUp && (f.end < 0 || f.end >= l.hw) // a member below the high watermark has lost records
+		gone := f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.followersConfirm(now)
+		whole := f.end < 0 || f.end >= l.hw // a member below the high watermark has lost records
+		return whole && (keepsUp && !gone || l.awaitsVerdict(now))
 	}
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
@@ -73,6 +72,17 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 		return false
 	}
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
+}
+
+// awaitsVerdict reports whether the leader keeps its ISR although no member fetches. The leader
+// itself may be what cannot be reached. With min.insync.replicas=1, those who leave do not stay
+// eligible, so it would be the only replica that can lead. A short replica.lag.time.max.ms must not
+// get there before the controller has judged.
+func (l *Leader) awaitsVerdict(now time.Time) bool {
+	heardWithin := func(d time.Duration) bool {
+		return slices.ContainsFunc(l.followers, func(f follower) bool { return f.committed && !f.silentFor(d, now) })
+	}
+	return l.view.minISR() == 1 && !heardWithin(l.confirmWindow) && heardWithin(DoubtLimit)
 }
 
 // keepsOut reports whether the controller would take a follower out of the ISR again, because it

@@ -28,6 +28,11 @@ type acknowledgement struct{ at, took time.Duration }
 // newZones starts one broker for each letter of racks, and lets the cluster settle. When the test
 // ends, the world is healed and all its records are checked.
 func newZones(t *testing.T, seed uint64, racks string, topics ...TopicOptions) *zones {
+	return newZonesWithLag(t, seed, racks, 30*time.Second, topics...)
+}
+
+// newZonesWithLag is newZones with another replica.lag.time.max.ms.
+func newZonesWithLag(t *testing.T, seed uint64, racks string, lag time.Duration, topics ...TopicOptions) *zones {
 	if topics == nil {
 		topics = []TopicOptions{{Partitions: len(racks), Replicas: 3, MinInsync: 2}}
 	}
@@ -36,7 +41,7 @@ func newZones(t *testing.T, seed uint64, racks string, topics ...TopicOptions) *
 		say = os.Stdout
 	}
 	z := &zones{t: t, acks: map[part][]acknowledgement{}, World: newWorld(Options{
-		Seed: seed, Brokers: len(racks), Racks: racks, Topics: topics, MaxLag: 30 * time.Second,
+		Seed: seed, Brokers: len(racks), Racks: racks, Topics: topics, MaxLag: lag,
 		FetchBytes: 1 << 14, SegmentBytes: 1 << 20, SafeClients: true, Pace: 150 * time.Millisecond,
 	}, say)}
 	z.onAck = func(p part, took time.Duration) { z.acks[p] = append(z.acks[p], acknowledgement{z.now, took}) }

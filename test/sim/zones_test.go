@@ -41,6 +41,23 @@ func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
 	}
 }
 
+// Alone in the ISR, the leader could not be replaced, and no coordinator could end a transaction in
+// its partition.
+func TestZonesUnreachableLeaderDropsNoFollowerBeforeItIsJudged(t *testing.T) {
+	for victim := 1; victim <= 3; victim++ {
+		z := newZonesWithLag(t, *first, "abc", 3*time.Second, TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 1})
+		for _, n := range z.nodes {
+			z.net.closed[link{n.host, victim}] = n.host != victim
+		}
+		z.resumesWithin(cutBound, nil)
+		for _, p := range z.parts {
+			if now := z.partition(p); z.nodeByID(now.Leader).host == victim {
+				t.Errorf("broker %d still leads %s-%d: %+v", victim, p.name, p.index, now)
+			}
+		}
+	}
+}
+
 func (z *zones) breakLink(a, b, kind int) {
 	z.logf("link %d-%d: kind %d", a, b, kind)
 	z.net.cut[link{a, b}], z.net.cut[link{b, a}] = kind == 1 || kind == 3, kind == 2 || kind == 3
