@@ -17,8 +17,9 @@ const (
 )
 
 const (
-	// mainLaneBytes bounds the unacknowledged records on the main lane. A partition may take a
-	// quarter of what is left of it, so that there is always room for the smallest writes.
+	// mainLaneBytes bounds the unacknowledged records on the main lane. A partition may take
+	// half of what is left of it, so that there is always room for the smallest writes. With a
+	// smaller share, one producer's batches in flight would keep changing lanes, which costs CPU time.
 	mainLaneBytes = 256 << 10
 	// responseGap is how much each unacknowledged response lengthens the pause before the next.
 	responseGap = 400 * time.Microsecond
@@ -74,4 +75,4 @@ func (p *Pipeline) NextAt() time.Time {
 }
 
 // Takes reports whether the main lane has room for a partition with so many bytes to send.
-func (p *Pipeline) Takes(bytes int64) bool { return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/4) }
+func (p *Pipeline) Takes(bytes int64) bool { return bytes <= int64(max(mainLaneBytes-p.bytes, 0)/2) }
