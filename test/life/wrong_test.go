@@ -50,7 +50,7 @@ var wrongBinaries = []struct {
 	{"lacks-broker-drain", recovers, "drain a broker"},
 
 	{"never-compacts", bounded, "compaction"},
-	{"never-expires", bounded, "retention"},
+	{"mutant-retention-never-runs", bounded, "retention"},
 	{"mutant-connection-leaves-a-goroutine", bounded, "churn clients"},
 
 	{"keeps-impaired-leaders", flows, "a port is closed"},

@@ -4,7 +4,6 @@ name=${0##*/}
 real=${0%/*}/real
 case "$name $*" in
   "never-compacts serve "*) exec "$real" "$@" --set log.cleaner.enable=false ;;
-  "never-expires serve "*) exec "$real" "$@" --set log.retention.check.interval.ms=86400000 ;;
   "keeps-impaired-leaders serve "*) exec "$real" "$@" --set karst.impaired.avoid.enable=false ;;
   "starts-only-once serve "*) [ ! -e "$3" ] || exit 1 ;;
   "trims-another-topic-too topic trim "*) "$real" topic trim notes --before-offset 0:1 --yes ;;
