@@ -65,6 +65,9 @@ func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRe
 		if a, err = decide(t); err != nil || q.DryRun {
 			return metadata.AlterMirror{}, err
 		}
+		if p, polls := s.pollerOf(q.Name); polls && q.Action == private.MirrorResume && !a.Change.IsEmpty() {
+			p.makeOffsetsDue()
+		}
 		return a.Change, nil
 	})
 	if err != nil {

@@ -70,7 +70,7 @@ func newPoller(s *Service, m *metadata.Mirror, stop func()) *poller {
 		stop: stop, changed: make(chan struct{}, 1), groupsChanged: make(chan struct{}, 1),
 	}
 	p.mu.late = map[string]int64{}
-	p.offsetsDue.Store(&mirror.OffsetsDue{})
+	p.makeOffsetsDue()
 	return p
 }
 

@@ -20,6 +20,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	defer users.Wait()
 	for round, failures := 0, 0; ctx.Err() == nil; round++ {
 		after, _, _ := p.observeDueOffsets(ctx)
+		before := p.offsetsDue.Load()
 		m, exists := p.currentMirror()
 		if !exists || !m.State.Fetches() {
 			waitForNotice(ctx, p.groupsChanged)
@@ -36,10 +37,8 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 				accessErr = p.copier.CopyAccess(bounded, p.source.client)
 				users.Go(func() { p.copier.ListUsers(ctx, p.source.client) })
 			}
-			err = p.copier.CopyGroups(bounded, p.source.client)
-			// Coordinators skip a topic while it is paused, which a change during the round may have done.
-			if now, _ := p.currentMirror(); err == nil && !p.copier.Retries() && now != nil && now.Version == m.Version {
-				p.offsetsDue.Store(&after)
+			if err = p.copier.CopyGroups(bounded, p.source.client); err == nil && !p.copier.Retries() {
+				p.offsetsDue.CompareAndSwap(before, &after)
 				p.offsetsCut.Store(cuts)
 				failures = 0
 			}
@@ -79,6 +78,10 @@ func (p *poller) awaitNextRound(ctx context.Context, failures int) {
 	}
 }
 
+// makeOffsetsDue comes before a copy is resumed. The pause may have been too short to be observed,
+// and yet have made the coordinators skip the topic in a round, even in the one under way.
+func (p *poller) makeOffsetsDue() { p.offsetsDue.Store(&mirror.OffsetsDue{}) }
+
 // observeDueOffsets returns what is due after a round that begins now and succeeds. due says that
 // something is due now, and ready that nothing is afterwards.
 func (p *poller) observeDueOffsets(ctx context.Context) (after mirror.OffsetsDue, due, ready bool) {
@@ -92,6 +95,8 @@ func (p *poller) observeDueOffsets(ctx context.Context) (after mirror.OffsetsDue
 		gathered, _ = p.s.gatherBrokerReports(ctx, im, m, false)
 	}
 	now, after := before.Observe(im, m, gathered.Progress)
-	p.offsetsDue.Store(&now)
+	if !p.offsetsDue.CompareAndSwap(before, &now) { // see makeOffsetsDue
+		return mirror.OffsetsDue{}, true, false
+	}
 	return after, due, !after.Any(im, m)
 }
