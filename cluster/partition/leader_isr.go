@@ -51,9 +51,10 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 	return &p
 }
 
-// belongsInISR reports whether a follower should be in the ISR. A member stays if it has all records, or was caught up within
-// replica.lag.time.max.ms. A non-member must also have reached the high watermark and the start of this epoch (KIP-101), and its
-// broker must be allowed to join.
+// belongsInISR reports whether a follower should be in the ISR. A member stays if it has all
+// records, or was caught up within replica.lag.time.max.ms, or while the leader awaits a verdict. A
+// non-member must also have reached the high watermark and the start of this epoch (KIP-101), and
+// its broker must be allowed to join.
 //
 // A member that has all records still leaves if none of its fetches has confirmed the leadership
 // for replica.lag.time.max.ms. Otherwise the readers of an idle partition would depend on the

@@ -65,9 +65,6 @@ func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRe
 		if a, err = decide(t); err != nil || q.DryRun {
 			return metadata.AlterMirror{}, err
 		}
-		if p, polls := s.pollerOf(q.Name); polls && q.Action == private.MirrorResume && !a.Change.IsEmpty() {
-			p.makeOffsetsDue()
-		}
 		return a.Change, nil
 	})
 	if err != nil {
@@ -144,7 +141,13 @@ func (s *Service) addTopics(ctx context.Context, name string, found sourceListin
 // resume resumes a mirror or some of its topics. It succeeds even if the source is unreachable; the
 // poller then adds the missing topics once the source answers.
 func (s *Service) resume(ctx context.Context, q private.ChangeMirrorRequest) (private.MirrorChanged, error) {
-	answer, err := s.decideAndPropose(ctx, q, mirror.Target.Resume)
+	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
+		a, err := t.Resume()
+		if p, polls := s.pollerOf(q.Name); polls && !q.DryRun && !a.Change.IsEmpty() {
+			p.makeOffsetsDue()
+		}
+		return a, err
+	})
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.Name)
 	if err != nil || q.DryRun || !exists || len(q.Topics) > 0 {
 		return answer, err

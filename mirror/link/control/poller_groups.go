@@ -19,8 +19,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 	var users sync.WaitGroup
 	defer users.Wait()
 	for round, failures := 0, 0; ctx.Err() == nil; round++ {
-		after, _, _ := p.observeDueOffsets(ctx)
-		before := p.offsetsDue.Load()
+		succeeded, _, _ := p.observeDueOffsets(ctx)
 		m, exists := p.currentMirror()
 		if !exists || !m.State.Fetches() {
 			waitForNotice(ctx, p.groupsChanged)
@@ -38,7 +37,7 @@ func (p *poller) copyGroupsAndAccess(ctx context.Context) {
 				users.Go(func() { p.copier.ListUsers(ctx, p.source.client) })
 			}
 			if err = p.copier.CopyGroups(bounded, p.source.client); err == nil && !p.copier.Retries() {
-				p.offsetsDue.CompareAndSwap(before, &after)
+				succeeded()
 				p.offsetsCut.Store(cuts)
 				failures = 0
 			}
@@ -82,21 +81,22 @@ func (p *poller) awaitNextRound(ctx context.Context, failures int) {
 // and yet have made the coordinators skip the topic in a round, even in the one under way.
 func (p *poller) makeOffsetsDue() { p.offsetsDue.Store(&mirror.OffsetsDue{}) }
 
-// observeDueOffsets returns what is due after a round that begins now and succeeds. due says that
-// something is due now, and ready that nothing is afterwards.
-func (p *poller) observeDueOffsets(ctx context.Context) (after mirror.OffsetsDue, due, ready bool) {
+// observeDueOffsets returns a function that records the success of a round that begins now. due
+// says that something is due now, and ready that nothing is after that round.
+func (p *poller) observeDueOffsets(ctx context.Context) (succeeded func(), due, ready bool) {
 	im, before := p.s.o.Quorum.Image(), p.offsetsDue.Load()
 	m, exists := metadata.MirrorsOf(im).Get(p.name)
 	if !exists {
-		return after, false, false
+		return func() {}, false, false
 	}
 	var gathered mirror.Gathered
 	if due = before.Any(im, m); due {
 		gathered, _ = p.s.gatherBrokerReports(ctx, im, m, false)
 	}
 	now, after := before.Observe(im, m, gathered.Progress)
+	succeeded = func() { p.offsetsDue.CompareAndSwap(&now, &after) }
 	if !p.offsetsDue.CompareAndSwap(before, &now) { // see makeOffsetsDue
-		return mirror.OffsetsDue{}, true, false
+		return succeeded, true, false
 	}
-	return after, due, !after.Any(im, m)
+	return succeeded, due, !after.Any(im, m)
 }

@@ -45,8 +45,7 @@ type localOffset struct {
 func viewGroup(g *group.Group) *localGroup {
 	l := &localGroup{
 		id: g.ID(), exists: g.State() != group.Dead, share: g.Type() == group.Share, inUse: g.Members() > 0,
-		subscribed: map[string]bool{}, committed: g.Offsets(), pending: g.PendingOffsets(),
-		states: coordinator.SharePartitions(g),
+		subscribed: map[string]bool{}, committed: g.Offsets(), states: coordinator.SharePartitions(g),
 	}
 	for _, o := range l.committed {
 		l.subscribed[o.Topic] = l.inUse && g.Subscribed(o.Topic)
@@ -62,7 +61,10 @@ var errOtherType = errors.New("a share group and another kind of group have this
 // localGroupOf returns the local group with the name of one of the source's.
 func (s *Service) localGroupOf(ctx context.Context, im *metadata.Image, name string, source *wire.PbSourceGroup,
 ) (l *localGroup, _ error) {
-	if err := s.o.Groups.View(string(source.Id), func(g *group.Group) { l = viewGroup(g) }); err != nil {
+	if err := s.o.Groups.View(string(source.Id), func(g *group.Group) {
+		l = viewGroup(g)
+		l.pending = g.PendingOffsets()
+	}); err != nil {
 		return nil, err
 	}
 	if l.exists && l.share != source.Share {
