@@ -30,8 +30,9 @@ const (
 // LogState describes the local log of a partition that this broker leads and copies into.
 type LogState struct {
 	Start, End, HighWatermark int64
-	LastEpoch                 int32 // the leader epoch of the last batch; -1 for none
-	Compacted                 bool
+	LastEpoch                 int32         // the leader epoch of the last batch; -1 for none
+	Compacted                 bool          // by its present cleanup policy
+	CompactedTo               int64         // how far an earlier policy may have compacted it; see CompactedTo
 	DeleteRetention           time.Duration // delete.retention.ms
 	Retention                 Retention
 	Bytes                     int64     // the log's size; the largest number if a part of it is only in the object store
@@ -349,7 +350,8 @@ func divergedWithin(at int64, local LocalLog, format string, args ...any) Step {
 func diverged(at int64, log LogState, format string, args ...any) Step {
 	at = max(at, log.Start)
 	// A compacted log must be copied again as a whole. On any replica of either cluster, compaction
-	// may have dropped earlier records because of later values or markers that are lost now.
-	anew := at == log.Start || log.Compacted
+	// may have dropped earlier records because of later values or markers that are lost now. That
+	// stays so after a change of the cleanup policy.
+	anew := at == log.Start || log.Compacted || at < log.CompactedTo
 	return Step{Failure: &Failure{Reason: Diverged, At: at, Anew: anew, Text: fmt.Sprintf(format, args...)}}
 }

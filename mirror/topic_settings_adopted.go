@@ -3,6 +3,7 @@ package mirror
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -134,6 +135,16 @@ func decline(want map[string]string, source map[string]SourceSetting, local conf
 // compacted. One that both sites had at the adoption has no mark: only its setter is declined.
 func tellsOfCompaction(policy metadata.PendingSetting) bool {
 	return config.ParseStored(policy.Value).As != config.ByUser && !compacts(policy.Value)
+}
+
+// CompactedTo returns the offset below which records may have replaced earlier ones, in a partition
+// whose leader has compacted up to reach. If the adoption has ended the compaction, another replica
+// may have come further.
+func CompactedTo(reach int64, adopted metadata.Adoption) int64 {
+	if policy, noted := findSetting(adopted.Declined, cleanupPolicy); noted && tellsOfCompaction(policy) {
+		return math.MaxInt64
+	}
+	return reach
 }
 
 // declinedReasons explains the declined values that differ from the local ones.

@@ -42,6 +42,8 @@ type CopyState struct {
 	// Bytes is the log's size, or the largest number if a part of the log is only in the object
 	// store.
 	Bytes int64
+	// CompactedTo is how far compaction has reached in this replica; see commitlog.Compactor.Reach.
+	CompactedTo int64
 	// Blocked is the error that AppendCopied would return now, or nil if it would accept batches.
 	Blocked error
 }
@@ -59,7 +61,7 @@ func (c Copier) State() (CopyState, error) {
 		Epoch: r.meta.LeaderEpoch, Start: p.log.Start(), HighWatermark: p.log.HighWatermark(), End: p.log.End(),
 		LastEpoch: metadata.LeaderEpoch(p.log.LastEpoch()), Synced: -1, Blocked: c.appendRefusal(r),
 	}
-	s.Bytes = p.log.Size()
+	s.Bytes, s.CompactedTo = p.log.Size(), p.log.Compactor().Reach()
 	if p.log.LocalStart() > s.Start {
 		s.Bytes = math.MaxInt64
 	}

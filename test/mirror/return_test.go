@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/inproc"
 )
 
 // end ends a mirror's copy, and waits until its topics take writes.
@@ -50,6 +51,48 @@ func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
 	main.wantRecords("all", 0, "0:a", "1:b", "2:c")
 	main.end("standby", private.MirrorCutover, "")
 	main.wantRecords("part", 0, "0:a", "1:b", "2:c")
+}
+
+// The main site has compacted a value away because of a later one, which the return discards.
+func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
+	testkit.SlowParallel(t)
+	// A leader that has not compacted cannot know that its followers have not either.
+	for name, leaderCompacts := range map[string]bool{"the leader has compacted": true, "the policy was in force": false} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			cleaner := map[bool]string{true: "log.cleaner.backoff.ms=5", false: "log.cleaner.backoff.ms=3600000"}
+			main := startSite(t, 1, inproc.Options(cleaner[leaderCompacts])...)
+			standby := startSite(t, 1, inproc.Options(cleaner[false])...)
+			main.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
+			stamp := time.Now()
+			put := func(s *site, key string) {
+				stamp = stamp.Add(time.Second) // gives each record a segment
+				r := &kgo.Record{Topic: "table", Key: []byte(key), Value: []byte("v"), Timestamp: stamp}
+				s.Must(s.Client.ProduceSync(s.Ctx(), r).FirstErr())
+			}
+			put(main, "k")
+			put(main, "other")
+			standby.create("main", main)
+			standby.awaitEnd("main", "table", 0, 2)
+			standby.end("main", private.MirrorFailover, "")
+			standby.Alter("table", "cleanup.policy=delete")
+			put(standby, "end")
+			put(main, "k")
+			put(main, "end")
+			if leaderCompacts {
+				testkit.Eventually(t, "the compaction", func() bool { return main.keysBelow("table") == "other k" })
+				main.Alter("table", "cleanup.policy=delete")
+			}
+
+			main.create("old", standby)
+			main.awaitState("old", private.Failed)
+			loss := main.recoverOne()
+			main.awaitEnd("old", "table", 0, 3)
+			if keys := main.keysBelow("table"); keys != "k other" || !loss.Anew {
+				t.Errorf("after %+v the keys are %q", loss, keys)
+			}
+		})
+	}
 }
 
 func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {

@@ -44,13 +44,15 @@ func (p *partition) log() (*localLog, error) {
 		retention = mirror.Retention{Age: c.RetentionAge, Bytes: c.RetentionBytes}
 	}
 	var fork metadata.Fork
-	if forks := p.topic.view.Load().mirrored.Adopted.Forks; int(p.key.index) < len(forks) {
-		fork = forks[p.key.index]
+	adopted := p.topic.view.Load().mirrored.Adopted
+	if int(p.key.index) < len(adopted.Forks) {
+		fork = adopted.Forks[p.key.index]
 	}
 	return &localLog{local: p.local, copier: copier, blocked: s.Blocked, state: mirror.LogState{
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
 		Compacted: c.Compact, DeleteRetention: c.DeleteRetention, Retention: retention, Bytes: s.Bytes,
 		Stable: ends.Stable, Suspicion: mirror.SuspicionOf(p.storedState()), Fork: fork,
+		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted),
 	}}, nil
 }
 
