@@ -171,6 +171,9 @@ func (w *world) judgeView(c claim, where string, v view, since time.Time, isCopy
 	w.Lock()
 	defer w.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(v.logs)) {
+		for p := range v.logs[name] {
+			v.logs[name][p].copied = isCopy
+		}
 		w.refute(c, where, w.topics[name].judge(v.logs[name], since, time.Now())...)
 	}
 	if v.facts == nil {

@@ -69,6 +69,15 @@ func TestRecordsGoOnlyByTheirPolicy(t *testing.T) {
 	}
 }
 
+func TestCopyMayHaveAGapOnlyWhereRecordsHaveExpired(t *testing.T) {
+	for retention, want := range map[time.Duration]string{time.Second: "", time.Hour: "lost"} {
+		topic := written(policy{retention: retention}, "a", "b", "c")
+		logs := holding(topic, 0, 3, 0, 2)
+		logs[0].copied = true
+		wantWrong(t, retention.String(), topic.judge(logs, at(60), at(60)), want)
+	}
+}
+
 func TestWriteWithoutAnAnswerExcusesNoMissingKey(t *testing.T) {
 	topic := written(policy{compact: true}, "a", "a")
 	topic.writes[2].Outcome = check.Unknown

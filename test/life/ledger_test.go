@@ -122,6 +122,7 @@ type record struct {
 type log struct {
 	start, stable, end int64
 	records            []record
+	copied             bool // a mirror writes it, so it has a gap where the source's retention came first
 }
 
 // age marks the records that the topic's policies may have removed by now.
@@ -174,9 +175,10 @@ func valuesIn(logs []log) map[int64]bool {
 	return present
 }
 
-// dropped reports whether retention or a trim may have taken a record from the front of its log.
+// dropped reports whether retention or a trim may have taken a record from the front of its log, or
+// of the log that a mirror copied.
 func (t *topic) dropped(w *write, l log) bool {
-	return w.Offset < t.mayStart[w.Partition.Index] || w.expired && (w.Offset < l.start || t.moved)
+	return w.Offset < t.mayStart[w.Partition.Index] || w.expired && (w.Offset < l.start || l.copied || t.moved)
 }
 
 // learn takes a live site's word for the records whose outcome their producer never heard.
