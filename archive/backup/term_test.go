@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/karstlog/karst/archive"
@@ -245,6 +246,7 @@ func TestOwnerGivesSignsOfLifeUntilItIsReplaced(t *testing.T) {
 		if dollars := (float64(puts)*0.005 + float64(gets)*0.0004) / 1000 * 6 * 24 * 31; dollars > 2 {
 			t.Errorf("%d PUTs and %d GETs in ten minutes cost $%.2f a month", puts, gets, dollars)
 		}
+		synctest.Wait() // for a sign that is due at this very moment
 		r.store.SetRaw(archive.OwnerKey, archive.Owner{Cluster: uuid.UUID{0xf}, Generation: 2}.Encode())
 		if _, err := points.WatchOwner(r.t.Context(), r.store, nil); err != nil {
 			t.Errorf("the watch of a replaced owner gives %v", err)
