@@ -308,23 +308,6 @@ func (s *segment) flushIndex() error {
 	return s.flushIndexLocked(x)
 }
 
-// maxUnwrittenEntries bounds how far the index files of an active segment lag behind a sync, and so
-// what recovery reads below the recovery point. Adding a few entries costs the disk two pages and
-// two inodes, which is about as much as the records of a slow partition.
-const maxUnwrittenEntries = 32
-
-// flushIndexIfBehind is flushIndex, except that it lets a few entries wait for more.
-func (s *segment) flushIndexIfBehind() error {
-	s.mu.Lock()
-	x := s.mem.Load()
-	near := x != nil && x.written.made && len(x.offsets.view())-x.written.offsets < maxUnwrittenEntries
-	s.mu.Unlock()
-	if near && !s.indexDirty.Load() { // it is dirty if the segment could not be closed
-		return nil
-	}
-	return s.flushIndex()
-}
-
 // completeIndex makes the next flushIndex leave index files that Kafka can use without a recovery.
 func (s *segment) completeIndex() {
 	s.mu.Lock()

@@ -63,31 +63,3 @@ func TestFaultInAMappedIndexRebuildsIt(t *testing.T) {
 		mustClose(t, l)
 	}
 }
-
-func TestSyncWritesTheIndexOnlyAfterManyEntries(t *testing.T) {
-	l := openTest(t, vfs.OS(), func(o *Options) {
-		o.Dir = filepath.Join(t.TempDir(), "t-0")
-		o.Config.SegmentBytes, o.Config.SegmentIndexBytes, o.Config.IndexIntervalBytes = 1<<20, 1<<20, 1
-	})
-	stored := func() int {
-		info, err := os.Stat(files.SegmentPath(l.Dir(), 0, files.SuffixIndex))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return int(info.Size()) / files.OffsetEntrySize
-	}
-	const entries = 2*maxUnwrittenEntries + 5
-	for entry := range entries + 1 { // the first batch has none
-		mustAppend(t, l, fixture.Spec{Size: 300})
-		if err := l.Sync(); err != nil {
-			t.Fatal(err)
-		}
-		if got := stored(); got != entry-entry%maxUnwrittenEntries {
-			t.Fatalf("the file has %d of %d entries", got, entry)
-		}
-	}
-	mustClose(t, l)
-	if got := stored(); got != entries {
-		t.Errorf("after a clean stop the file has %d of %d entries", got, entries)
-	}
-}
