@@ -142,6 +142,7 @@ func (r *replica) become(v partition.View) {
 	}
 	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil && !r.busy)
 	r.view = v
+	r.settleMarkOfFollower()
 	switch {
 	case !moved && r.leader != nil:
 		r.act(r.leader.Update(v, r.n.mono()))
