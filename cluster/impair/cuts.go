@@ -25,14 +25,14 @@ func (p *picture) cut(x subject) bool {
 }
 
 // undecided reports whether a broker has a link that is overdue, and will soon work or be broken.
+// A link to a broker that has just returned takes longer to count, so only a broker with a single
+// broken link waits for it.
 func (p *picture) undecided(id metadata.BrokerID) bool {
-	overdue := func(from, to metadata.BrokerID) bool {
-		l := p.link(from, to)
-		return l != PeerReport{} && !l.Answers
-	}
-	return slices.ContainsFunc(p.judged, func(o metadata.BrokerID) bool {
-		return (overdue(id, o) || overdue(o, id)) && !p.broken(between(id, o))
-	})
+	unanswered := func(l PeerReport) bool { return l != PeerReport{} && !l.Answers }
+	overdue := func(o metadata.BrokerID) bool { return unanswered(p.link(id, o)) || unanswered(p.link(o, id)) }
+	broken := func(o metadata.BrokerID) bool { return p.broken(between(id, o)) }
+	return slices.ContainsFunc(p.judged, func(o metadata.BrokerID) bool { return overdue(o) && !broken(o) }) ||
+		slices.ContainsFunc(p.returned, overdue) && len(those(p.judged, broken)) == 1
 }
 
 func (p *picture) cutFrom(id metadata.BrokerID, among []metadata.BrokerID) []metadata.BrokerID {

@@ -178,6 +178,31 @@ func TestNobodyIsBlamedByTheFirstReportOfAFault(t *testing.T) {
 	r.expect(0, "1 unreachable")
 }
 
+// firstVerdict closes the port of broker 1 and restarts broker 3 two seconds later. It returns how
+// long the first verdict took.
+func (r *rig) firstVerdict() time.Duration {
+	began := r.now
+	r.faults = closedPort(1)
+	r.expect(2*time.Second, "")
+	r.Brokers[2].Incarnation[0]++
+	for r.state.AllWell() && r.now.Sub(began) < time.Minute {
+		r.step()
+	}
+	return r.now.Sub(began)
+}
+
+func TestSingleCutLinkWaitsForTheLinkOfABrokerThatHasJustReturned(t *testing.T) {
+	r := newRig(t, "abc")
+	r.firstVerdict()
+	r.expect(0, "1 unreachable")
+
+	r = newRig(t, "aabbcc")
+	if took := r.firstVerdict(); took > CutAfter+overdue {
+		t.Errorf("the verdict took %s, although four links were evidence enough", took)
+	}
+	r.expect(0, "1 unreachable")
+}
+
 func TestOnlyAnOutlierIsSlow(t *testing.T) {
 	second := func(a, _ id) bool { return a == 2 }
 	for _, c := range []struct {

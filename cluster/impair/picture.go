@@ -15,8 +15,9 @@ type picture struct {
 	brokers map[metadata.BrokerID]*seen
 	// judged are the brokers that have been present for returnGrace. Those that are impaired come
 	// first, so that they win a tie and the verdict does not swing.
-	judged []metadata.BrokerID
-	racks  bool // there are several
+	judged   []metadata.BrokerID
+	returned []metadata.BrokerID // present, but not yet judged
+	racks    bool                // there are several
 }
 
 // seen is a broker in a picture.
@@ -50,6 +51,7 @@ func (j *Judge) picture(c Cluster, now time.Time) *picture {
 		case !s.present:
 			k.away = now
 		case now.Sub(k.away) < returnGrace:
+			p.returned = append(p.returned, b.ID)
 		case p.wasImpaired(b.ID):
 			p.judged = append(p.judged, b.ID)
 		default:
