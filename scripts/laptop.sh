@@ -60,7 +60,11 @@ arm64() {
   chmod +x "$work/kctl"
   "$work/kctl" version | grep linux/arm64
   TUTORIAL_KCTL=$work/kctl go test -C packaging -count=1 -run '^TestTutorial$' .
-  GOARCH=arm64 go test -short -count=1 -timeout 30m -exec qemu-aarch64 ./storage/... ./protocol/...
+  # The emulator ignores a limit of the address space, and gives SIGBUS no address in the signal's
+  # context, where Go reads it on arm64. The hosted workflow runs these tests on real arm64.
+  local native=TestNoMappingWhereItIsRefusedOrAddressesAreScarce
+  native+='|TestFileIsCutUnderATLSReader|TestFaultInAMappedIndexRebuildsIt'
+  GOARCH=arm64 go test -short -count=1 -timeout 30m -exec qemu-aarch64 -skip "$native" ./storage/... ./protocol/...
 }
 
 [ $# != 0 ] || set -- newcomer darwin arm64
