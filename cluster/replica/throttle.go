@@ -150,10 +150,15 @@ func (p *Partition) throttleDelay(follower metadata.BrokerID, isr []metadata.Bro
 	return pause
 }
 
-// countSent charges n bytes that were sent to a follower to the throttles that apply.
+// countSent charges n bytes that were sent to a follower to the throttles that apply. Bytes for
+// the ISR count too, as in Kafka. But nothing slows them, so they add only to a short debt: a long
+// one would hold back the other followers long after the writes have ended.
 func (p *Partition) countSent(follower metadata.BrokerID, n int) {
 	if p.isThrottledLeader() {
-		p.env.leaderThrottle.Take(int64(n), p.env.mono())
+		throttle, now := &p.env.leaderThrottle, p.env.mono()
+		if !slices.Contains(p.role.Load().meta.ISR, follower) || throttle.Take(0, now) < pace.LongestPause {
+			throttle.Take(int64(n), now)
+		}
 	}
 	if p.isThrottledMove(follower) {
 		p.env.moveThrottles.leading.Take(int64(n), p.env.mono())

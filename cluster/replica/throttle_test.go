@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/pace"
 )
 
@@ -50,5 +51,31 @@ func TestThrottledReplicas(t *testing.T) {
 		if got := [3]bool{h.has(0, 1), h.has(0, 2), h.has(1, 1)}; got != c.want {
 			t.Errorf("%q: %v", c.list, got)
 		}
+	}
+}
+
+func TestBytesForTheISRLeaveNoLastingDebt(t *testing.T) {
+	b, now := newBench(t, false), testTime
+	b.env.mono = func() time.Time { return now }
+	b.env.leaderThrottle.SetRate(1000)
+	b.Settings().leaderThrottled.all = true
+	m := led(1, 6)
+	m.Replicas, m.ISR = []metadata.BrokerID{1, 2, 3}, []metadata.BrokerID{1, 2}
+	b.Become(m)
+	delayed := func(after time.Duration) bool {
+		now = now.Add(after)
+		return b.throttleDelay(3, m.ISR) > 0
+	}
+	for range 1000 {
+		b.countSent(2, 500)
+	}
+	if !delayed(0) || delayed(2*time.Second) {
+		t.Error("the bytes for an in-sync follower must delay the others, but only for a moment")
+	}
+	for range 10 {
+		b.countSent(3, 500)
+	}
+	if !delayed(3 * time.Second) {
+		t.Error("the bytes for a follower outside the ISR are forgiven")
 	}
 }
