@@ -186,6 +186,8 @@ type role struct {
 	meta          metadata.Partition
 	// epochStart is where the log ended when this broker began to lead.
 	epochStart int64
+	// takenOver is when this broker last became the leader in place of another replica, or zero.
+	takenOver time.Time
 }
 
 // noRole is the role of every partition until Become.
@@ -320,9 +322,12 @@ func (p *Partition) Become(m metadata.Partition, peers ...partition.Peer) {
 		p.dropCursorsLocked(cmp.Or(next.err, next.notLeaderError()))
 	}
 	p.mu.peers = peers
-	next.epochStart = old.epochStart
+	next.epochStart, next.takenOver = old.epochStart, old.takenOver
 	if moved && next.leads && next.err == nil {
 		next.epochStart = p.log.End()
+		if !old.leads && old.meta.LeaderEpoch >= 0 && len(m.Replicas) > 1 {
+			next.takenOver = p.env.mono()
+		}
 	}
 	p.confirmedUntil.Store(0)
 	p.role.Store(next)

@@ -87,7 +87,7 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		Epoch: int32(r.meta.LeaderEpoch), Now: o.Now, Marker: o.marker, Guard: o.Guard,
 	})
 	if err != nil {
-		return Appended{}, p.handleAppendError(err)
+		return Appended{}, p.retryIfOvertaken(r, p.handleAppendError(err))
 	}
 	if !a.Duplicate {
 		p.topic.bytesIn.Add(int64(len(b)))
@@ -100,6 +100,21 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	}
 	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil
+}
+
+// overtakingTime is how long a new leader takes a gap in a producer's sequences for a batch that has
+// overtaken another: one that went to the old leader, or came too early.
+const overtakingTime = time.Second
+
+// retryIfOvertaken turns the refusal of such a batch into an error that clients just retry. After
+// OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka raises its epoch and repeats its unacknowledged batches
+// in all partitions, which doubles those that were stored.
+func (p *Partition) retryIfOvertaken(r *role, err error) error {
+	gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err)
+	if ok && gap.Sequence > gap.Last && p.env.mono().Before(r.takenOver.Add(overtakingTime)) {
+		return r.unconfirmedError()
+	}
+	return err
 }
 
 // handleAppendError maps a stale epoch to *NotLeaderError, and takes the partition offline if its

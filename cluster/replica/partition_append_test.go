@@ -1,0 +1,50 @@
+package replica
+
+import (
+	"errors"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+func TestNewLeaderLetsAProducerRetryAGap(t *testing.T) {
+	const stored, retry, refused = "stored", "retry", "refused"
+	b, now := newBench(t, false), testTime
+	b.env.mono = func() time.Time { return now }
+	expect := func(sequence int32, want string) {
+		t.Helper()
+		w := batch.NewBuilder(batch.BuilderOptions{ProducerID: 7, BaseSequence: sequence})
+		err := w.Append(batch.Record{Timestamp: testTime.UnixMilli()})
+		built, buildErr := w.Build()
+		if err = errors.Join(err, buildErr); err == nil {
+			_, err = b.Append(built, AppendOptions{Now: testTime})
+		}
+		if !map[string]bool{
+			stored:  err == nil,
+			retry:   errors.As(err, new(*NotLeaderError)),
+			refused: errors.As(err, new(*producer.OutOfOrderSequenceError)),
+		}[want] {
+			t.Errorf("sequence %d: %v, want %s", sequence, err, want)
+		}
+	}
+	become := func(leader metadata.BrokerID, epoch metadata.LeaderEpoch) {
+		m := led(leader, epoch)
+		m.Replicas = []metadata.BrokerID{1, 2}
+		b.Become(m)
+	}
+	expect(10, stored)
+	expect(12, refused) // no other broker has led
+
+	become(2, 6)
+	become(1, 7)
+	expect(12, retry)
+	expect(5, refused)
+	expect(11, stored)
+	become(1, 7)
+	expect(13, retry)
+	now = now.Add(overtakingTime)
+	expect(13, refused)
+}
