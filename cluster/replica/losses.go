@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -49,18 +48,18 @@ func (s *Set) MarkBehind(topic uuid.UUID, index int32) error {
 	return p.log.ChangeMark(mark.Mark{Causes: mark.Behind}.Merge)
 }
 
-// settleMark ends the causes of a log that has joined the ISR or is about to lead, and tells of
-// what is lost. If that cannot be stored, the partition goes offline, because followers would drop
-// the last copies.
+// settleMark stores what partition.View.SettleMark decides. If a loss cannot be stored, the
+// partition goes offline, because followers would drop the last copies.
 func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
 	if r := p.role.Load(); r.err != nil || p.log.Mark().Causes == 0 || m.LeaderEpoch < r.meta.LeaderEpoch ||
-		m.Leader == metadata.NoBroker || !slices.Contains(m.ISR, s.self) || p.awaitsArchive.Load() != nil {
+		p.awaitsArchive.Load() != nil {
 		return
 	}
 	before := p.log.Mark()
-	next, losses := before.CaughtUp(), []mark.Loss(nil) // no fetch response may show that on an idle partition
-	if m.Leader == s.self {
-		next, losses = before.Lead(int32(m.LeaderEpoch), p.log.End(), len(m.ISR)+len(m.ELR) == 1)
+	view := partition.View{Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, ISR: m.ISR, ELR: m.ELR}
+	next, losses := view.SettleMark(s.self, before, p.log.End())
+	if next == before {
+		return
 	}
 	var err error
 	for _, l := range losses {

@@ -82,15 +82,8 @@ func (n *node) logEnd(p part) (controller.LogEnd, bool) {
 	}, true
 }
 
-// settleMarkOfFollower ends the causes of a log that a leader has taken into the ISR.
-func (r *replica) settleMarkOfFollower() {
-	if v := r.view; v.Leader != metadata.NoBroker && v.Leader != r.n.id && slices.Contains(v.ISR, r.n.id) {
-		r.changeMark(mark.Mark.CaughtUp)
-	}
-}
-
 func (r *replica) settleMark() {
-	next, losses := r.log.Mark().Lead(int32(r.view.LeaderEpoch), r.log.End(), len(r.view.ISR)+len(r.view.ELR) == 1)
+	next, losses := r.view.SettleMark(r.n.id, r.log.Mark(), r.log.End())
 	for _, l := range losses {
 		r.n.w.tell(r, l)
 	}

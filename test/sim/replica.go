@@ -142,7 +142,9 @@ func (r *replica) become(v partition.View) {
 	}
 	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil && !r.busy)
 	r.view = v
-	r.settleMarkOfFollower()
+	if v.Leader != r.n.id { // a leader may first have to catch up with the archive
+		r.settleMark()
+	}
 	switch {
 	case !moved && r.leader != nil:
 		r.act(r.leader.Update(v, r.n.mono()))
