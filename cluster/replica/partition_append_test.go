@@ -10,18 +10,27 @@ import (
 	"github.com/karstlog/karst/storage/producer"
 )
 
+// producerBatch returns a batch of one record, always from the same idempotent producer.
+func producerBatch(t *testing.T, sequence int32) batch.Batch {
+	t.Helper()
+	w := batch.NewBuilder(batch.BuilderOptions{ProducerID: 7, BaseSequence: sequence})
+	if err := w.Append(batch.Record{Timestamp: testTime.UnixMilli()}); err != nil {
+		t.Fatal(err)
+	}
+	b, err := w.Build()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
 func TestNewLeaderLetsAProducerRetryAGap(t *testing.T) {
 	const stored, retry, refused = "stored", "retry", "refused"
 	b, now := newBench(t, false), testTime
 	b.env.mono = func() time.Time { return now }
 	expect := func(sequence int32, want string) {
 		t.Helper()
-		w := batch.NewBuilder(batch.BuilderOptions{ProducerID: 7, BaseSequence: sequence})
-		err := w.Append(batch.Record{Timestamp: testTime.UnixMilli()})
-		built, buildErr := w.Build()
-		if err = errors.Join(err, buildErr); err == nil {
-			_, err = b.Append(built, AppendOptions{Now: testTime})
-		}
+		_, err := b.Append(producerBatch(t, sequence), AppendOptions{Now: testTime})
 		if !map[string]bool{
 			stored:  err == nil,
 			retry:   errors.As(err, new(*NotLeaderError)),
