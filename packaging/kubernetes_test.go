@@ -110,9 +110,9 @@ func (k kubernetes) followPage() {
 // upgradeFromRelease begins with the last release's chart and kctl. The chart changes first, with
 // the old image and the old defaults; then the page's commands follow.
 func (k kubernetes) upgradeFromRelease() {
-	run(k.t, "bash", "-c",
-		`set -o pipefail; git -C .. archive --prefix=released/ c31f508b:packaging/chart | tar -xC "$0"`, k.dir)
-	k.sh("helm install karst ./released --set image.tag=released,image.repository=" + repository + " --wait")
+	run(k.t, "bash", "-c", // the whole tree, because the chart links to the alert rules
+		`set -o pipefail; git -C .. archive --prefix=released/ c31f508b | tar -xC "$0"`, k.dir)
+	k.sh("helm install karst released/packaging/chart --wait --set image.tag=released,image.repository=" + repository)
 	k.healthy(3)
 	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 4")
 	k.hasRacks("east", "east", "east")
