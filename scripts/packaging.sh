@@ -7,7 +7,8 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
 export TEST_PLATFORMS=${TEST_PLATFORMS:-linux/$(go env GOARCH) linux/386 darwin/arm64 windows/amd64}
-# Compiling for the other platforms is most of the cost, and much of that is optimisation.
+# Compiling for the other systems is most of the cost, and much of that is optimisation. What the
+# tests run is optimised, as in a release: otherwise Go's own runtime crashes now and then on 386.
 export CROSS_GCFLAGS='all=-N -l -dwarf=false'
 
 # The last five go into the -compat image.

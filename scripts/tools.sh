@@ -65,10 +65,10 @@ need_release_tools() {
   need_go nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm 2.43.0
 }
 
-# build_for OS/ARCH DIR ARGS... is `go build` in DIR. CROSS_GCFLAGS applies to other platforms.
+# build_for OS/ARCH DIR ARGS... is `go build` in DIR. CROSS_GCFLAGS applies to other systems.
 build_for() {
   local flags=()
-  if [ -n "${CROSS_GCFLAGS:-}" ] && [ "$1" != "$(go env GOHOSTOS)/$(go env GOHOSTARCH)" ]; then
+  if [ -n "${CROSS_GCFLAGS:-}" ] && [ "${1%/*}" != "$(go env GOHOSTOS)" ]; then
     flags=(-gcflags "$CROSS_GCFLAGS")
   fi
   CGO_ENABLED=0 GOOS=${1%/*} GOARCH=${1#*/} go build -C "$2" "${flags[@]}" "${@:3}"
