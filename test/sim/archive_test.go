@@ -28,7 +28,7 @@ func happened(t *testing.T, counts map[string]int64) {
 // TestArchiveWins: a leader that lacks archived records gets them before it serves, and what its
 // predecessor was still uploading is refused.
 func TestArchiveWins(t *testing.T) {
-	sum := scenario(t, 24, func(seed uint64) Options {
+	sum := scenario(t, 72, func(seed uint64) Options {
 		o := archives(seed, Unclean, Unclean, StoreSlow)
 		o.Topics[0].Partitions, o.Store.RetentionBytes, o.Producers, o.Consumers = 1, -1, 3, 0
 		o.FaultEvery, o.Store.LocalBytes = 600*time.Millisecond, 0

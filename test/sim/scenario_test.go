@@ -58,12 +58,16 @@ func TestTransactionsShareEntries(t *testing.T) {
 
 // TestCompactedTransactionsSurvivePowerCuts: compaction removes nothing that a lost marker needs.
 func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
-	scenario(t, 80, func(seed uint64) Options {
+	draw := func(seed uint64) Options {
 		o := powerCuts(seed)
 		o.Brokers, o.Topics = 1, []TopicOptions{{Partitions: 3, Replicas: 1, MinInsync: 1, Compact: true}}
 		o.CutAfterEnd, o.DeleteRetention, o.SegmentBytes = 0.03, time.Millisecond, 400
 		return o
-	})
+	}
+	scenario(t, 80, draw)
+	// Only about one world in a thousand shows a replay that begins before a removed marker. If its
+	// mutant survives a change of the simulator, -more finds another.
+	runAll(t, []uint64{1093}, draw)
 }
 
 // TestCompactionAheadOfSyncs: the cleaner runs while the markers that it sees are not synced.
