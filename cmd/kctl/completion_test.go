@@ -61,10 +61,14 @@ func TestBashCompletionPassesNamesOnUnchanged(t *testing.T) {
 		{`group describe ''`, `''`, `group|describe||`, `'$(touch ran)' 'a b' '*'`, `\$\(touch\ ran\)|a\ b|\*|`},
 		{`group describe -b h : 1 a : b`, `b`, `group|describe|-b|h:1|a:b|`, `a:bc`, `bc|`},
 		{`group describe -b h:1 a:b`, `b`, `group|describe|-b|h:1|a:b|`, `a:bc`, `bc|`},
+		{`group describe 'a\ b'`, `'a\ b'`, `group|describe|a b|`, `'a bc'`, `a\ bc|`},
+		{`group describe '"'`, `''`, ``, `$'"\xcd\xb8$(touch ran)'`, `|`},
+		{`group describe "a'"`, `''`, ``, `"a';touch ran"`, `|`},
 		{`topic create t -c ret`, `ret`, `topic|create|t|-c|ret|`, `retention.ms=`, `retention.ms=|`},
 	} {
 		cmd := exec.Command("bash", "-c", `enable -n compopt 2>/dev/null # bash 3.2 lacks it
 			kctl() { shift; printf '%s|' "$@" >asked; printf '%s\tmeaning\n' `+c.names+`; }
+			: >asked
 			eval "$1"
 			COMP_WORDS=(kctl `+c.words+`) COMP_CWORD=$((${#COMP_WORDS[@]} - 1))
 			_kctl kctl `+c.last+`

@@ -29,7 +29,8 @@ const emptyWord = "__empty"
 
 var completionScripts = map[string]string{
 	// It also runs in bash 3.2, which macOS has: that one cannot source a pipe, and lacks compopt.
-	// It avoids compgen -W, which would run a command that stands in a group's name.
+	// A command may stand in a group's name. So it avoids compgen -W, which would run that, and offers
+	// nothing after a quote, where the escapes of %q mean something else.
 	"bash": `# bash completion of kctl: eval "$(kctl completion bash)"
 _kctl() {
 	local words=() n=-1 i word previous= typed
@@ -39,8 +40,11 @@ _kctl() {
 		words[n]=${words[n]-}$word
 		previous=$word
 	done
-	typed=${words[n]%"$2"}
 	COMPREPLY=()
+	[[ ${words[n]} != *[\"\']* ]] || return 0
+	IFS= read typed <<<"${words[n]%"$2"}" # without -r, it removes backslashes
+	IFS= read word <<<"${words[n]}"
+	words[n]=$word
 	while IFS=$'\t' read -r word _; do
 		word=${word#"$typed"}
 		[[ -z $word ]] || { printf -v word %q "$word" && COMPREPLY+=("$word"); }
@@ -79,7 +83,9 @@ Register-ArgumentCompleter -Native -CommandName kctl -ScriptBlock {
 	kctl __complete @words 2>$null | ForEach-Object {
 		$name, $text = $_ -split "` + "`" + `t", 2
 		if (-not $text) { $text = $name }
-		[System.Management.Automation.CompletionResult]::new($name, $name, 'ParameterValue', $text)
+		$quoted = "'" + [System.Management.Automation.Language.CodeGeneration]::EscapeSingleQuotedStringContent($name) + "'"
+		if ($name -match '^[\w.:=/+-]+$') { $quoted = $name }
+		[System.Management.Automation.CompletionResult]::new($quoted, $name, 'ParameterValue', $text)
 	}
 }
 `,
