@@ -86,12 +86,8 @@ func (b browser) planSearch() (s *search, err error) {
 	}
 	v.warnIfIncomplete(missing)
 	if text := v.param("cursor"); text != "" {
-		floor := s.cursor
-		if s.cursor, err = records.ParseCursor(text, len(b.Partitions)); err != nil {
-			return nil, invalid("%v", err)
-		}
-		for p, r := range s.cursor { // retention may have moved on
-			s.cursor[p] = records.Range{From: max(r.From, floor[p].From), To: r.To}
+		if err := s.resume(text, bounds); err != nil {
+			return nil, err
 		}
 		if s.narrow {
 			s.where = "only the key's partition"
@@ -107,6 +103,31 @@ func (b browser) planSearch() (s *search, err error) {
 		}
 	}
 	return s, nil
+}
+
+// resume continues where an earlier page has ended. bounds are the logs as they are now.
+func (s *search) resume(text string, bounds records.Cursor) error {
+	rest, err := records.ParseCursor(text, len(s.Partitions))
+	if err != nil {
+		return invalid("%v", err)
+	}
+	var deleted []error
+	for _, p := range slices.Sorted(maps.Keys(rest)) {
+		r := rest[p]
+		now, known := bounds[p]
+		if known && r.To > now.To {
+			return invalid("Partition %d no longer reaches offset %d: the topic may have been created again. "+
+				"Begin with the first page.", p, r.To-1)
+		}
+		if end := min(now.From, r.To); r.From < end {
+			deleted = append(deleted,
+				fmt.Errorf("offsets %d to %d of partition %d were deleted since the last page", r.From, end-1, p))
+		}
+		rest[p] = records.Range{From: max(r.From, s.cursor[p].From), To: r.To}
+	}
+	s.v.warnIfIncomplete(errors.Join(deleted...))
+	s.cursor = rest
+	return nil
 }
 
 // run reads the page of records. If the key that is searched for is not in the partitions

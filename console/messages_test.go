@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/karsttest"
@@ -124,6 +125,29 @@ func TestAbortedRecordsAreMarked(t *testing.T) {
 	u.showsRecords(messages+"&isolation=committed&format=csv", ",commit,", "!,abort,", "!,open,")
 	u.showsRecords(messages, `class="pill bad">aborted<`)
 	u.showsRecords("/topic/record?name=t&partition=0&offset=0", "Its transaction was aborted")
+}
+
+func TestNextPageSaysWhatHasBecomeOfItsRecords(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u, client := newUser(t, b), connect(t, b.Bootstrap())
+	for range 9 {
+		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	var before kadm.Offsets
+	before.AddOffset("t", 0, 5, -1)
+	if _, err := kadm.NewClient(client).DeleteRecords(t.Context(), before); err != nil {
+		t.Fatal(err)
+	}
+	const next = messages + "&format=json&from=oldest&cursor="
+	u.showsRecords(next+"0.5.9", "!incomplete")
+	u.showsRecords(next+"0.2.9", `"incomplete"`, "offsets 2 to 4 of partition 0 were deleted")
+	u.showsRecords(next+"0.2.4", `"incomplete"`, "offsets 2 to 3 of partition 0 were deleted")
+	if body := u.await(400, next+"0.20.30", "Begin with the first page"); strings.Contains(body, "cursor=") {
+		t.Errorf("a cursor beyond the log's end is continued: %s", body)
+	}
 }
 
 func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
