@@ -61,6 +61,8 @@ type subscriber struct {
 	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
 	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see skipEmptyTails
 	quiet   time.Time
+
+	overtaken bool // see errOvertaken
 }
 
 // Read hands every record to the function each, until that wants no more.
@@ -91,6 +93,9 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 		if !r.started() {
 			r.s.Warn("stopped while joining group %s; partitions without an offset still have none", q.Group)
 		}
+	}
+	if err == nil && r.overtaken {
+		return errOvertaken
 	}
 	return err
 }
@@ -220,6 +225,7 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 				return
 			}
 			tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+			r.noteDeleted(tp, min(f.LogStartOffset, rec.Offset))
 			r.next[tp], r.skipped[tp] = rec.Offset+1, false
 			if !rec.Attrs.IsControl() {
 				more, err = r.take(&f.FetchPartition, rec)
@@ -232,15 +238,17 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 	return more, err
 }
 
-// skipEmptyTails finishes partitions that end in aborted records or in batches that compaction has
-// emptied. The client skips those silently.
+// skipEmptyTails finishes partitions that end in aborted or deleted records, or in batches that
+// compaction has emptied. The client skips those silently.
 func (r *subscriber) skipEmptyTails(ctx context.Context) error {
 	for _, tp := range r.ownedPartitions() {
 		g, ok := r.logs[tp]
 		if !ok || r.next[tp] >= g.End {
 			continue
 		}
-		rest := Span{Log: g, From: max(r.next[tp], g.Start), End: g.End}
+		start := r.logStart(ctx, g)
+		r.noteDeleted(tp, start)
+		rest := Span{Log: g, From: max(r.next[tp], start), End: g.End}
 		next, err := SkipEmpty(ctx, r.l, rest, r.Isolation)
 		if err != nil {
 			return err
