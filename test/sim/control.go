@@ -187,7 +187,9 @@ func (w *World) operate() {
 
 func (b *activeController) forceElection(p part, m *metadata.Partition) {
 	w := b.n.w
-	if !m.Unproven && (w.ledger == nil || m.Leader == metadata.NoBroker) {
+	// A damaged leader is left without a successor only if all other replicas may have lost records.
+	mayBeStuck := m.Leader != metadata.NoBroker && (w.ledger != nil || w.truthOf(p).exposed)
+	if !m.Unproven && !mayBeStuck {
 		return
 	}
 	var ends []controller.LogEnd
