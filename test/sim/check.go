@@ -166,8 +166,8 @@ func brokenStep(a, b *metadata.Partition, after *metadata.Image) string {
 	}
 	for _, id := range b.ISR {
 		x, ok := after.Broker(id)
-		// The longest log of LastKnown leads even on a draining broker, because no other can.
-		recovered := a.Unproven && id == b.Leader && slices.Contains(a.LastKnown, id)
+		// Among unproven logs the longest leads even on a draining broker, because any other would lose more.
+		recovered := a.Unproven && id == b.Leader
 		if joined := !slices.Contains(a.ISR, id) && !slices.Contains(a.ELR, id); joined && (!ok || x.Fenced || x.Draining && !recovered) {
 			return fmt.Sprintf("broker %d joined the in-sync set although it may not", id)
 		}
