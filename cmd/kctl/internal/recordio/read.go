@@ -178,7 +178,7 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
 			continue // records to come
 		}
-		next, err := SkipEmpty(ctx, r.l, *sp, r.q.Isolation)
+		next, err := skipEmpty(ctx, r.l, *sp, r.q.Isolation)
 		if err != nil {
 			return err
 		}
@@ -189,20 +189,36 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 	return nil
 }
 
-// SkipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
+// skipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
 // is gone or refuses the fetch, it returns the offset that it has reached, and no error.
-func SkipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+func skipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+	if sp.From >= sp.End {
+		return sp.From, nil
+	}
+	leaders, err := currentLeaders(ctx, l, sp.Log.Topic)
+	if int(sp.Log.Partition) >= len(leaders) {
+		return sp.From, err
+	}
+	sp.Log = leaders[sp.Log.Partition]
+	return skipEmptyAtLeader(ctx, l, sp, isolation)
+}
+
+// currentLeaders returns the partitions of a topic, or none if the topic is gone.
+func currentLeaders(ctx context.Context, l *admin.Client, topic string) ([]ops.PartitionLog, error) {
+	logs, err := logread.Leaders(ctx, l.Client, topic)
+	if errors.Is(err, kerr.LeaderNotAvailable) {
+		return nil, nil
+	}
+	return logs, err
+}
+
+// skipEmptyAtLeader is skipEmpty for a span whose Log names the current leader.
+func skipEmptyAtLeader(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
 	committed := isolation == kgo.ReadCommitted()
 	reader := logread.Reader{Send: logread.Retrying(l.Kafka), Committed: committed, MaxBytes: 4 << 20}
 	next := sp.From
 	for next < sp.End {
-		logs, err := logread.Leaders(ctx, l.Client, sp.Log.Topic)
-		if errors.Is(err, kerr.LeaderNotAvailable) {
-			break
-		} else if err != nil || int(sp.Log.Partition) >= len(logs) {
-			return next, err
-		}
-		f, err := reader.Fetch(ctx, logs[sp.Log.Partition], next)
+		f, err := reader.Fetch(ctx, sp.Log, next)
 		if ops.LostBroker(err) || errors.Is(err, logread.ErrLeftOut) || errors.As(err, new(*kerr.Error)) {
 			break
 		} else if err != nil {
@@ -232,7 +248,7 @@ func (r *reader) explainNoRecords(ctx context.Context) error {
 	for _, sp := range r.pending {
 		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
 		if !r.throttle.throttledRecently() {
-			next, err := SkipEmpty(ctx, r.l, known, r.q.Isolation)
+			next, err := skipEmpty(ctx, r.l, known, r.q.Isolation)
 			if err != nil {
 				return err
 			}

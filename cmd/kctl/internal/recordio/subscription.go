@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/internal/transient"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -213,7 +214,8 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 	more = true
 	back := map[string]map[int32]kgo.EpochOffset{}
 	fetches.EachPartition(func(f kgo.FetchTopicPartition) {
-		for _, rec := range f.Records {
+		tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
+		for i, rec := range f.Records {
 			if !more && err == nil { // the group reads it next time
 				if back[f.Topic] == nil {
 					back[f.Topic] = map[int32]kgo.EpochOffset{}
@@ -224,8 +226,9 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 			if err != nil {
 				return
 			}
-			tp := ops.TopicPartition{Topic: f.Topic, Partition: f.Partition}
-			r.noteDeleted(tp, min(f.LogStartOffset, rec.Offset))
+			if i == 0 {
+				r.noteDeleted(tp, min(f.LogStartOffset, rec.Offset))
+			}
 			r.next[tp], r.skipped[tp] = rec.Offset+1, false
 			if !rec.Attrs.IsControl() {
 				more, err = r.take(&f.FetchPartition, rec)
@@ -241,15 +244,29 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 // skipEmptyTails finishes partitions that end in aborted or deleted records, or in batches that
 // compaction has emptied. The client skips those silently.
 func (r *subscriber) skipEmptyTails(ctx context.Context) error {
+	leaders := map[string][]ops.PartitionLog{}
 	for _, tp := range r.ownedPartitions() {
 		g, ok := r.logs[tp]
 		if !ok || r.next[tp] >= g.End {
 			continue
 		}
-		start := r.logStart(ctx, g)
+		if _, known := leaders[tp.Topic]; !known {
+			found, err := currentLeaders(ctx, r.l, tp.Topic)
+			if err != nil {
+				return err
+			}
+			leaders[tp.Topic] = found
+		}
+		if int(tp.Partition) >= len(leaders[tp.Topic]) {
+			continue
+		}
+		leader := leaders[tp.Topic][tp.Partition]
+		start, err := logread.Reader{Send: logread.Retrying(r.l.Kafka)}.Offset(ctx, leader, logread.Start)
+		if err != nil {
+			start = g.Start // the next silence asks again
+		}
 		r.noteDeleted(tp, start)
-		rest := Span{Log: g, From: max(r.next[tp], start), End: g.End}
-		next, err := SkipEmpty(ctx, r.l, rest, r.Isolation)
+		next, err := skipEmptyAtLeader(ctx, r.l, Span{Log: leader, From: max(r.next[tp], start), End: g.End}, r.Isolation)
 		if err != nil {
 			return err
 		}

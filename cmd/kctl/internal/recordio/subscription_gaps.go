@@ -1,11 +1,9 @@
 package recordio
 
 import (
-	"context"
 	"errors"
 
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/logread"
 )
 
 // A client whose position falls below the log start offset goes on without a word, as Kafka's do.
@@ -29,17 +27,4 @@ func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
 	g, bounded := r.logs[tp]
 	r.overtaken = r.overtaken || bounded && max(at, g.Start) < min(logStart, g.End)
 	r.next[tp] = logStart
-}
-
-// logStart returns where a log starts now, or else where it did at the beginning.
-func (r *subscriber) logStart(ctx context.Context, g ops.PartitionLog) int64 {
-	logs, err := logread.Leaders(ctx, r.l.Client, g.Topic)
-	if err != nil || int(g.Partition) >= len(logs) {
-		return g.Start
-	}
-	start, err := logread.Reader{Send: logread.Retrying(r.l.Kafka)}.Offset(ctx, logs[g.Partition], logread.Start)
-	if err != nil {
-		return g.Start
-	}
-	return start
 }
