@@ -63,6 +63,14 @@ type View struct {
 	Copying bool
 }
 
+// ViewOf returns what a partition's own metadata says: all but Peers and MinInsync.
+func ViewOf(m *metadata.Partition) View {
+	return View{
+		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
+		Adding: m.Adding, ELR: m.ELR, Copying: m.Copying.Foreign(),
+	}
+}
+
 // Eligible reports whether a replica is in the ISR or the ELR: it has all committed records and may lead.
 func (v *View) Eligible(id metadata.BrokerID) bool {
 	return slices.Contains(v.ISR, id) || slices.Contains(v.ELR, id)

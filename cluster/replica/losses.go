@@ -56,7 +56,7 @@ func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
 		return
 	}
 	before := p.log.Mark()
-	view := partition.View{Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, ISR: m.ISR, ELR: m.ELR}
+	view := partition.ViewOf(m)
 	next, losses := view.SettleMark(s.self, before, p.log.End())
 	if next == before {
 		return

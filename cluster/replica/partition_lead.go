@@ -11,12 +11,9 @@ import (
 
 // viewLocked builds the state machine's view from the partition's metadata.
 func (p *Partition) viewLocked() partition.View {
-	m, peers := &p.role.Load().meta, p.mu.peers
-	return partition.View{
-		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		Peers: peers, MinInsync: int(p.Settings().Topic.Replication.MinInsyncReplicas), ELR: m.ELR,
-		Copying: m.Copying.Foreign(), Adding: m.Adding,
-	}
+	v := partition.ViewOf(&p.role.Load().meta)
+	v.Peers, v.MinInsync = p.mu.peers, int(p.Settings().Topic.Replication.MinInsyncReplicas)
+	return v
 }
 
 // updateLeaderLocked creates, updates or drops the leader state machine, according to the role.

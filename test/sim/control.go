@@ -187,7 +187,7 @@ func (w *World) operate() {
 
 func (b *activeController) forceElection(p part, m *metadata.Partition) {
 	w := b.n.w
-	// A damaged leader is left without a successor only if all other replicas may have lost records.
+	// The operator replaces a leader only where disks fail, or a loss was excused before.
 	mayBeStuck := m.Leader != metadata.NoBroker && (w.ledger != nil || w.truthOf(p).exposed)
 	if !m.Unproven && !mayBeStuck {
 		return
@@ -370,10 +370,8 @@ func (n *node) serve(p part, m *metadata.Partition) {
 }
 
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
-	v := partition.View{
-		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		MinInsync: minInsync(n.image, p.name), ELR: m.ELR, Copying: m.Copying.Foreign(), Adding: m.Adding,
-	}
+	v := partition.ViewOf(m)
+	v.MinInsync = minInsync(n.image, p.name)
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{
