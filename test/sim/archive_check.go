@@ -248,7 +248,28 @@ func (s *store) restore(point *archive.Point, cut archive.Cut, keyed bool) (tabl
 }
 
 // settleDown demands that everything is archived, and then that two sweeps leave no garbage.
+// A late change of leader can begin another upload, and then all that is repeated.
 func (s *store) settleDown() {
+	for range 3 {
+		before := leaderEpochs(s.w.newest())
+		s.archiveAndSweep()
+		if slices.Equal(before, leaderEpochs(s.w.newest())) {
+			break
+		}
+	}
+	s.checkNoGarbage()
+}
+
+func leaderEpochs(im *metadata.Image) (epochs []metadata.LeaderEpoch) {
+	for t := range im.Topics() {
+		for _, m := range t.Partitions {
+			epochs = append(epochs, m.LeaderEpoch)
+		}
+	}
+	return epochs
+}
+
+func (s *store) archiveAndSweep() {
 	w := s.w
 	w.await(20*time.Second, "archives of all records", func() bool {
 		return s.pending == 0 && !slices.ContainsFunc(w.parts, func(p part) bool {
@@ -286,7 +307,6 @@ func (s *store) settleDown() {
 		}
 		return swept == 2
 	})
-	s.checkNoGarbage()
 }
 
 func (s *store) checkNoGarbage() {

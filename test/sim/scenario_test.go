@@ -67,7 +67,9 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	scenario(t, 80, draw)
 	// Only about one world in a thousand shows a replay that begins before a removed marker. If its
 	// mutant survives a change of the simulator, -more finds another.
-	runAll(t, []uint64{1093}, draw)
+	if *one == 0 {
+		runAll(t, []uint64{1093}, draw)
+	}
 }
 
 // TestCompactionAheadOfSyncs: the cleaner runs while the markers that it sees are not synced.
