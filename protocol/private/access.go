@@ -49,7 +49,7 @@ func Deny(c *protocol.Call, reason error) {
 }
 
 // ReadFrom is part of kmsg.Response. It recognizes the answer of Deny.
-func (r *response[A]) ReadFrom(b []byte) error {
+func (r *response) ReadFrom(b []byte) error {
 	var f Failure
 	if json.Unmarshal(b, &f) == nil && f.Code == kerr.ClusterAuthorizationFailed.Code {
 		r.denied = &DeniedError{Reason: f.Reason}

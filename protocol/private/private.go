@@ -288,14 +288,23 @@ type Requester interface {
 
 // Call sends the request to a broker and returns its response.
 func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
-	var none A
-	resp, err := to.Request(ctx, &request[Q, A]{frame[Q]{key: m.key, body: q}})
+	a, err := call(ctx, to, &request{frame{m.key, q}, func() any { return new(A) }})
 	if err != nil {
+		var none A
 		return none, err
 	}
-	r, ok := resp.(*response[A])
+	return *a.(*A), nil
+}
+
+// call returns the body of the response.
+func call(ctx context.Context, to Requester, req *request) (any, error) {
+	resp, err := to.Request(ctx, req)
+	if err != nil {
+		return nil, err
+	}
+	r, ok := resp.(*response)
 	if !ok {
-		return none, fmt.Errorf("private request %d was answered with a %T", m.key, resp)
+		return nil, fmt.Errorf("private request %d was answered with a %T", req.key, resp)
 	}
 	return r.body, r.denied
 }
@@ -303,39 +312,39 @@ func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
 // Route returns the protocol.API that serves the method. serve must answer with Reply, at once or
 // later.
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
-	return protocol.RouteNew(m.key, 0, 0, func() *request[Q, A] { return &request[Q, A]{frame[Q]{key: m.key}} },
-		func(c *protocol.Call, r *request[Q, A]) { serve(c, r.body) })
+	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{m.key, new(Q)}} },
+		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
 // Reply answers a call.
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
-	c.Reply(&response[A]{frame: frame[A]{key: m.key, body: a}})
+	c.Reply(&response{frame: frame{m.key, a}})
 }
 
 // frame implements the part of kmsg's interfaces that requests and responses share: one version, a
-// tagged header and a JSON body.
-type frame[B any] struct {
+// tagged header and a JSON body. It has no type parameter, which would copy its code for each method.
+type frame struct {
 	key  int16
-	body B
+	body any // a value to send, or a pointer to read into
 }
 
 // Key is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) Key() int16 { return f.key }
+func (f *frame) Key() int16 { return f.key }
 
 // MaxVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) MaxVersion() int16 { return 0 }
+func (f *frame) MaxVersion() int16 { return 0 }
 
 // SetVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) SetVersion(int16) {}
+func (f *frame) SetVersion(int16) {}
 
 // GetVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) GetVersion() int16 { return 0 }
+func (f *frame) GetVersion() int16 { return 0 }
 
 // IsFlexible is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) IsFlexible() bool { return true }
+func (f *frame) IsFlexible() bool { return true }
 
 // AppendTo is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) AppendTo(b []byte) []byte {
+func (f *frame) AppendTo(b []byte) []byte {
 	text, err := json.Marshal(f.body)
 	if err != nil {
 		panic(fmt.Sprintf("private: %T does not encode: %v", f.body, err))
@@ -344,19 +353,22 @@ func (f *frame[B]) AppendTo(b []byte) []byte {
 }
 
 // ReadFrom is part of kmsg.Request and kmsg.Response.
-func (f *frame[B]) ReadFrom(b []byte) error { return json.Unmarshal(b, &f.body) }
+func (f *frame) ReadFrom(b []byte) error { return json.Unmarshal(b, f.body) }
 
-type request[Q, A any] struct{ frame[Q] }
-
-// ResponseKind is part of kmsg.Request.
-func (r *request[Q, A]) ResponseKind() kmsg.Response {
-	return &response[A]{frame: frame[A]{key: r.key}}
+type request struct {
+	frame
+	newAnswer func() any // nil on the broker
 }
 
-type response[A any] struct {
-	frame[A]
+// ResponseKind is part of kmsg.Request.
+func (r *request) ResponseKind() kmsg.Response {
+	return &response{frame: frame{r.key, r.newAnswer()}}
+}
+
+type response struct {
+	frame
 	denied error
 }
 
 // RequestKind is part of kmsg.Response. Karst never calls it.
-func (r *response[A]) RequestKind() kmsg.Request { return nil }
+func (r *response) RequestKind() kmsg.Request { return nil }

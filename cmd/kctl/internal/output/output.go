@@ -107,7 +107,7 @@ func Listing[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli
 		if p.Format == "schema" {
 			return PrintSchema(p, cols)
 		}
-		if _, err := sorted(p, cols, nil); err != nil { // before any connection is made
+		if _, err := sorted(p, indexed(cols, nil)); err != nil { // before any connection is made
 			return err
 		}
 		rows, err := find(s, c)
@@ -140,36 +140,62 @@ func Single[T any](s *ui.Session, cols []Column[T], find func(*ui.Session, *cli.
 }
 
 func PrintRows[T any](p *Printer, cols []Column[T], rows []T) error {
-	rows, err := sorted(p, cols, rows)
+	return p.print(indexed(cols, rows))
+}
+
+// sheet is rows of any type, known by their indexes. All formats are written from it, so the
+// program has their code once, and not once for each type of row.
+type sheet struct {
+	cols []Column[int]
+	rows []int
+}
+
+func indexed[T any](cols []Column[T], rows []T) sheet {
+	s := sheet{make([]Column[int], len(cols)), make([]int, len(rows))}
+	for i, c := range cols {
+		s.cols[i] = Column[int]{Key: c.Key, Head: c.Head, Wide: c.Wide, Right: c.Right, Doc: c.Doc}
+		s.cols[i].Value = func(row int) any { return c.Value(rows[row]) }
+		if c.Text != nil {
+			s.cols[i].Text = func(row int) string { return c.Text(rows[row]) }
+		}
+	}
+	for i := range rows {
+		s.rows[i] = i
+	}
+	return s
+}
+
+func (p *Printer) print(s sheet) error {
+	s, err := sorted(p, s)
 	if err != nil {
 		return err
 	}
 	switch p.Format {
 	case "json", "yaml":
-		return p.printDocument(objects(cols, rows))
+		return p.printDocument(s.objects())
 	case "jsonl":
-		for _, o := range objects(cols, rows) {
+		for _, o := range s.objects() {
 			if err := p.line(o); err != nil {
 				return err
 			}
 		}
 		return nil
 	case "go":
-		return p.template(objects(cols, rows))
+		return p.template(s.objects())
 	case "csv":
-		return printCSV(p, cols, rows)
+		return p.printCSV(s)
 	case "name":
-		for _, r := range rows {
-			name := p.forTerminal(PlainText(cols[0].Value(r)))
+		for _, r := range s.rows {
+			name := p.forTerminal(PlainText(s.cols[0].Value(r)))
 			// In a pipe too: the next command would act on the name after the line break.
 			fmt.Fprintln(p.W, ui.Escape(name, func(r rune) bool { return r == '\n' || r == '\r' }))
 		}
 		return nil
 	}
 	if p.Single {
-		return printPairs(p, cols, rows[0])
+		return p.printPairs(s.cols, s.rows[0])
 	}
-	return PrintTable(p, cols, rows)
+	return p.printTable(s)
 }
 
 // forTerminal escapes the control characters of a value, unless the output goes to a program.
@@ -236,11 +262,11 @@ func JSONBytes(v any) ([]byte, error) {
 	return []byte(ui.Escape(strings.TrimSuffix(b.String(), "\n"), unsafe)), nil
 }
 
-func objects[T any](cols []Column[T], rows []T) []Object {
-	out := make([]Object, 0, len(rows))
-	for _, r := range rows {
-		o := make(Object, 0, len(cols))
-		for _, c := range cols {
+func (s sheet) objects() []Object {
+	out := make([]Object, 0, len(s.rows))
+	for _, r := range s.rows {
+		o := make(Object, 0, len(s.cols))
+		for _, c := range s.cols {
 			o = append(o, Member{c.Key, c.Value(r)})
 		}
 		out = append(out, o)
@@ -341,18 +367,18 @@ func (p *Printer) template(rows []Object) error {
 	return nil
 }
 
-func printCSV[T any](p *Printer, cols []Column[T], rows []T) error {
+func (p *Printer) printCSV(s sheet) error {
 	w := csv.NewWriter(p.W)
 	if !p.noHeaders {
 		var head []string
-		for _, c := range cols {
+		for _, c := range s.cols {
 			head = append(head, c.Key)
 		}
 		w.Write(head)
 	}
-	for _, r := range rows {
+	for _, r := range s.rows {
 		var cells []string
-		for _, c := range cols {
+		for _, c := range s.cols {
 			cells = append(cells, p.forTerminal(PlainText(c.Value(r))))
 		}
 		w.Write(cells)
@@ -384,7 +410,7 @@ func PlainText(v any) string {
 	return ""
 }
 
-func tableCell[T any](c Column[T], r T) string {
+func tableCell(c Column[int], r int) string {
 	var s string
 	if c.Text != nil {
 		s = c.Text(r)
@@ -405,15 +431,19 @@ func (c Column[T]) heading() string {
 }
 
 func PrintTable[T any](p *Printer, cols []Column[T], rows []T) error {
+	return p.printTable(indexed(cols, rows))
+}
+
+func (p *Printer) printTable(s sheet) error {
 	var keys []string
 	var right []bool
-	lines := make([][]string, 1+len(rows))
-	for _, c := range cols {
+	lines := make([][]string, 1+len(s.rows))
+	for _, c := range s.cols {
 		if c.Head == "-" || c.Wide && p.Format != "wide" {
 			continue
 		}
 		keys, right, lines[0] = append(keys, c.Key), append(right, c.Right), append(lines[0], c.heading())
-		for i, r := range rows {
+		for i, r := range s.rows {
 			lines[1+i] = append(lines[1+i], tableCell(c, r))
 		}
 	}
@@ -436,7 +466,7 @@ func (p *Printer) table(keys []string, right []bool, lines [][]string) error {
 	return err
 }
 
-func printPairs[T any](p *Printer, cols []Column[T], row T) error {
+func (p *Printer) printPairs(cols []Column[int], row int) error {
 	var lines [][]string
 	for _, c := range cols {
 		if c.Head == "-" || c.Wide && p.Format != "wide" {

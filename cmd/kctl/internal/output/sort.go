@@ -28,11 +28,11 @@ func WithSorting(tree []*cli.Command) []*cli.Command {
 }
 
 // sortColumn finds a column by its key, its heading, or the beginning of only one of those.
-func sortColumn[T any](cols []Column[T], word string) (Column[T], error) {
+func sortColumn(cols []Column[int], word string) (Column[int], error) {
 	plain := strings.NewReplacer("-", "_", " ", "_")
 	name := plain.Replace(strings.ToLower(word))
 	var keys []string
-	var begun []Column[T]
+	var begun []Column[int]
 	for _, c := range cols {
 		heading := plain.Replace(strings.ToLower(c.heading()))
 		if c.Key == name || heading == name {
@@ -44,33 +44,28 @@ func sortColumn[T any](cols []Column[T], word string) (Column[T], error) {
 		}
 	}
 	if len(begun) != 1 {
-		return Column[T]{}, exit.Usagef("cannot sort by %q; there are %s", word, strings.Join(keys, ", "))
+		return Column[int]{}, exit.Usagef("cannot sort by %q; there are %s", word, strings.Join(keys, ", "))
 	}
 	return begun[0], nil
 }
 
 // sorted returns the rows in the order that the user asked for.
-func sorted[T any](p *Printer, cols []Column[T], rows []T) ([]T, error) {
+func sorted(p *Printer, s sheet) (sheet, error) {
 	if p.sort == "" && !p.reverse {
-		return rows, nil
+		return s, nil
 	}
-	value := func(T) any { return nil }
+	values := make([]any, len(s.rows))
 	if p.sort != "" {
-		c, err := sortColumn(cols, p.sort)
+		c, err := sortColumn(s.cols, p.sort)
 		if err != nil {
-			return nil, err
+			return s, err
 		}
-		value, p.sort = c.Value, c.Key // fit keeps that column
+		p.sort = c.Key // fit keeps that column
+		for i, r := range s.rows {
+			values[i] = c.Value(r)
+		}
 	}
-	values := make([]any, len(rows))
-	for i, r := range rows {
-		values[i] = value(r)
-	}
-	out := make([]T, len(rows))
-	for i, from := range sortedIndexes(values, p.reverse) {
-		out[i] = rows[from]
-	}
-	return out, nil
+	return sheet{s.cols, atIndexes(s.rows, sortedIndexes(values, p.reverse))}, nil
 }
 
 // sortedIndexes returns the indexes of values in sort order: numbers descending, then texts
