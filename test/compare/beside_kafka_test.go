@@ -69,7 +69,7 @@ type comparison struct {
 }
 
 func TestBesideKafkaAndARelease(t *testing.T) {
-	c := comparison{[3]targetKind{targetKarst(proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
+	c := comparison{[3]targetKind{karstFromDisk(t, proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
 	if !*benchKafka {
 		c.kinds[sideRival], *pagePath = nil, ""
 	}
@@ -77,9 +77,9 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 	case "none":
 	case "":
 		version, path := proc.LastRelease(t)
-		c.kinds[sideEarlier], c.names[sideEarlier] = targetKarst(path), version
+		c.kinds[sideEarlier], c.names[sideEarlier] = karstFromDisk(t, path), version
 	default:
-		c.kinds[sideEarlier] = targetKarst(*benchEarlier)
+		c.kinds[sideEarlier] = karstFromDisk(t, *benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")
 	}
 	machine := machineText(t)

@@ -4,6 +4,7 @@ package compare
 
 import (
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"os"
@@ -80,6 +81,20 @@ func (c *target) admit(t *testing.T, host string) (listeners, pem string, settin
 
 // targetKarst is the path of a kctl.
 type targetKarst string
+
+// karstFromDisk drops a kctl from the page cache, and lets one start read it again. Most of an idle
+// broker's resident size is its program, and the kernel maps a third more of a file that it has
+// cached in large pieces, as after the linker.
+func karstFromDisk(t *testing.T, path string) targetKarst {
+	f, err := os.Open(path)
+	must(t, err)
+	must(t, errors.Join(f.Sync(), unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED), f.Close()))
+	b := proc.New(t, proc.Options{Binary: path})
+	b.Start()
+	target{addr: b.Addr, dirs: []string{""}}.create(t, "first", 1)
+	b.Kill()
+	return targetKarst(path)
+}
 
 func (targetKarst) syncSetting() string { return "karst.durability=fsync" }
 
