@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -105,9 +106,17 @@ func (b browser) planSearch() (s *search, err error) {
 	return s, nil
 }
 
+// cursorTopic stands between the ranges of a cursor and its topic's id. Links of earlier releases
+// have only the ranges.
+const cursorTopic = "~"
+
 // resume continues where an earlier page has ended. bounds are the logs as they are now.
 func (s *search) resume(text string, bounds records.Cursor) error {
-	rest, err := records.ParseCursor(text, len(s.Partitions))
+	ranges, id, named := strings.Cut(text, cursorTopic)
+	if named && id != s.ID.String() {
+		return invalid("The topic was created again since the last page. Begin with the first page.")
+	}
+	rest, err := records.ParseCursor(ranges, len(s.Partitions))
 	if err != nil {
 		return invalid("%v", err)
 	}
@@ -170,9 +179,10 @@ func (s *search) show(failed bool) error {
 	v := s.v
 	v.Command = s.kctlCommand(s.start)
 	if len(s.rest) > 0 {
-		v.More = v.With("cursor", s.rest.String())
+		cursor := s.rest.String() + cursorTopic + s.ID.String()
+		v.More = v.With("cursor", cursor)
 		if s.filter.Key != nil && s.Only < 0 && !s.narrow {
-			v.More = v.With("cursor", s.rest.String(), "partition", allPartitions)
+			v.More = v.With("cursor", cursor, "partition", allPartitions)
 		}
 	}
 	if v.Format() != "" {

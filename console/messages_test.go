@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops/recordops/recordtest"
 	"github.com/karstlog/karst/ops/schemaops"
@@ -148,6 +149,35 @@ func TestNextPageSaysWhatHasBecomeOfItsRecords(t *testing.T) {
 	if body := u.await(400, next+"0.20.30", "Begin with the first page"); strings.Contains(body, "cursor=") {
 		t.Errorf("a cursor beyond the log's end is continued: %s", body)
 	}
+}
+
+func TestNextPageRefusesAnotherTopicOfTheSameName(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
+	fill := func() {
+		records := make([]*kgo.Record, page.Size+1)
+		for i := range records {
+			records[i] = &kgo.Record{Topic: "t"}
+		}
+		if err := connect(t, b.Bootstrap()).ProduceSync(t.Context(), records...).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	fill()
+	var first struct{ Continue string }
+	if err := json.Unmarshal([]byte(u.await(200, messages+"&format=json", `"continue"`)), &first); err != nil {
+		t.Fatal(err)
+	}
+	u.showsRecords(first.Continue, "!incomplete")
+	if _, err := admin.DeleteTopic(t.Context(), "t"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := admin.CreateTopic(t.Context(), 1, 1, nil, "t"); err != nil {
+		t.Fatal(err)
+	}
+	fill()
+	u.await(400, first.Continue, "was created again")
 }
 
 func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
