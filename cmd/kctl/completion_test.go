@@ -33,7 +33,7 @@ func TestCompletionOfNames(t *testing.T) {
 	}
 	for line, want := range map[string]string{
 		"group describe ": "billing", "group delete other b": "billing", "check lag ": "billing",
-		"config get group ": "billing", "consume orders -g ": "billing",
+		"config get group ": "billing", "consume orders -g ": "billing", "consume orders --group=b": "--group=billing",
 		"schema get ": "orders-value", "schema delete o": "orders-value", "schema config o": "orders-value",
 		"profile use ": "prod", "profile delete p": "prod", "topic list --profile ": "prod",
 		"topic describe o": "orders", "partition list o": "orders", "group reset billing --topic o": "orders",

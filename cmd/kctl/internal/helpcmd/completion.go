@@ -147,7 +147,12 @@ func candidates(ctx context.Context, s *ui.Session, tree []*cli.Command, words [
 		}
 	}
 	var out []candidate
+	flag, _, joined := strings.Cut(current, "=")
 	switch {
+	case joined && n.WantsValue(flag):
+		for _, c := range flagValues(ctx, s, n, strings.TrimLeft(flag, "-")) {
+			out = append(out, candidate{flag + "=" + c.word, c.meaning})
+		}
 	case strings.HasPrefix(current, "-") && n.Level == nil:
 		for _, f := range n.Inv.Leaf().Flags {
 			if d, ok := f.(cli.DocGenerationFlag); ok {
