@@ -145,10 +145,11 @@ func dirGauges() []dirGauge {
 	}
 }
 
-// damagedLogs is how many logs of a directory are known to be damaged.
+// damagedLogs is how many logs of a directory are known to be damaged, whether they have opened or not.
 func (dir *directory) damagedLogs() (n int) {
-	for _, l := range dir.table.logsOf(dir) {
-		if l.Damaged() != nil {
+	slots, logs := dir.table.slotsAndLogsOf(dir)
+	for i, l := range logs {
+		if slots[i].corrupt.Load() || l != nil && l.Corrupt() {
 			n++
 		}
 	}
