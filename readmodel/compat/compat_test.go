@@ -12,6 +12,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	dto "github.com/prometheus/client_model/go"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -198,6 +199,27 @@ func TestQueriesOfAStartingBroker(t *testing.T) {
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodGet, "/metrics?"+c.query, nil))
 		if w.Code != c.status || !strings.Contains(w.Body.String(), c.text) {
 			t.Errorf("%q: %d %q", c.query, w.Code, w.Body)
+		}
+	}
+}
+
+// The names are those of ApiKeys in Kafka 4.4.
+func TestRequestsAreSpelledAsInKafka(t *testing.T) {
+	for key, want := range map[kmsg.Key]string{
+		0: "Produce", 17: "SaslHandshake", 22: "InitProducerId", 29: "DescribeAcls", 36: "SaslAuthenticate",
+		45: "AlterPartitionReassignments", 51: "AlterUserScramCredentials",
+	} {
+		v := sampleView(t)
+		v.Brokers[0].Requests = []readmodel.Requests{{API: key.Name(), Total: 7}}
+		s := scrapeOf(t, v, 1)
+		s.byName["karst_requests_total"] = &dto.MetricFamily{Metric: []*dto.Metric{{
+			Label:   []*dto.LabelPair{{Name: new("api"), Value: new(key.Name())}},
+			Counter: &dto.Counter{Value: new(7.0)},
+		}}}
+		s.jmxRequests()
+		lines := series(s)
+		if len(lines) < 2 || slices.ContainsFunc(lines, func(l string) bool { return !strings.Contains(l, "["+want) }) {
+			t.Errorf("%s: %q", want, lines)
 		}
 	}
 }
