@@ -101,6 +101,19 @@ func TestLagOfFollowersIsShown(t *testing.T) {
 	}
 }
 
+func TestLagOfAFollowerThatNeverFetchedCountsFromTheElection(t *testing.T) {
+	c := newCell(t, 3, cellOptions{maxLag: 200 * time.Millisecond})
+	c.topic("t", nil, 1, 2, 3)
+	c.nodes[3].stop()
+	c.mustCommit(1, "t", 10) // so broker 3 has left the ISR
+	elected := time.Now()
+	c.elect("t", 2)
+	c.until("the stopped one lags", func() bool { return c.nodes[2].gauge("karst_replica_lag_seconds", 3) > 0 })
+	if got := c.nodes[2].gauge("karst_replica_lag_seconds", 3); got > time.Since(elected).Seconds() {
+		t.Errorf("it has lagged for %v s", got)
+	}
+}
+
 func TestFollowerCutsWhatTheNewLeaderNeverHad(t *testing.T) {
 	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)

@@ -30,12 +30,13 @@ func newMetrics(l *Lease) *metrics {
 			Help: "Blocks of producer ids that this broker has obtained, not counting the first.",
 		}),
 		fenced: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "karst_cluster_brokers_fenced_total", Help: "Brokers that this broker fenced as the controller.",
+			Name: "karst_cluster_brokers_fenced_total",
+			Help: "Decisions of this broker, as the controller, to fence a broker.",
 		}),
 		unclean: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_unclean_elections_total",
-			Help: "Elections whose new leader may lack acknowledged records. A broker that has lost its disk also " +
-				"counts the partitions whose only in-sync replica was there.",
+			Help: "Elections whose new leader may lack acknowledged records. A broker also counts each " +
+				"partition that it goes on leading with lost records, as after a lost disk or a repair.",
 		}),
 		recovered: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "karst_cluster_recovered_elections_total",

@@ -129,9 +129,9 @@ func (l *Leader) InSync() (have, want int) { return len(l.view.ISR), l.view.minI
 // Replica is a snapshot of the leader's state for one follower.
 type Replica struct {
 	Broker             metadata.BrokerID
-	End, LogStart      int64 // -1 until the follower's first fetch in this leader epoch
-	Committed, Maximal bool  // in the committed ISR; in the committed or a proposed ISR
-	CaughtUp           time.Time
+	End, LogStart      int64     // -1 until the follower's first fetch in this leader epoch
+	Committed, Maximal bool      // in the committed ISR; in the committed or a proposed ISR
+	CaughtUp           time.Time // at the earliest, when this leadership began
 }
 
 // Replicas returns the followers in the order of the replicas.
@@ -141,7 +141,7 @@ func (l *Leader) Replicas() []Replica {
 		f := &l.followers[i]
 		all[i] = Replica{
 			Broker: f.broker, End: f.end, LogStart: f.logStart,
-			Committed: f.committed, Maximal: f.committed || f.proposed, CaughtUp: f.caughtUp,
+			Committed: f.committed, Maximal: f.committed || f.proposed, CaughtUp: later(f.caughtUp, l.began),
 		}
 	}
 	return all

@@ -60,11 +60,11 @@ func newCollector(s *Set) *collector {
 			"Times that this broker's connection to a partition leader broke or could not be opened."),
 		truncated: desc("karst_replica_truncations_total", "Truncations of followers' logs to match their leaders."),
 		lag: desc("karst_replica_lag_records",
-			"Largest lag in records of the follower on each broker, among the partitions led by this broker.",
-			"broker"),
+			"Largest lag in records of the follower on each broker, among the partitions led by this broker. "+
+				"Until a follower has fetched from this leader, the whole log counts.", "broker"),
 		lagSeconds: desc("karst_replica_lag_seconds",
 			"Longest time since the follower on each broker was caught up, among the partitions led by this "+
-				"broker; 0 if it is caught up.", "broker"),
+				"broker, and at most since their election; 0 if it is caught up.", "broker"),
 		ahead: desc("karst_partitions_ahead_of_leader",
 			"Followers on this broker that refuse to truncate committed records which their leader lacks. Only "+
 				"in-sync replicas and eligible leader replicas count."),
