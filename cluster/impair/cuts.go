@@ -92,10 +92,10 @@ func names(ids []metadata.BrokerID) string {
 	return "broker " + list[0]
 }
 
-// reaches reports whether a broker says that its link to another one works in both directions.
+// reaches reports whether a broker says that its link to another one works in both directions. It
+// learns of a failing way back only with its next probe, so the other end's report counts too.
 func (p *picture) reaches(from, to metadata.BrokerID) bool {
-	l := p.link(from, to)
-	return from == to || l.Answers && !l.Deaf
+	return from == to || p.link(from, to).Answers && !p.fails(to, from)
 }
 
 // betterController returns a voter that reaches more brokers than the controller, or as many while

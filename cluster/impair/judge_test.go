@@ -361,3 +361,16 @@ func TestISRKeepsASlowFollowerThatItNeeds(t *testing.T) {
 		}
 	}
 }
+
+// The controller's own probes pass, and the next of them will tell it that the way back fails.
+func TestBrokerThatCannotCallTheControllerIsNotBlamedWhileAnHeirReachesIt(t *testing.T) {
+	r := newRig(t, "abc")
+	r.blocked = func(from, to id, _ bool) bool { return from == 2 && to == 1 }
+	for range 2 * CutAfter / Interval {
+		r.step()
+		if r.state.Avoids(2) {
+			t.Fatal(r.state.Summary())
+		}
+	}
+	r.expect(0, "1-2 unreachable, heir 3")
+}
