@@ -21,6 +21,8 @@ type activeController struct {
 	fixing  bool
 	spells  map[metadata.BrokerID]brokerSpell
 
+	rebalanced time.Duration // when leaderships last returned
+
 	// It coordinates the transactions too.
 	clock      txn.Clock
 	completing map[*metadata.Txn]time.Duration // when the markers of a decision are asked for again
@@ -68,7 +70,9 @@ func (b *activeController) tick() {
 	b.repair()
 	b.recover()
 	b.sweep()
-	if !b.fixing && b.n.w.chance(0.05) {
+	// Worlds with racks are judged by the clock, so there the broker's interval bounds the wait.
+	if !b.fixing && (b.n.w.chance(0.05) || b.n.watcher != nil && b.n.w.now-b.rebalanced >= 5*time.Second) {
+		b.rebalanced = b.n.w.now
 		b.alter(b.n.view().PreferredLeaders(10, b.settled))
 	}
 	b.n.later(beatEvery, b.tick)
