@@ -58,6 +58,18 @@ type reader struct {
 	tracker atomic.Pointer[readerTracker] // nil until the first read
 }
 
+// checkLocal fails for an offset of the log that lies below segs. It is archived, unless the log
+// has been truncated since segs was listed, which lowers the end before it changes the list.
+func (r *reader) checkLocal(segs []*segment, offset int64) error {
+	switch first := segs[0]; {
+	case offset >= first.base:
+		return nil
+	case r.end.Load() < first.base || r.segments.all()[0] != first:
+		return errRetired
+	}
+	return &NotLocalError{Offset: offset, LocalStart: segs[0].base}
+}
+
 func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	segs := r.segments.all()
 	end := r.end.Load()
@@ -68,8 +80,8 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	if o.From >= before {
 		return Slice{}, nil
 	}
-	if o.From < segs[0].base {
-		return Slice{}, &NotLocalError{Offset: o.From, LocalStart: segs[0].base}
+	if err := r.checkLocal(segs, o.From); err != nil {
+		return Slice{}, err
 	}
 	if !o.Replay.isThrottled() && r.repeats.note(o.From) {
 		r.verifyBatchesFrom(o.From)

@@ -62,6 +62,29 @@ func TestReadersDuringCutsAndDeletions(t *testing.T) {
 	wg.Wait()
 }
 
+// A reader has listed the segments, and then the log restarts below them.
+func TestOffsetBelowATruncatedLogIsNotCalledArchived(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1))
+	if err := l.TruncateFully(fixture.AnyEpoch, 100); err != nil {
+		t.Fatal(err)
+	}
+	listed := l.segments.all()
+	if err := l.reader.checkLocal(listed, 90); !errors.As(err, new(*NotLocalError)) {
+		t.Errorf("before the truncation: %v", err)
+	}
+	l.truncator.lowerOffsets(90)
+	if err := l.reader.checkLocal(listed, 90); !errors.Is(err, errRetired) {
+		t.Errorf("during the truncation: %v", err)
+	}
+	if err := l.TruncateFully(fixture.AnyEpoch, 90); err != nil {
+		t.Fatal(err)
+	}
+	mustAppend(t, l, fixture.Spec{N: 20})
+	if err := l.reader.checkLocal(listed, 90); !errors.Is(err, errRetired) {
+		t.Errorf("after the truncation: %v", err)
+	}
+}
+
 func readUntil(t *testing.T, l *Log, stop chan struct{}) {
 	for from := int64(0); ; {
 		select {

@@ -54,8 +54,8 @@ func (r *reader) sumOnce(ctx context.Context, from, to int64) (Sum, error) {
 	if start := r.start.Load(); from < start || from >= to || to > end {
 		return Sum{}, &OffsetRangeError{Offset: from, Start: start, End: end}
 	}
-	if from < segs[0].base {
-		return Sum{}, &NotLocalError{Offset: from, LocalStart: segs[0].base}
+	if err := r.checkLocal(segs, from); err != nil {
+		return Sum{}, err
 	}
 	sum := newSum(from)
 	for i := segmentOf(segs, from); i < len(segs) && sum.To < to; i++ {
