@@ -214,11 +214,13 @@ func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 	for _, at := range []int64{3, 4, 5} { // as if the records from offset 2 on had been lost since
 		commit(fmt.Sprint("read-", at), at)
 	}
+	last := first // on a busy machine the leader may have changed meanwhile
+	s.until("a broker leads", func() bool { last = partition(); return last.Leader >= 0 })
 	moved, err := s.adm.AlterPartitionAssignments(t.Context(),
-		kadm.AlterPartitionAssignmentsReq{"a": {0: {first.Leader%3 + 1, (first.Leader+1)%3 + 1}}})
+		kadm.AlterPartitionAssignmentsReq{"a": {0: {last.Leader%3 + 1, (last.Leader+1)%3 + 1}}})
 	s.check(err)
 	s.check(moved.Error())
-	s.until("another broker leads", func() bool { return partition().Leader != first.Leader })
+	s.until("another broker leads", func() bool { return partition().LeaderEpoch > last.LeaderEpoch })
 	write(3)
 	commit("constant-epoch", 4)
 	s.measure()
