@@ -105,9 +105,6 @@ func (r *rig) refused(d *Dirs) {
 	if len(d.Start().Doubts) == 0 {
 		r.t.Fatal("no doubt")
 	}
-	if n := d.dirs[0].damagedLogs(); n != 1 {
-		r.t.Fatalf("the metric counts %d damaged logs", n)
-	}
 }
 
 // repaired repairs a log in which Verify must find damage, and returns it with the number of its records.
@@ -221,8 +218,7 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 		}
 		r.kill()
 		r.xor(segmentPath(69), 10*batchBytes+15, 0x55)
-		d = r.start()
-		l := r.log(d, orders, 1)
+		l := r.log(r.start(), orders, 1)
 		var err error
 		if l.SetEpoch(1) != nil {
 			err = l.DisputeEpoch(1)
@@ -232,9 +228,6 @@ func TestDisputedEpochIsRepaired(t *testing.T) {
 		var bad *files.CorruptError
 		if !errors.As(err, &bad) || bad.Path != segmentPath(69) || bad.Pos != 10*batchBytes {
 			t.Fatalf("clean %v: %v", clean, err)
-		}
-		if n := d.dirs[0].damagedLogs(); n != 1 {
-			t.Errorf("clean %v: the metric counts %d damaged logs", clean, n)
 		}
 		r.kill()
 		if l, records := r.repaired(); records != 79 || l.LastEpoch() != 0 {

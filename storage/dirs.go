@@ -140,6 +140,17 @@ func (d *Dirs) Found() []FoundLog {
 // Get returns an open log.
 func (d *Dirs) Get(tp files.TopicPartition) (*commitlog.Log, bool) { return d.table.get(tp) }
 
+// DirOf returns the path of the log directory that holds a partition, whether its log has opened or
+// not. The path is empty if there is none.
+func (d *Dirs) DirOf(tp files.TopicPartition) string {
+	d.table.mu.RLock()
+	defer d.table.mu.RUnlock()
+	if s := d.table.mu.slots[tp]; s != nil && s.dir != nil {
+		return s.dir.path
+	}
+	return ""
+}
+
 // SetConfig replaces the settings of a log, if it is open.
 func (d *Dirs) SetConfig(tp files.TopicPartition, c commitlog.Config) {
 	if l, ok := d.Get(tp); ok {

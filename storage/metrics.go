@@ -126,8 +126,6 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { return float64(dir.free.Load()) }),
 		gauge("logs", "Partitions in the log directory.",
 			func(dir *directory) float64 { return float64(len(dir.table.slotsOf(dir))) }),
-		gauge("damaged_logs", "Damaged partitions in the log directory; compaction skips them.",
-			func(dir *directory) float64 { return float64(dir.damagedLogs()) }),
 		gauge("held_logs", "Partitions in the log directory whose retention or compaction is blocked.",
 			func(dir *directory) float64 { n, _ := dir.blockedLogs(); return float64(n) }),
 		gauge("held_bytes",
@@ -143,17 +141,6 @@ func dirGauges() []dirGauge {
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",
 			func(dir *directory) float64 { return dir.watch.oldestOpAge().Seconds() }),
 	}
-}
-
-// damagedLogs is how many logs of a directory are known to be damaged, whether they have opened or not.
-func (dir *directory) damagedLogs() (n int) {
-	slots, logs := dir.table.slotsAndLogsOf(dir)
-	for i, l := range logs {
-		if slots[i].corrupt.Load() || l != nil && l.Corrupt() {
-			n++
-		}
-	}
-	return n
 }
 
 // blockedLogs counts the logs with blocked retention or compaction, and the affected bytes.

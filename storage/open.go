@@ -197,7 +197,6 @@ func (d *Dirs) finishOpen(ctx context.Context, j *openJob, limits recoveryLimits
 	case j.log == nil:
 		j.log, j.err = d.openLog(j, limits)
 	}
-	s.corrupt.Store(errors.As(j.err, new(*files.CorruptError)))
 	d.markIfCreated(j)
 	if j.err != nil {
 		if j.log != nil {

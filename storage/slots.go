@@ -35,7 +35,6 @@ type slot struct {
 	lastWatermark int64 // of a log that is being set aside
 
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
-	corrupt  atomic.Bool // damage has made the last attempt to open the log fail
 
 	syncing syncState
 	counted uint32 // the window in which syncDemand has last counted the log; guarded by journalScheduler.mu

@@ -28,6 +28,7 @@ type collector struct {
 	ahead, unconfirmed, lost           *prometheus.Desc
 	lag, lagSeconds                    *prometheus.Desc // by broker
 	waits, refusals, isrChanges        *prometheus.Desc // by reason
+	damaged                            *prometheus.Desc // by log directory
 }
 
 func newCollector(s *Set) *collector {
@@ -85,6 +86,8 @@ func newCollector(s *Set) *collector {
 		lost: desc("karst_replica_committed_truncations_total",
 			"Times that a replica truncated records below its high watermark, after an unclean election "+
 				"or a recovery."),
+		damaged: desc("karst_storage_damaged_logs",
+			"Damaged partitions in the log directory; compaction skips them.", "dir"),
 		roles: desc("karst_partitions", "Partitions on this broker by role: leader, follower, offline.", "role"),
 	}
 }
@@ -94,7 +97,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		c.bytesIn, c.bytesOut, c.recordsIn, c.size, c.start, c.end, c.stableLag, c.roles, c.parked,
 		c.replicated, c.under, c.underMin, c.differing, c.proposals, c.interrupted, c.truncated, c.lag, c.lagSeconds,
-		c.ahead, c.unconfirmed, c.lost, c.waits, c.refusals, c.isrChanges,
+		c.ahead, c.unconfirmed, c.lost, c.waits, c.refusals, c.isrChanges, c.damaged,
 	} {
 		out <- d
 	}
@@ -104,7 +107,7 @@ func (c *collector) Describe(out chan<- *prometheus.Desc) {
 func (c *collector) Collect(out chan<- prometheus.Metric) {
 	roles := map[string]int{"leader": 0, "follower": 0, "offline": 0}
 	var parked, under, underMin, differing, ahead, unconfirmed int
-	lags := map[metadata.BrokerID]lag{}
+	lags, damaged := map[metadata.BrokerID]lag{}, map[string]int{}
 	detailed := c.set.Image().PartitionCount() <= maxDetailed
 	for t := range c.set.byID.all() {
 		var size int64
@@ -118,6 +121,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			parked += p.Parked()
 			differing += oneIf(p.Difference() != nil)
 			ahead += oneIf(p.ahead.Load() != nil)
+			if p.damage() != nil {
+				damaged[c.set.dirs.DirOf(p.topicPartition())]++
+			}
 			if r.leads && r.err == nil {
 				unconfirmed += oneIf(!p.Confirmed())
 				under += oneIf(r.meta.UnderReplicated())
@@ -161,6 +167,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	}
 	for role, n := range roles {
 		out <- prometheus.MustNewConstMetric(c.roles, prometheus.GaugeValue, float64(n), role)
+	}
+	for _, dir := range c.set.dirs.Space() {
+		out <- prometheus.MustNewConstMetric(c.damaged, prometheus.GaugeValue, float64(damaged[dir.Path]), dir.Path)
 	}
 	c.collectByReason(out)
 }

@@ -265,6 +265,10 @@ func (p *Partition) TopicID() uuid.UUID { return p.topic.id }
 // Index returns the number of the partition in its topic.
 func (p *Partition) Index() int32 { return p.index }
 
+func (p *Partition) topicPartition() files.TopicPartition {
+	return files.TopicPartition{Topic: p.Topic(), Partition: p.index}
+}
+
 // Sibling returns another partition of the same topic, or nil if that is not open on this broker.
 func (p *Partition) Sibling(index int32) *Partition { return p.topic.partition(index) }
 

@@ -52,12 +52,9 @@ func (p *Partition) problems() (all []Problem) {
 	if e := p.archiveWaitError(); e != nil {
 		add(Problem{Awaits: e})
 	}
-	var damage *files.CorruptError
-	switch err := p.role.Load().err; {
-	case p.log != nil && p.log.Damaged() != nil:
-		add(Problem{Damage: p.log.Damaged()})
-	case errors.As(err, &damage):
-		add(Problem{Damage: &commitlog.Damage{Err: err}})
+	switch err, damage := p.role.Load().err, p.damage(); {
+	case damage != nil:
+		add(Problem{Damage: damage})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
 	case p.logLoadError() != nil:
@@ -66,6 +63,22 @@ func (p *Partition) problems() (all []Problem) {
 		add(Problem{Held: p.log.Blockage()})
 	}
 	return all
+}
+
+// damage returns what is known to be corrupt in the replica's log, or nil. Damage that has kept the
+// log from opening or loading has no offsets.
+func (p *Partition) damage() *commitlog.Damage {
+	if p.log != nil {
+		if d := p.log.Damaged(); d != nil {
+			return d
+		}
+	}
+	for _, err := range [...]error{p.role.Load().err, p.logLoadError()} {
+		if err != nil && errors.As(err, new(*files.CorruptError)) {
+			return &commitlog.Damage{Err: err}
+		}
+	}
+	return nil
 }
 
 // logLoadError returns the error of an idle log that was not loaded when the broker started, and

@@ -105,7 +105,7 @@ func (s *Set) findFailures() (f failedReplicas) {
 			}
 		case r.isRewindUnknown():
 			f.unrewound = append(f.unrewound, p)
-		case m.Leader >= 0 && p.isDamaged():
+		case m.Leader >= 0 && (p.damage() != nil || p.hasBadRecords()):
 			f.damaged = append(f.damaged, p)
 		}
 		if (p.log == nil || p.reopenable.Load()) && isTransient(r.err) {
@@ -158,12 +158,6 @@ func (p *Partition) isBroken() bool {
 	return r.err != nil && !p.Gone() || p.hasBadRecords()
 }
 
-// isDamaged reports whether the log's data is corrupt, as opposed to a failed directory.
-func (p *Partition) isDamaged() bool {
-	var damage *files.CorruptError
-	return errors.As(p.role.Load().err, &damage) || p.hasBadRecords()
-}
-
 // hasBadRecords reports whether an open log has damage, or the holes that a repair has made of it.
 func (p *Partition) hasBadRecords() bool {
 	return p.log != nil && (p.log.Damaged() != nil || p.log.Mark().HasHoles())
@@ -209,7 +203,7 @@ func (s *Set) reopen(ctx context.Context, ps []*Partition) {
 
 func (p *Partition) openRequest() storage.OpenRequest {
 	return storage.OpenRequest{
-		TopicPartition: files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}, TopicID: p.TopicID(),
+		TopicPartition: p.topicPartition(), TopicID: p.TopicID(),
 		Config: p.Settings().logConfigForCopy(p.role.Load().meta.Copying),
 	}
 }

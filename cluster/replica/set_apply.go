@@ -306,7 +306,7 @@ func (s *Set) fencedIn(im *metadata.Image) bool {
 func (s *Set) stopAndRemoveLog(p *Partition, why error, remove func(files.TopicPartition) error) {
 	p.fail(why)
 	s.fetchers.drop(p)
-	tp := files.TopicPartition{Topic: p.Topic(), Partition: p.Index()}
+	tp := p.topicPartition()
 	if err := remove(tp); err != nil {
 		s.logger.Error("cannot delete partition", "topic", tp.Topic, "partition", tp.Partition, "err", err)
 	}

@@ -345,19 +345,14 @@ func TestRunAppliesAndWaitersSeeIt(t *testing.T) {
 	}
 }
 
-func TestMetricsOfTopics(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+// metrics returns the values of the set's metrics, by name and label values.
+func (s *site) metrics() map[string]float64 {
 	reg := prometheus.NewRegistry()
 	reg.MustRegister(newCollector(s.Set))
-	s.register()
-	s.topic("t", 2, nil)
-	s.put("t", 0, 3)
-	s.get("t", 0).Sent(42)
-	size := float64(len(records(t, 3, 10)))
 	got := map[string]float64{}
 	families, err := reg.Gather()
 	if err != nil {
-		t.Fatal(err)
+		s.t.Fatal(err)
 	}
 	for _, f := range families {
 		for _, m := range f.GetMetric() {
@@ -368,6 +363,16 @@ func TestMetricsOfTopics(t *testing.T) {
 			got[name] = m.GetGauge().GetValue() + m.GetCounter().GetValue()
 		}
 	}
+	return got
+}
+
+func TestMetricsOfTopics(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	s.topic("t", 2, nil)
+	s.put("t", 0, 3)
+	s.get("t", 0).Sent(42)
+	size := float64(len(records(t, 3, 10)))
 	want := map[string]float64{
 		"karst_partition_start_offset 0 t": 0, "karst_partition_start_offset 1 t": 0,
 		"karst_partition_end_offset 0 t": 3, "karst_partition_end_offset 1 t": 0,
@@ -380,7 +385,7 @@ func TestMetricsOfTopics(t *testing.T) {
 		"karst_replica_isr_proposals_total applied": 0, "karst_replica_isr_proposals_total refused": 0,
 		"karst_replica_isr_proposals_total unknown": 0, "karst_topic_replication_bytes_out_total t": 0,
 		"karst_replica_parked_fetches": 0, "karst_topic_bytes_in_total t": size, "karst_topic_bytes_out_total t": 42,
-		"karst_topic_records_in_total t": 3, "karst_topic_size_bytes t": size,
+		"karst_topic_records_in_total t": 3, "karst_topic_size_bytes t": size, "karst_storage_damaged_logs /log": 0,
 	}
 	for _, reason := range []string{"paused", "followers_silent", "verifying"} {
 		want["karst_replica_confirmation_waits_total "+reason] = 0
@@ -389,7 +394,7 @@ func TestMetricsOfTopics(t *testing.T) {
 	for _, reason := range []string{"caught_up", "lagging", "silent", "lost_records"} {
 		want["karst_replica_isr_change_reasons_total "+reason] = 0
 	}
-	if d := cmp.Diff(want, got); d != "" {
+	if d := cmp.Diff(want, s.metrics()); d != "" {
 		t.Error(d)
 	}
 }

@@ -28,7 +28,6 @@ func (l *Log) DisputeEpoch(newest int32) error {
 	// If the previous batch's epoch is too high as well, then the metadata is older than the log,
 	// and a repair would not help.
 	if last.epoch > newest && (last.base <= l.LocalStart() || l.epochs.Load().at(last.base-1) <= newest) {
-		l.disputed.Store(true)
 		err = files.WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
 	return errors.Join(err, &files.CorruptError{

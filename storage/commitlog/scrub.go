@@ -37,11 +37,6 @@ func (l *Log) Damaged() *Damage {
 // MarkDamaged records damage and reports whether the log had no known damage before.
 func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &d) }
 
-// Corrupt reports whether damage is known in any way: marked, disputed, or met while the log loaded.
-func (l *Log) Corrupt() bool {
-	return l.Damaged() != nil || l.disputed.Load() || errors.As(l.Err(), new(*files.CorruptError))
-}
-
 // ScrubHooks throttle and observe Log.Scrub.
 type ScrubHooks struct {
 	Pace     func(bytes int64) error // returns when the next bytes may be read

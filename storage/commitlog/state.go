@@ -16,7 +16,6 @@ type state struct {
 	config     atomic.Pointer[Config]
 	health     health
 	damage     atomic.Pointer[Damage]
-	disputed   atomic.Bool               // see DisputeEpoch
 	mark       atomic.Pointer[mark.Mark] // nil until the directory was listed
 
 	segments segmentList
