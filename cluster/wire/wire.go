@@ -78,11 +78,11 @@ func (m Method[Q, A, PQ, PA]) Route(serve func(*protocol.Call, *Q)) protocol.API
 
 // Reply answers a call.
 func (m Method[Q, A, PQ, PA]) Reply(c *protocol.Call, a *A) {
-	c.Reply(&response{frame{key: m.Key, body: PA(a)}})
+	c.Reply(&response{frame{protocol.OwnKey(m.Key), PA(a)}})
 }
 
 func (m Method[Q, A, PQ, PA]) request(q *Q) *request {
-	return &request{frame{key: m.Key, body: PQ(q)}, func() proto.Message { return PA(new(A)) }}
+	return &request{frame{protocol.OwnKey(m.Key), PQ(q)}, func() proto.Message { return PA(new(A)) }}
 }
 
 func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
@@ -94,27 +94,11 @@ func (m Method[Q, A, PQ, PA]) answer(resp kmsg.Response) (*A, error) {
 	return nil, fmt.Errorf("wire: internal call %d was answered with a %T, which is the wrong type", m.Key, resp)
 }
 
-// frame implements the methods that kmsg.Request and kmsg.Response share. A frame has a single
-// version, a flexible header and a protobuf body.
+// frame implements the methods that kmsg.Request and kmsg.Response share, for a protobuf body.
 type frame struct {
-	key  int16
+	protocol.OwnKey
 	body proto.Message
 }
-
-// Key implements kmsg.Request and kmsg.Response.
-func (f *frame) Key() int16 { return f.key }
-
-// MaxVersion implements kmsg.Request and kmsg.Response.
-func (f *frame) MaxVersion() int16 { return 0 }
-
-// SetVersion implements kmsg.Request and kmsg.Response.
-func (f *frame) SetVersion(int16) {}
-
-// GetVersion implements kmsg.Request and kmsg.Response.
-func (f *frame) GetVersion() int16 { return 0 }
-
-// IsFlexible implements kmsg.Request and kmsg.Response.
-func (f *frame) IsFlexible() bool { return true }
 
 // AppendTo implements kmsg.Request and kmsg.Response.
 func (f *frame) AppendTo(b []byte) []byte {
@@ -135,7 +119,7 @@ type request struct {
 
 // ResponseKind implements kmsg.Request.
 func (r *request) ResponseKind() kmsg.Response {
-	return &response{frame{key: r.key, body: r.newAnswer()}}
+	return &response{frame{r.OwnKey, r.newAnswer()}}
 }
 
 type response struct{ frame }

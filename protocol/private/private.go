@@ -288,7 +288,7 @@ type Requester interface {
 
 // Call sends the request to a broker and returns its response.
 func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
-	a, err := call(ctx, to, &request{frame{m.key, q}, func() any { return new(A) }})
+	a, err := call(ctx, to, &request{frame{protocol.OwnKey(m.key), q}, func() any { return new(A) }})
 	if err != nil {
 		var none A
 		return none, err
@@ -304,7 +304,7 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 	}
 	r, ok := resp.(*response)
 	if !ok {
-		return nil, fmt.Errorf("private request %d was answered with a %T", req.key, resp)
+		return nil, fmt.Errorf("private request %d was answered with a %T", req.Key(), resp)
 	}
 	return r.body, r.denied
 }
@@ -312,36 +312,21 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 // Route returns the protocol.API that serves the method. serve must answer with Reply, at once or
 // later.
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
-	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{m.key, new(Q)}} },
+	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.OwnKey(m.key), new(Q)}} },
 		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
 // Reply answers a call.
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
-	c.Reply(&response{frame: frame{m.key, a}})
+	c.Reply(&response{frame: frame{protocol.OwnKey(m.key), a}})
 }
 
-// frame implements the part of kmsg's interfaces that requests and responses share: one version, a
-// tagged header and a JSON body. It has no type parameter, which would copy its code for each method.
+// frame implements the part of kmsg's interfaces that requests and responses share, for a JSON body.
+// It has no type parameter, which would copy its code for each method.
 type frame struct {
-	key  int16
+	protocol.OwnKey
 	body any // a value to send, or a pointer to read into
 }
-
-// Key is part of kmsg.Request and kmsg.Response.
-func (f *frame) Key() int16 { return f.key }
-
-// MaxVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame) MaxVersion() int16 { return 0 }
-
-// SetVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame) SetVersion(int16) {}
-
-// GetVersion is part of kmsg.Request and kmsg.Response.
-func (f *frame) GetVersion() int16 { return 0 }
-
-// IsFlexible is part of kmsg.Request and kmsg.Response.
-func (f *frame) IsFlexible() bool { return true }
 
 // AppendTo is part of kmsg.Request and kmsg.Response.
 func (f *frame) AppendTo(b []byte) []byte {
@@ -362,7 +347,7 @@ type request struct {
 
 // ResponseKind is part of kmsg.Request.
 func (r *request) ResponseKind() kmsg.Response {
-	return &response{frame: frame{r.key, r.newAnswer()}}
+	return &response{frame: frame{r.OwnKey, r.newAnswer()}}
 }
 
 type response struct {
