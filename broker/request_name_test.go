@@ -1,6 +1,21 @@
 package broker
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
+)
+
+// The audit log, the metrics under Kafka's names and Kafka's tools call an API the same.
+func TestKafkasRequestsHaveOneName(t *testing.T) {
+	for key, row := range permissions {
+		if got := protocol.KafkaName(kmsg.NameForKey(key)); key <= kmsg.MaxKey && got != row.name {
+			t.Errorf("API %d is called %s and %s", key, row.name, got)
+		}
+	}
+}
 
 func TestPrivateRequestsHaveNames(t *testing.T) {
 	for label, want := range map[string]string{

@@ -3,6 +3,7 @@ package protocol
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
@@ -68,6 +69,12 @@ type apiTable struct {
 	private []*apiEntry // keys of 10000 and more, by key
 	sorted  []*apiEntry // all, by key, with ApiVersions
 }
+
+var kafkaSpelling = strings.NewReplacer(
+	"ID", "Id", "ACL", "Acl", "SASL", "Sasl", "SCRAM", "Scram", "PartitionAssignments", "PartitionReassignments")
+
+// KafkaName turns kmsg's name of an API, which Karst's own metrics use, into Apache Kafka's.
+func KafkaName(api string) string { return kafkaSpelling.Replace(api) }
 
 // firstPrivateKey is the first of the keys that Apache Kafka will never use. They are listed to kctl only.
 const firstPrivateKey = 10000

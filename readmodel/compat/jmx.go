@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol"
 )
 
 const (
@@ -169,17 +170,13 @@ func (s *scrape) jmxController() {
 	}
 }
 
-// kafkaSpelling turns franz-go's name of an API into Kafka's.
-var kafkaSpelling = strings.NewReplacer(
-	"ID", "Id", "ACL", "Acl", "SASL", "Sasl", "SCRAM", "Scram", "PartitionAssignments", "PartitionReassignments")
-
 func (s *scrape) jmxRequests() {
 	const prefix = "kafka_network_requestmetrics_"
 	requests := map[[2]string]float64{}
 	fetches := map[string]string{"karst_requests_total": "FetchConsumer", "karst_internal_requests_total": "FetchFollower"}
 	for family, fetch := range fetches {
 		for _, m := range s.byName[family].GetMetric() {
-			api, version, n := kafkaSpelling.Replace(label(m, "api")), label(m, "version"), m.GetCounter().GetValue()
+			api, version, n := protocol.KafkaName(label(m, "api")), label(m, "version"), m.GetCounter().GetValue()
 			if api == "Fetch" {
 				requests[[2]string{fetch, version}] += n
 			}
@@ -198,7 +195,7 @@ func (s *scrape) jmxRequests() {
 		return
 	}
 	for _, r := range s.view.Brokers[i].Requests {
-		r.API = kafkaSpelling.Replace(r.API)
+		r.API = protocol.KafkaName(r.API)
 		if r.API == "Fetch" {
 			r.API = "FetchConsumer"
 		}

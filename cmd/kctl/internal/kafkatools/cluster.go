@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/protocol"
 )
 
 func apiVersionsAlias() Alias {
@@ -66,8 +67,6 @@ var controllerKeys = []int16{4, 5, 6, 7, 52, 53, 54, 56, 58, 59, 62, 63, 67, 70,
 // apiLines returns a line of output for each API that clients know, whether or not the broker
 // serves it.
 func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
-	javaName := strings.NewReplacer("SASL", "Sasl", "ACLs", "Acls", "SCRAM", "Scram", "ID", "Id", "PartitionAssignments",
-		"PartitionReassignments")
 	var lines []string
 	for key := range int16(kmsg.MaxKey + 1) {
 		known := kmsg.RequestForKey(key)
@@ -82,7 +81,7 @@ func apiLines(served []kmsg.ApiVersionsResponseApiKey) []string {
 				versions = fmt.Sprintf("%d to %s", k.MinVersion, versions)
 			}
 		}
-		lines = append(lines, fmt.Sprintf("%s(%d): %s", javaName.Replace(kmsg.NameForKey(key)), key, versions))
+		lines = append(lines, fmt.Sprintf("%s(%d): %s", protocol.KafkaName(kmsg.NameForKey(key)), key, versions))
 	}
 	return lines
 }
