@@ -174,11 +174,12 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 	if r.throttle.throttledRecently() { // that explains the silence, and more fetches would prolong it
 		return nil
 	}
+	leaders := currentLeaders{}
 	for tp, sp := range r.pending {
 		if sp.End == NoEnd || sp.End > sp.Log.End {
 			continue // records to come
 		}
-		next, err := skipEmpty(ctx, r.l, *sp, r.q.Isolation)
+		next, err := r.skipEmpty(ctx, leaders, tp, *sp)
 		if err != nil {
 			return err
 		}
@@ -189,27 +190,38 @@ func (r *reader) skipEmptyTails(ctx context.Context) error {
 	return nil
 }
 
+// currentLeaders remembers the leaders of the topics that it was asked for. It serves one pass over
+// a reader's partitions.
+type currentLeaders map[string][]ops.PartitionLog
+
+// find returns a partition with its leader. It reports false if the partition is gone.
+func (c currentLeaders) find(ctx context.Context, l *admin.Client, tp ops.TopicPartition) (ops.PartitionLog, bool, error) {
+	logs, known := c[tp.Topic]
+	if !known {
+		var err error
+		if logs, err = logread.Leaders(ctx, l.Client, tp.Topic); err != nil && !errors.Is(err, kerr.LeaderNotAvailable) {
+			return ops.PartitionLog{}, false, err
+		}
+		c[tp.Topic] = logs
+	}
+	if int(tp.Partition) >= len(logs) {
+		return ops.PartitionLog{}, false, nil
+	}
+	return logs[tp.Partition], true, nil
+}
+
 // skipEmpty returns the first offset from sp.From on that holds a record, or the end. If the leader
 // is gone or refuses the fetch, it returns the offset that it has reached, and no error.
-func skipEmpty(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.TopicPartition, sp Span) (int64, error) {
 	if sp.From >= sp.End {
 		return sp.From, nil
 	}
-	leaders, err := currentLeaders(ctx, l, sp.Log.Topic)
-	if int(sp.Log.Partition) >= len(leaders) {
+	leader, ok, err := leaders.find(ctx, r.l, tp)
+	if !ok {
 		return sp.From, err
 	}
-	sp.Log = leaders[sp.Log.Partition]
-	return skipEmptyAtLeader(ctx, l, sp, isolation)
-}
-
-// currentLeaders returns the partitions of a topic, or none if the topic is gone.
-func currentLeaders(ctx context.Context, l *admin.Client, topic string) ([]ops.PartitionLog, error) {
-	logs, err := logread.Leaders(ctx, l.Client, topic)
-	if errors.Is(err, kerr.LeaderNotAvailable) {
-		return nil, nil
-	}
-	return logs, err
+	sp.Log = leader
+	return skipEmptyAtLeader(ctx, r.l, sp, r.q.Isolation)
 }
 
 // skipEmptyAtLeader is skipEmpty for a span whose Log names the current leader.
@@ -244,11 +256,11 @@ func (r *reader) explainNoRecords(ctx context.Context) error {
 		return nil
 	}
 	r.quiet = now
-	unread := 0
-	for _, sp := range r.pending {
+	unread, leaders := 0, currentLeaders{}
+	for tp, sp := range r.pending {
 		known := Span{Log: sp.Log, From: sp.From, End: min(sp.End, sp.Log.End)}
 		if !r.throttle.throttledRecently() {
-			next, err := skipEmpty(ctx, r.l, known, r.q.Isolation)
+			next, err := r.skipEmpty(ctx, leaders, tp, known)
 			if err != nil {
 				return err
 			}

@@ -244,23 +244,18 @@ func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
 // skipEmptyTails finishes partitions that end in aborted or deleted records, or in batches that
 // compaction has emptied. The client skips those silently.
 func (r *subscriber) skipEmptyTails(ctx context.Context) error {
-	leaders := map[string][]ops.PartitionLog{}
+	leaders := currentLeaders{}
 	for _, tp := range r.ownedPartitions() {
 		g, ok := r.logs[tp]
 		if !ok || r.next[tp] >= g.End {
 			continue
 		}
-		if _, known := leaders[tp.Topic]; !known {
-			found, err := currentLeaders(ctx, r.l, tp.Topic)
-			if err != nil {
-				return err
-			}
-			leaders[tp.Topic] = found
-		}
-		if int(tp.Partition) >= len(leaders[tp.Topic]) {
+		leader, ok, err := leaders.find(ctx, r.l, tp)
+		if err != nil {
+			return err
+		} else if !ok {
 			continue
 		}
-		leader := leaders[tp.Topic][tp.Partition]
 		start, err := logread.Reader{Send: logread.Retrying(r.l.Kafka)}.Offset(ctx, leader, logread.Start)
 		if err != nil {
 			start = g.Start // the next silence asks again
