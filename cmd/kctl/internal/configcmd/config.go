@@ -71,15 +71,27 @@ func configGet(s *ui.Session, c *cli.Context) ([]ops.ConfigRow, error) {
 	}
 	for _, k := range keys {
 		if !slices.ContainsFunc(rows, func(row ops.ConfigRow) bool { return row.Key == k }) {
-			return rows, &exit.Error{
-				Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, k, exit.DidYouMean(k, optionNames(r.Scope()))),
-			}
+			return rows, noSuchSetting(r, k)
 		}
 	}
 	if c.Bool("changed") {
 		rows = slices.DeleteFunc(rows, func(r ops.ConfigRow) bool { return r.Source == kmsg.ConfigSourceDefaultConfig })
 	}
 	return rows, nil
+}
+
+// noSuchSetting explains why a resource has no row for a key. The default of all brokers has rows
+// only for what is set there.
+func noSuchSetting(r ops.Resource, key string) error {
+	known := optionNames(r.Scope())
+	hint := exit.DidYouMean(key, known)
+	if slices.Contains(known, key) {
+		hint = ""
+		if r.Name == "" {
+			hint = fmt.Sprintf("; it is not set cluster-wide, and `kctl config get broker ID %s` shows a broker's value", key)
+		}
+	}
+	return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, key, hint)}
 }
 
 func configSetCommand(s *ui.Session) *cli.Command {
