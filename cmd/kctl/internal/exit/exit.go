@@ -191,7 +191,7 @@ var Codes = map[int16]Code{
 	84:  {Precondition, "the preferred leader is unavailable"},
 	85:  {NotFound, ""},
 	86:  {Precondition, "a consumer is still subscribed to the topic"},
-	87:  {Usage, "the records break a rule of the topic: no valid schema (--value-schema), a null key in a compacted topic, a bad header, a timestamp, a size above max.decompressed.message.bytes"},
+	87:  {Usage, invalidRecordAdvice},
 	89:  {Timeout, "too many changes at once; try again later"},
 	91:  {NotFound, ""},
 	93:  {Usage, ""},
@@ -270,3 +270,6 @@ func IsNotFound(err error) bool {
 	status, _ := Classify(err)
 	return status == NotFound
 }
+
+const invalidRecordAdvice = "the records break a rule of the topic: no valid schema (--value-schema), " +
+	"a null key in a compacted topic, a bad header, a timestamp, a size above max.decompressed.message.bytes"
