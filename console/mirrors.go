@@ -164,7 +164,10 @@ func showMirror(v *visit, m private.Mirror) {
 		v.Note(page.Info, "It has not caught up: "+o.Reason+".")
 	}
 	showMirrorFindings(v, []private.Mirror{m})
-	tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
+	waits := tableIfAny(v, "Cut-over waits for", "Reason", noteRows(v, m.Waiting))
+	if !m.Ending() {
+		waits.Title = "The last cut-over waited for"
+	}
 	showMirrorTopics(v, m)
 	// Exports know the table as "missing_rights".
 	tableIfAny(v, "Missing rights", "Reason", noteRows(v, m.MissingRights)).Title = "Missing permissions"

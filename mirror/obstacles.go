@@ -59,6 +59,10 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 	add(m.SourceError != "", Obstacle{Reason: "the source does not answer"})
 	all = append(all, LagObstacles(m.MirrorLag, maxLag)...)
 	add(m.SourceError == "" && m.PolledMs < 0, Obstacle{Reason: "the source's topics are not known yet"})
+	denied := slices.ContainsFunc(m.MissingRights, func(n private.MirrorNote) bool {
+		return n.Kind == private.NoteDeniedGroups
+	})
+	add(denied, Obstacle{Reason: "the mirror's user lacks Describe on groups at the source, so their offsets are not copied"})
 	add(m.OffsetsDue, Obstacle{Reason: "the offsets of groups are not copied yet"})
 	return all
 }

@@ -98,3 +98,15 @@ pending: a: the source has deleted old records in 2 of 3 partitions; the copy fo
 		t.Errorf("%s\nwant\n%s", strings.Join(got, "\n"), want)
 	}
 }
+
+func TestReasonsOfAnEndedCutoverAreCalledPast(t *testing.T) {
+	m := private.Mirror{State: private.Mirroring, Waiting: []private.MirrorNote{{Text: "g has members"}}}
+	for state, want := range map[string]string{
+		private.Stopping: "g has members", private.Mirroring: "the last cut-over waited in vain: g has members",
+	} {
+		m.Topics = []private.MirrorTopic{{Name: "t", State: state}}
+		if got := Notes(m, time.Unix(0, 0)); len(got) != 1 || got[0].Text != want {
+			t.Errorf("%s: %+v", state, got)
+		}
+	}
+}

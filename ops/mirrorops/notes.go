@@ -35,7 +35,12 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 		notes = append(notes, Note{Kind: "late-writes", Topic: name, Text: name +
 			" was created at the source after the cut-over, and is not copied"})
 	}
-	notes = append(notes, ofKind("waiting", m.Waiting)...)
+	for _, n := range ofKind("waiting", m.Waiting) {
+		if !m.Ending() {
+			n.Text = "the last cut-over waited in vain: " + n.Text
+		}
+		notes = append(notes, n)
+	}
 	frozen := 0
 	for _, t := range m.Topics {
 		notes = append(notes, pendingNotes(t, now)...)

@@ -97,7 +97,7 @@ type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
-	// Kind sets apart the notes in MirrorExtras.Skipped that need attention. A release that does
+	// Kind sets apart the notes in MirrorExtras that need attention. A release that does
 	// not know a kind shows the note like the others.
 	Kind string `json:"kind,omitempty"`
 }
@@ -107,6 +107,7 @@ const (
 	NoteUncopied     = "uncopied"      // a selected topic is not being copied
 	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has others here
 	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
+	NoteDeniedGroups = "denied-groups" // in MissingRights: offsets are not copied, which holds up a cut-over
 	NoteWarning      = "warning"       // anything else that can do harm
 )
 

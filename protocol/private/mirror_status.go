@@ -9,6 +9,11 @@ func (m Mirror) Copies() bool {
 	})
 }
 
+// Ending reports whether a cut-over or a failover of some topics is under way.
+func (m Mirror) Ending() bool {
+	return m.State == Stopping || slices.ContainsFunc(m.Topics, func(t MirrorTopic) bool { return t.State == Stopping })
+}
+
 // Ended reports whether the topic's copy is over.
 func (t MirrorTopic) Ended() bool {
 	return t.EndedAtMs != 0 || t.State == Stopped || t.State == Returning || t.State == Returned

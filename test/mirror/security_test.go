@@ -19,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/security/dial"
@@ -145,6 +146,11 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	if got := here.Read("t", 0, 2); !slices.Equal(got, []string{"0:a", "1:b"}) {
 		t.Fatal(got)
 	}
+	lacksGroups := func(m private.Mirror) bool {
+		o := mirror.Obstacles(m, 0)
+		return len(o) == 1 && strings.Contains(o[0].Reason, "lacks Describe on groups")
+	}
+	here.await("old", "the obstacle of hidden groups", lacksGroups)
 	here.change("old", private.MirrorCutover)
 	here.await("old", "the right on groups", func(m private.Mirror) bool {
 		return notesName(m.Waiting, "", "Describe on the group *")
@@ -154,14 +160,14 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 	onCluster := allowing("mirror", kadm.OpDescribe, kadm.OpDescribeConfigs).Clusters()
 	old.grant(onCluster)
 	here.await("old", "the group", func(m private.Mirror) bool {
-		return notesName(m.MissingRights, "app", "grant Describe")
+		return notesName(m.MissingRights, "app", "grant Describe") && lacksGroups(m)
 	})
 	old.grant(allowing("mirror", kadm.OpDescribe).Groups("*"))
 	here.awaitPosition("app", "t", 1)
 	here.awaitAccess("alice", "bob", "mirror", "1000")
 	here.await("old", "the counts", func(m private.Mirror) bool {
 		return len(m.MissingRights) == 0 && m.Groups == 1 && m.ACLs == 7 && m.Quotas == 1 &&
-			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"})
+			slices.Equal(m.UsersToCreate, []string{"alice", "bob", "mirror"}) && len(mirror.Obstacles(m, 0)) == 0
 	})
 
 	old.revoke(onCluster) // a source that reveals nothing revokes nothing

@@ -159,6 +159,19 @@ func TestUnreadableGroupHoldsUpTheCutoverButNoOtherGroup(t *testing.T) {
 	r.wantOffset("g", 2)
 	r.wantNotes(r.copier.Report().MissingRights, `"denied" is not copied: grant Describe`)
 	r.wantFinish(`"denied" is not copied: grant Describe`)
+	if r.copier.Retries() {
+		t.Error("a missing permission counts as a passing reason")
+	}
+}
+
+func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
+	r := newRig(t, nil)
+	r.setGroup("broken", linktest.Group{Err: kerr.UnknownServerError})
+	r.setGroup("g", linktest.Group{Offsets: at(2)})
+	r.wantOffset("g", 2)
+	if !r.copier.Retries() {
+		t.Error("the round counts as complete")
+	}
 }
 
 func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {

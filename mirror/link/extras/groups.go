@@ -39,7 +39,7 @@ func (c *Copier) CopyGroups(ctx context.Context, source *kgo.Client) error {
 	return err
 }
 
-// Retries reports whether the last CopyGroups has left offsets unwritten for a passing reason.
+// Retries reports whether the last CopyGroups has left offsets unread or unwritten for a passing reason.
 func (c *Copier) Retries() bool { return c.retries.Load() }
 
 // Finish copies group offsets, ACLs and quotas for the last time before the cut-over of some
@@ -209,7 +209,7 @@ func (r *groupsRound) run(ctx context.Context) error {
 func (r *groupsRound) offsetsToSend() (due []*wire.PbSourceGroup) {
 	for _, g := range r.read.All {
 		if g.Err != nil {
-			r.waiting = append(r.waiting, unreadNote(g))
+			r.waiting, r.unwritten = append(r.waiting, unreadNote(g)), r.unwritten || !g.Denied()
 			continue
 		}
 		// A consumer that assigns partitions to itself is not a member of its group. Only a change of its

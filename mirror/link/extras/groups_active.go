@@ -24,10 +24,8 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 		return nil, r.Err
 	}
 	var waiting []private.MirrorNote
-	// If the mirror's user may describe some groups, those are taken to be the ones to copy. If it may
-	// describe none, the cut-over would silently lose all offsets, so it waits.
-	if r.Hidden && !slices.ContainsFunc(r.All, (*remote.Group).Exists) {
-		waiting = append(waiting, hiddenGroupsNote())
+	if r.AllHidden() {
+		waiting = append(waiting, hiddenGroupsNote(r))
 	}
 	var open []*remote.Group
 	for _, g := range r.All {

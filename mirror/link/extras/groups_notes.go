@@ -12,7 +12,7 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 			"or the mirror's user lacks Describe on it.", p))
 	}
 	if r.Hidden {
-		e.MissingRights = append(e.MissingRights, hiddenGroupsNote())
+		e.MissingRights = append(e.MissingRights, hiddenGroupsNote(r))
 	}
 	if r.Err != nil {
 		e.Skipped = append(e.Skipped, notef("Some groups may be missing: %s.", r.Err))
@@ -32,12 +32,18 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 
 func unreadNote(g *remote.Group) private.MirrorNote {
 	if g.Denied() {
-		return groupNotef(g.ID, "is not copied: grant Describe on it at the source, or add it to groups.exclude")
+		n := groupNotef(g.ID, "is not copied: grant Describe on it at the source, or add it to groups.exclude")
+		n.Kind = private.NoteDeniedGroups
+		return n
 	}
 	return groupNotef(g.ID, "could not be read at the source: %s", g.Err)
 }
 
-func hiddenGroupsNote() private.MirrorNote {
-	return notef("Groups that the mirror's user may not describe are not copied: grant Describe on the group * " +
+func hiddenGroupsNote(r remote.Groups) private.MirrorNote {
+	n := notef("Groups that the mirror's user may not describe are not copied: grant Describe on the group * " +
 		"at the source, name the groups in groups.include, or set groups.exclude=.* to copy none.")
+	if r.AllHidden() {
+		n.Kind = private.NoteDeniedGroups
+	}
+	return n
 }

@@ -117,6 +117,10 @@ func (r Groups) Group(id string) *Group {
 	return r.All[i]
 }
 
+// AllHidden reports whether the user sees no group, and so may miss all offsets. If it sees some
+// groups, those are taken to be the ones to copy.
+func (r Groups) AllHidden() bool { return r.Hidden && !slices.ContainsFunc(r.All, (*Group).Exists) }
+
 // Readers returns the ids of the groups that have offsets in the query's topics.
 func (r Groups) Readers() []string {
 	return idsOf(slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return len(g.Offsets) == 0 }))

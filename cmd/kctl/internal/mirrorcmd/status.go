@@ -260,8 +260,9 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	tell, began := s.Progress(), s.Now()
+	tell, began, why := s.Progress(), s.Now(), ""
 	_, err = m.Follow(ctx, name, func(found private.Mirror) (bool, error) {
+		why = ": " + mirrorProgress(found).line()
 		if found.SourceError != "" {
 			tell("the source does not answer: " + found.SourceError)
 		} else {
@@ -271,8 +272,9 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return &exit.Error{
-			Status: exit.Timeout, Text: fmt.Sprintf("mirror %s has not caught up after %s", name, limit),
-			Advice: "raise --timeout; while producers write, --max-lag N accepts some lag",
+			Status: exit.Timeout, Text: fmt.Sprintf("mirror %s has not caught up after %s%s", name, limit, why),
+			Advice: "look with `kctl mirror status " + name + "`, or raise --timeout; while producers write, " +
+				"--max-lag N accepts some lag",
 		}
 	}
 	return err
