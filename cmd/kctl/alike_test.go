@@ -50,6 +50,7 @@ var special = map[string]struct{ why, missing string }{
 	"serve":             {why: "it runs until it is stopped"},
 	"produce":           {"it writes a stream, and the brokers may create its topic", "orders --partition 9"},
 	"consume":           {"it prints a stream of records", "nope --exit"},
+	"share-group work":  {"it works on a stream of records", "jobs --topic nope cat"},
 	"log dump":          {"it prints a stream of batches", "$DIR/nope"},
 	"bench produce":     {"its load is the measurement", "nope --records 1"},
 	"bench consume":     {"its load is the measurement", "nope --records 1"},

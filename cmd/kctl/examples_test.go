@@ -153,6 +153,8 @@ func (e *examples) arrange(line string) (undo func()) {
 		e.says("topic delete load --if-exists --yes", 0)
 	case has(`bench produce load`):
 		e.says("topic create load --if-not-exists", 0)
+	case has(`share-group work`):
+		e.says("config set group mailer share.auto.offset.reset=earliest", 0)
 	case has(`share-group`):
 		e.says("share-group reset jobs --to end --topic orders --allow-new-topics --yes", 0)
 	case has(`group wait.*--lag|check lag`):

@@ -72,17 +72,20 @@ func TestRecipeOfTheWorkQueue(t *testing.T) {
 	step := func(n int) string { return s.MustShell("set -e; cd " + dir + "\n" + blocks[n-1][1]) }
 	step(1)
 	s.kctl("config set group workers karst.share.retry.backoff.ms=1 karst.share.retry.backoff.max.ms=2")
-	for _, round := range []string{"1", "2"} {
-		s.write("jobs", "bad"+round)
-		s.work("workers", 10, "bad")
-		s.await("share-group describe workers", "given up "+round)
-		s.demandText(step(2), "total lag 0")
+	putBack := func(job, givenUp string) {
+		s.await("share-group describe workers", "given up "+givenUp)
+		s.kctl("group wait workers")
 		s.AwaitNoFinding("records-given-up")
 		step(3)
-		if got := s.work("workers", 1, "none"); got != "bad"+round {
+		if got := s.work("workers", 1, "none"); got != job {
 			t.Fatalf("the jobs that came back are %q", got)
 		}
 	}
+	s.demandText(step(2), "delivery 2: accepted")
+	putBack("bad", "1")
+	s.write("jobs", "bad2")
+	s.work("workers", 10, "bad")
+	putBack("bad2", "2")
 
 	s.kctl("config set group workers karst.share.delivery.delay.ms=8d")
 	s.FollowAdvice("group-trouble")

@@ -15,7 +15,8 @@ import (
 
 const shareNoun = "share-group"
 
-// ShareCommand is `kctl share-group`: the commands of `kctl group`, restricted to share groups.
+// ShareCommand is `kctl share-group`: the commands of `kctl group`, restricted to share groups,
+// and a worker.
 func ShareCommand(s *ui.Session) *cli.Command {
 	adapt := func(c *cli.Command, about string, arguments ...string) *cli.Command {
 		for i, a := range arguments {
@@ -27,7 +28,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 	}
 	return &cli.Command{
 		Name:  shareNoun,
-		Usage: "list, describe and watch share groups (work queues); move and delete their offsets",
+		Usage: "list, describe and watch share groups (work queues); move and delete their offsets; run a worker",
 		Subcommands: []*cli.Command{
 			adapt(groupListCommand(s), "", "", " --state Empty -o name"),
 			adapt(groupDescribeCommand(s), "The committed offset of a share group is its start offset: all records before it are done. "+
@@ -40,6 +41,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 			adapt(groupDeleteCommand(s), "The group must have no members. Asks first; scripts say --yes.", " jobs --dry-run", " jobs --yes"),
 			adapt(groupDeleteOffsetsCommand(s), "The group must have no members, and only whole topics can be deleted.",
 				" jobs --topic orders --dry-run", " jobs --topic orders --yes"),
+			workCommand(s),
 		},
 	}
 }

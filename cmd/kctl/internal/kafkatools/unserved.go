@@ -5,7 +5,7 @@ const javaShareClient = "it is a Java client; run it from a distribution of Apac
 // unservedTools are the rest of Kafka's bin directory, with the reason and the alternative.
 var unservedTools = map[string]string{
 	"kafka-client-metrics":             "use `kctl config set client-metrics NAME`",
-	"kafka-console-share-consumer":     javaShareClient,
+	"kafka-console-share-consumer":     javaShareClient + ", or use `kctl share-group work`",
 	"kafka-jmx":                        "Karst has no JMX; read /metrics on a broker's HTTP port",
 	"kafka-metadata-shell":             "Karst's metadata log is not in Kafka's format; use `kctl cluster status` and `kctl topic describe`",
 	"kafka-mirror-maker":               "MirrorMaker is a Java client; `kctl mirror create` copies another cluster",
