@@ -1,6 +1,7 @@
 package backupcmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -208,7 +209,7 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 		what += fmt.Sprintf(", %s, %s, %s and %s", units.Count(p.Users, "user"), units.Count(p.ACLs, "ACL"),
 			units.Count(p.Quotas, "quota"), units.Count(p.Tokens, "token"))
 	}
-	s.Say("%s in %s: %s", describeBackup(p.Point, s.Now()), p.Store, what)
+	s.Say("%s in %s: %s", describeBackup(p.Point, s.Now()), cmp.Or(p.Store, "the object store"), what)
 	printNotes(s, p.Notes)
 }
 
