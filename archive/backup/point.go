@@ -76,13 +76,16 @@ func (t *term) createBackup(ctx context.Context, keep bool, depth audit.Depth, a
 }
 
 // imageIfOwner returns the current metadata image, and an error unless the cluster owns the object
-// store.
+// store and this broker has its key.
 func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 	im, err := t.image(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return im, stored.CheckOwner(ctx, t.o.Store, im)
+	if err = stored.CheckOwner(ctx, t.o.Store, im); err == nil {
+		_, err = stored.CheckKey(ctx, t.o.Store, im)
+	}
+	return im, err
 }
 
 // awaitBacklog waits until no partition has more than one object's worth of records left to upload.

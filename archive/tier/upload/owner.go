@@ -3,7 +3,6 @@ package upload
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -133,17 +132,12 @@ func (o *Owner) check(ctx context.Context) error {
 	return v.err
 }
 
-// checkKey verifies that this broker can decrypt the cluster's newest catalog. A broker with a
-// wrong encryption key would otherwise upload objects that nobody can read once its key is
-// corrected.
+// checkKey is stored.CheckKey, until that has succeeded once.
 func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
 	if o.hasKey.Load() {
 		return nil
 	}
-	exists, err := stored.ReadNewest(ctx, o.Store, im)
-	o.hasKey.Store(exists && err == nil)
-	if err == nil || stored.Gone(err) { // a missing or damaged catalog must not halt the other partitions
-		return nil
-	}
-	return fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)
+	proven, err := stored.CheckKey(ctx, o.Store, im)
+	o.hasKey.Store(proven)
+	return err
 }
