@@ -140,8 +140,8 @@ func (l *Leader) Decide(now time.Time) (Plan, error) {
 }
 
 // resting reports whether the last upload is too recent for another one that is not full. A full
-// disk and a restore do not wait.
-func (l *Leader) resting() bool { return l.Rested < l.MinPause && !l.DiskFull && !l.Hold }
+// disk and a restore do not wait, nor do readers at the offsets that a repair has given up.
+func (l *Leader) resting() bool { return l.Rested < l.MinPause && !l.DiskFull && !l.Hold && !l.GaveUp }
 
 // mustErase reports whether the log must be uploaded anew, so that the archive loses what
 // compaction has removed. Everything was removed after the archive's first piece was uploaded. So

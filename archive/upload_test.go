@@ -281,3 +281,13 @@ func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
 		t.Errorf("the empty catalog has the pointer %+v, and the first has %d pieces", p, len(old.Pieces))
 	}
 }
+
+func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
+	l := Leader{
+		Policy:  Policy{TopicArchive: config.TopicArchive{Tiered: true}, MinPause: time.Hour, PieceBytes: 1},
+		Pointer: metadata.Pointer{End: 10}, LocalStart: 15, End: 15, GaveUp: true,
+	}
+	if plan, err := l.Decide(time.Unix(0, 0)); err != nil || !plan.Write {
+		t.Errorf("%+v, %v", plan, err)
+	}
+}

@@ -167,6 +167,11 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 	switch {
 	case err != nil:
 		return false, &RemoteError{err}
+	case got.Slice.Len() == 0 && got.End >= before && (q.WholeFirst || q.MaxBytes >= batch.HeaderSize):
+		// Only a batch takes a consumer across a gap, and none follows this one.
+		empty := []byte(batch.Empty(q.From, before, -1))
+		res.Slice, res.Available = commitlog.MemorySlice(&empty, 0, len(empty)), commitlog.Plenty
+		return false, nil
 	case got.Slice.Len() == 0:
 		again = got.End > q.From
 		q.From = max(q.From, got.End)

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
@@ -176,5 +177,19 @@ func TestALocalReadDoesNotAllocate(t *testing.T) {
 		res.Slice.Release()
 	}); n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestGapAtTheEndOfTheLogIsCrossedWithAnEmptyBatch(t *testing.T) {
+	b := newTieredBench(t)
+	b.archiveBelow(9, producer.NewState(10))
+	b.remote.read = func(RemoteRead) (RemoteResult, error) { return RemoteResult{End: 9}, nil }
+	res, err := b.readCommitted(4)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, _ := res.Slice.Append(nil)
+	if want := batch.Empty(4, 9, -1); !bytes.Equal(got, want) {
+		t.Errorf("got %x, want %x", got, want)
 	}
 }

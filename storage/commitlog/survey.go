@@ -259,13 +259,13 @@ func (s *Survey) End() int64 { return s.end.next }
 func (s *Survey) MarkGaps(first int64) error {
 	mark := &s.gaps.deleted
 	var err error
-	// The log is tiered: keep its start, or the archive would delete records that it may still
-	// have.
+	// A tiered log keeps its start, or the archive would delete records that it may still have. If no
+	// file shows that the log is tiered, restoreArchivedMark finds out.
 	if s.gaps.archived.get() > 0 {
 		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
-		if first > s.requiredStart() {
-			err = errors.Join(err, s.gaps.lost.set(s.o.FS, s.o.Dir, first))
-		}
+	}
+	if first > s.requiredStart() {
+		err = errors.Join(err, s.ensureSnapshot(first), s.gaps.lost.set(s.o.FS, s.o.Dir, first))
 	}
 	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first))
 	err = errors.Join(err, s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))

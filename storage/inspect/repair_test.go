@@ -170,3 +170,31 @@ func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 		}
 	}
 }
+
+// No file shows that this log is tiered, because it has deleted no segment yet.
+func TestOnlyATieredLogKeepsItsStartWithoutItsFirstSegment(t *testing.T) {
+	for tiered, want := range map[bool]int64{true: 0, false: 2} {
+		disk := fixture.NewDisk(1)
+		l := openTest(t, disk)
+		for range 5 {
+			mustAppend(t, l, fixture.Spec{N: 2, Size: 1500})
+		}
+		mustClose(t, l)
+		o := commitlog.Options{FS: disk, Dir: fixture.Dir, Tracked: true}
+		err := disk.Remove(files.SegmentPath(fixture.Dir, 0, files.SuffixLog))
+		s, surveyErr := commitlog.NewSurvey(o, false)
+		if err = errors.Join(err, surveyErr); err != nil {
+			t.Fatal(err)
+		}
+		if err := s.MarkGaps(s.Bases[0]); err != nil {
+			t.Fatal(err)
+		}
+		for range 2 {
+			l = openTest(t, disk, func(o *commitlog.Options) { o.Tracked, o.Config.Archive.Tiered = true, tiered })
+			if l.Start() != want || l.LocalStart() != 2 || l.End() != 10 {
+				t.Errorf("tiered %v: offsets %d to %d, on the disk from %d", tiered, l.Start(), l.End(), l.LocalStart())
+			}
+			l.Abandon()
+		}
+	}
+}

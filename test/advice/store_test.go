@@ -203,3 +203,70 @@ func TestLostObjectsAreMendedOrGivenUp(t *testing.T) {
 	s.FollowAdvice("retention-raised")
 	s.awaitSound()
 }
+
+// The repair cannot tell that a log is tiered if its directory is gone. The records that were not
+// uploaded are lost, and readers must get past them at once.
+func TestRepairKeepsTieredRecords(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, append(storeSettings(t.TempDir()), "log.retention.check.interval.ms=100")...)
+	b, topics := s.Broker(1), []string{"directory", "segments"}
+	for _, topic := range topics {
+		s.kctl("topic create " + topic + " -c remote.storage.enable=true -c local.retention.ms=1 -c segment.ms=1")
+		s.write(topic, "a b")
+		testkit.Await(t, func() error {
+			_, err := os.Stat(filepath.Join(b.Data, "log", topic+"-0", "karst.archived-below-2"))
+			return err
+		})
+		s.kctl("config set topic " + topic + " remote.log.copy.disable=true local.retention.ms=-2")
+		s.write(topic, "lost")
+	}
+	b.Stop()
+	s.must(os.RemoveAll(filepath.Dir(s.segments(b.Data, "directory")[0])))
+	for _, segment := range s.segments(b.Data, "segments") {
+		s.must(os.Remove(segment))
+	}
+	b.AddSettings("karst.store.upload.interval.ms=3600000", "log.retention.check.interval.ms=3600000")
+	b.Start()
+	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+		b.Stop()
+		s.RunAdvice(f)
+		b.Start()
+	})
+	for _, topic := range topics {
+		s.awaitRecords(topic, "a b")
+		s.write(topic, "c")
+	}
+	s.restart(1)
+	for _, topic := range topics {
+		s.awaitRecords(topic, "a b c")
+	}
+	s.FollowAdvice("records-lost")
+	s.awaitSound()
+}
+
+func TestBrokerWithoutItsKeyWritesNoBackup(t *testing.T) {
+	testkit.SlowParallel(t)
+	store := t.TempDir()
+	key := "karst.store.key=" + strings.Repeat("01", 32)
+	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true", key)...)
+	s.kctl("topic create orders")
+	s.write("orders", "a")
+	s.await("backup create", "complete")
+	points := func() []string {
+		found, err := filepath.Glob(filepath.Join(store, "points", "*.point"))
+		s.must(err)
+		return found
+	}
+	before := points()
+	for _, other := range []string{"", strings.Repeat("02", 32)} {
+		s.restart(1, "karst.store.key="+other)
+		if _, said, status := s.Kctl("backup", "create"); status == 0 || !strings.Contains(said, "karst.store.key") {
+			t.Errorf("status %d: %s", status, said)
+		}
+		if now := points(); len(before) == 0 || len(now) != len(before) {
+			t.Fatalf("the store had %q, and has %q", before, now)
+		}
+	}
+	s.restart(1, key)
+	s.await("backup create", "complete")
+}
