@@ -324,7 +324,7 @@ func (r *subscriber) noteSilence() error {
 	if r.Idle > 0 && silence >= r.Idle {
 		return ErrIdle
 	}
-	if r.Group != "" && !r.hinted && silence >= Silence {
+	if r.Group != "" && !r.hinted && silence >= 2*Silence { // a new group waits 3 s for more members
 		r.hinted = true
 		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %[1]s` shows it",
 			r.Group)
