@@ -83,7 +83,7 @@ func (t *term) imageIfOwner(ctx context.Context) (*metadata.Image, error) {
 		return nil, err
 	}
 	if err = stored.CheckOwner(ctx, t.o.Store, im); err == nil {
-		_, err = stored.CheckKey(ctx, t.o.Store, im)
+		err = t.key.Check(ctx, t.o.Store, im)
 	}
 	return im, err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/archive/backup/audit"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/archive/backup/sweep"
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/failing"
@@ -57,6 +58,7 @@ type term struct {
 	writing tasks.Semaphore
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
+	key     stored.KeyCheck
 
 	mu struct {
 		sync.Mutex

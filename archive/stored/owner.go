@@ -65,24 +65,3 @@ func Foreign(owner archive.Owner, im *metadata.Image) error {
 	return archive.Refusedf("the object store belongs to cluster %s in generation %d: give this cluster another "+
 		"prefix, or replace that one with kctl backup restore --take-over", owner.Cluster, owner.Generation)
 }
-
-// CheckKey returns an error unless this broker may write objects. With a wrong encryption key it
-// would write what nobody can read once its key is corrected, and without one what anybody can.
-// proven is false if there was no catalog to try the key on.
-func CheckKey(ctx context.Context, store Store, im *metadata.Image) (proven bool, _ error) {
-	exists, err := ReadNewest(ctx, store, im)
-	if err == nil || Gone(err) { // a missing or damaged catalog must not halt the other partitions
-		return exists && err == nil, nil
-	}
-	return false, fmt.Errorf("cannot read what the cluster has written last to the object store: %w", err)
-}
-
-// ReadNewest reads one byte of the catalog that the cluster has written last. That shows whether
-// this broker has the right encryption key. exists is false if the cluster has no catalog.
-func ReadNewest(ctx context.Context, store Store, im *metadata.Image) (exists bool, err error) {
-	key := archive.NewestCatalog(im)
-	if key == "" {
-		return false, nil
-	}
-	return true, store.GetRange(ctx, key, 0, make([]byte, 1))
-}

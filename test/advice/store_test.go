@@ -246,24 +246,31 @@ func TestRepairKeepsTieredRecords(t *testing.T) {
 
 func TestBrokerWithoutItsKeyWritesNoBackup(t *testing.T) {
 	testkit.SlowParallel(t)
+	for name, records := range map[string]string{"after a catalog": "a", "after only a backup": ""} {
+		t.Run(name, func(t *testing.T) { startWithoutKey(t, records) })
+	}
+}
+
+func startWithoutKey(t *testing.T, records string) {
 	store := t.TempDir()
 	key := "karst.store.key=" + strings.Repeat("01", 32)
 	s := startSite(t, 1, append(storeSettings(store), "karst.backup=true", key)...)
 	s.kctl("topic create orders")
-	s.write("orders", "a")
+	s.write("orders", records)
 	s.await("backup create", "complete")
-	points := func() []string {
-		found, err := filepath.Glob(filepath.Join(store, "points", "*.point"))
-		s.must(err)
-		return found
+	objects := func() []string {
+		found, _ := filepath.Glob(filepath.Join(store, "points", "*.point"))
+		pieces, _ := filepath.Glob(filepath.Join(store, "topics", "*", "0", "*.piece"))
+		return append(found, pieces...)
 	}
-	before := points()
+	before := objects()
 	for _, other := range []string{"", strings.Repeat("02", 32)} {
 		s.restart(1, "karst.store.key="+other)
+		s.write("orders", "secret")
 		if _, said, status := s.Kctl("backup", "create"); status == 0 || !strings.Contains(said, "karst.store.key") {
 			t.Errorf("status %d: %s", status, said)
 		}
-		if now := points(); len(before) == 0 || len(now) != len(before) {
+		if now := objects(); len(before) == 0 || len(now) != len(before) {
 			t.Fatalf("the store had %q, and has %q", before, now)
 		}
 	}

@@ -44,9 +44,7 @@ type Owner struct {
 	Suspect func()
 
 	last atomic.Pointer[ownerCheck]
-	// hasKey says that this broker has read a catalog, so it has the right encryption key. Keys do
-	// not change while a broker runs.
-	hasKey atomic.Bool
+	key  stored.KeyCheck
 }
 
 type ownerCheck struct {
@@ -114,7 +112,7 @@ func (o *Owner) check(ctx context.Context) error {
 	}
 	v := &ownerCheck{want: archive.OwnerOf(im), at: time.Now()}
 	if v.err = stored.CheckOwner(ctx, o.Store, im); v.err == nil {
-		v.err = o.checkKey(ctx, im)
+		v.err = o.key.Check(ctx, o.Store, im)
 	}
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -130,14 +128,4 @@ func (o *Owner) check(ctx context.Context) error {
 		o.Logger.Info("uploads and the deletion of archived segments go on")
 	}
 	return v.err
-}
-
-// checkKey is stored.CheckKey, until that has succeeded once.
-func (o *Owner) checkKey(ctx context.Context, im *metadata.Image) error {
-	if o.hasKey.Load() {
-		return nil
-	}
-	proven, err := stored.CheckKey(ctx, o.Store, im)
-	o.hasKey.Store(proven)
-	return err
 }
