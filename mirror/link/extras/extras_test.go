@@ -175,11 +175,15 @@ func TestOffsetsStayDueWhileAGroupCannotBeRead(t *testing.T) {
 }
 
 func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
-	r := newRig(t, nil)
-	linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
-		resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
-	})
-	r.wantFinish("may not describe are not copied")
+	for name, settings := range map[string]map[string]string{"all": nil, "prefix": {mirror.GroupsInclude: "shop-.*"}} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, settings)
+			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
+			})
+			r.wantFinish("may not describe are not copied")
+		})
+	}
 }
 
 func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {

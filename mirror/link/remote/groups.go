@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -158,10 +159,22 @@ func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
 	found := slices.DeleteFunc(slices.Clone(r.All), func(g *Group) bool { return !g.Exists() && g.Err == nil })
 	patterns := slices.DeleteFunc(mirror.SplitPatterns(q.include), func(p string) bool { return p == ".*" })
 	r.Unmatched = mirror.Unmatched(patterns, idsOf(found))
-	if q.filter.Match(probeGroup) {
-		r.Hidden, r.Err = HidesGroups(ctx, source)
+	if probes := q.probes(); len(probes) > 0 {
+		r.Hidden, r.Err = deniesAny(ctx, source, probes)
 	}
 	return r
+}
+
+// probes returns ids of groups that do not exist, and that the query would select: probeGroup after
+// the fixed beginning of each pattern.
+func (q GroupQuery) probes() (ids []string) {
+	for _, p := range mirror.SplitPatterns(cmp.Or(q.include, ".*")) {
+		if re, err := regexp.Compile(p); err == nil {
+			prefix, _ := re.LiteralPrefix()
+			ids = append(ids, prefix+probeGroup)
+		}
+	}
+	return slices.DeleteFunc(ids, func(id string) bool { return !q.filter.Match(id) })
 }
 
 // ListGroups lists a cluster's groups by id, without their offsets. With an error, it returns those
@@ -191,14 +204,21 @@ func ListGroups(ctx context.Context, source *kgo.Client) (listed map[string]*Gro
 
 // HidesGroups reports whether the source may hide groups from the mirror's user. A broker silently
 // leaves out of its list the groups that the user may not describe, so this describes probeGroup to
-// see whether that is refused. Any broker can be asked, because it checks the permission before it
-// checks whether it is the coordinator.
+// see whether that is refused.
 func HidesGroups(ctx context.Context, source *kgo.Client) (bool, error) {
+	return deniesAny(ctx, source, []string{probeGroup})
+}
+
+// deniesAny reports whether the user may not describe one of the groups. Any broker can be asked,
+// because it checks the permission before it checks whether it is the coordinator.
+func deniesAny(ctx context.Context, source *kgo.Client, ids []string) (bool, error) {
 	err := errors.New("no broker is known in the source cluster")
 	for _, b := range source.DiscoveredBrokers() {
 		var resp *kmsg.DescribeGroupsResponse
-		if resp, err = (&kmsg.DescribeGroupsRequest{Groups: []string{probeGroup}}).RequestWith(ctx, b); err == nil {
-			return len(resp.Groups) > 0 && resp.Groups[0].ErrorCode == kerr.GroupAuthorizationFailed.Code, nil
+		if resp, err = (&kmsg.DescribeGroupsRequest{Groups: ids}).RequestWith(ctx, b); err == nil {
+			return slices.ContainsFunc(resp.Groups, func(g kmsg.DescribeGroupsResponseGroup) bool {
+				return g.ErrorCode == kerr.GroupAuthorizationFailed.Code
+			}), nil
 		}
 	}
 	return false, fmt.Errorf("check the permission to describe groups at the source: %w", err)
