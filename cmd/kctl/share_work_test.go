@@ -1,11 +1,14 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
@@ -81,6 +84,27 @@ func TestWorkerSaysWhenItHasLostALock(t *testing.T) {
 	w.check(os.Remove(ended))
 	if said := <-stderr; !strings.Contains(said, "has not confirmed") || strings.Contains(said, "accepted") {
 		t.Error(said)
+	}
+}
+
+func TestIdleWorkerSaysThatItsTopicIsGone(t *testing.T) {
+	w := startQueue(t)
+	ctx, interrupt := context.WithCancel(t.Context())
+	defer interrupt()
+	s, _, _ := clitest.Session("", nil)
+	s.Stderr = writerFunc(func(b []byte) (int, error) {
+		if strings.Contains(string(b), "no record can come") {
+			interrupt()
+		}
+		return len(b), nil
+	})
+	ended := make(chan error, 1)
+	go func() { ended <- run(ctx, s, w.argv("share-group work workers --topic jobs cat")) }()
+	w.says("group wait workers --members 1", 0)
+	w.says("topic delete jobs --yes", 0)
+	w.until("the worker warns", func() bool { return ctx.Err() != nil })
+	if err := <-ended; !errors.Is(err, context.Canceled) {
+		t.Error(err)
 	}
 }
 

@@ -3,6 +3,7 @@ package groupcmd
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -22,8 +23,12 @@ import (
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-// rejectStatus is EX_DATAERR of sysexits.h.
-const rejectStatus = 65
+const (
+	// rejectStatus is EX_DATAERR of sysexits.h.
+	rejectStatus = 65
+	// idleCheck is how long a worker goes without a record before it asks whether it can get any.
+	idleCheck = 5 * time.Second
+)
 
 func workCommand(s *ui.Session) *cli.Command {
 	return cmdline.Special.Command(&cli.Command{
@@ -34,9 +39,11 @@ func workCommand(s *ui.Session) *cli.Command {
 			"JOB_TOPIC, JOB_PARTITION, JOB_OFFSET and JOB_DELIVERY, which counts from 1. "+
 			"Its exit status 0 accepts the record, 65 rejects it, and any other end releases it for another delivery. "+
 			"A record can come again even after 0, so the program must tolerate that.\n\n"+
-			"A worker takes one record at a time, and renews the lock while the program runs. Start more workers for more "+
-			"throughput. After SIGTERM it finishes that record first. A new group starts at the end of each partition, "+
-			"unless it has share.auto.offset.reset=earliest.",
+			"A worker takes one record at a time, and renews the lock while the program runs. It can spend 0.1 s "+
+			"on each broker that has no record, so for many short jobs use a client library. "+
+			"After a signal it waits for the program, and exits with 130. Ctrl-C also reaches the program, and so does "+
+			"systemd unless the unit has KillMode=mixed. "+
+			"A new group starts at the end of each partition, unless it has share.auto.offset.reset=earliest.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
 			"kctl share-group work mailer --topic orders -n 10 -- sh -c 'grep -q refund || exit 65'"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -51,7 +58,9 @@ func workCommand(s *ui.Session) *cli.Command {
 type worker struct {
 	l       *admin.Client
 	cl      *kgo.Client
+	topics  []string
 	program []string
+	blocked bool                  // the user has been told that no record can come
 	refusal atomic.Pointer[error] // of the acknowledgement in flight
 }
 
@@ -59,10 +68,10 @@ func work(s *ui.Session, c *cli.Context) error {
 	if err := cmdline.NeedArgs(c, 2, -1, "group or program"); err != nil {
 		return err
 	}
-	group, topics, limit := c.Args().First(), c.StringSlice("topic"), c.Int("num")
-	w := &worker{program: c.Args().Tail()}
+	group, limit := c.Args().First(), c.Int("num")
+	w := &worker{topics: c.StringSlice("topic"), program: c.Args().Tail()}
 	switch _, err := exec.LookPath(w.program[0]); {
-	case len(topics) == 0:
+	case len(w.topics) == 0:
 		return exit.Usagef("missing --topic")
 	case c.IsSet("num") && limit < 1:
 		return exit.Usagef("--num is at least 1")
@@ -75,15 +84,15 @@ func work(s *ui.Session, c *cli.Context) error {
 	}
 	defer closeClient()
 	w.l = l
-	if err := w.join(ctx, group, topics); err != nil {
+	if err := w.join(ctx, group); err != nil {
 		return err
 	}
 	defer w.cl.Close()
 	return w.run(c.Context, limit)
 }
 
-func (w *worker) join(ctx context.Context, group string, topics []string) (err error) {
-	if _, err := w.l.Topics(ctx, topics, true); err != nil {
+func (w *worker) join(ctx context.Context, group string) (err error) {
+	if _, err := w.l.Topics(ctx, w.topics, true); err != nil {
 		return err
 	}
 	if err := groupops.RequireType(ctx, w.l.Ops(), groupops.Share, []string{group}); err != nil {
@@ -91,7 +100,7 @@ func (w *worker) join(ctx context.Context, group string, topics []string) (err e
 	}
 	// A record that was fetched ahead would wait with its lock running out. So the client fetches
 	// from one broker at a time, and must not wait long at one that has nothing.
-	w.cl, err = w.l.Derive(kgo.ShareGroup(group), kgo.ConsumeTopics(topics...),
+	w.cl, err = w.l.Derive(kgo.ShareGroup(group), kgo.ConsumeTopics(w.topics...),
 		kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(100*time.Millisecond),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			if err := results.Error(); err != nil {
@@ -104,12 +113,17 @@ func (w *worker) join(ctx context.Context, group string, topics []string) (err e
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.
 func (w *worker) run(ctx context.Context, limit int) error {
 	for n := 0; limit == 0 || n < limit; {
-		fetches := w.cl.PollRecords(ctx, 1)
+		wait, cancel := context.WithTimeout(ctx, idleCheck)
+		fetches := w.cl.PollRecords(wait, 1)
+		if errors.Is(wait.Err(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
+			w.explainSilence(ctx)
+		}
+		cancel()
 		for _, job := range fetches.Records() {
 			if err := w.handle(context.WithoutCancel(ctx), job); err != nil {
 				return err
 			}
-			n++
+			n, w.blocked = n+1, false
 		}
 		if err := recordio.PollError(w.l.Session, fetches); err != nil {
 			return err
@@ -121,11 +135,25 @@ func (w *worker) run(ctx context.Context, limit int) error {
 	return nil
 }
 
+// explainSilence warns once if the brokers or the topics are gone. The client only tries again.
+func (w *worker) explainSilence(ctx context.Context) {
+	bounded, cancel := context.WithTimeout(ctx, idleCheck)
+	defer cancel()
+	_, err := w.l.Topics(bounded, w.topics, true)
+	if err != nil && ctx.Err() == nil && !w.blocked {
+		w.l.Warn("no record can come for now, and the worker keeps waiting: %s", exit.Text(err))
+	}
+	w.blocked = err != nil
+}
+
 // handle runs the program, acknowledges the job by its exit status, and says what became of it.
 func (w *worker) handle(ctx context.Context, job *kgo.Record) error {
 	end, err := w.runProgram(ctx, job)
 	if end == nil {
-		return fmt.Errorf("run %s: %w", w.program[0], err) // closing the client releases the job
+		return &exit.Error{ // closing the client releases the job
+			Status: exit.Failed, Text: fmt.Sprintf("the program has not started, which has cost the record a delivery: %s", err),
+			Advice: "run it by hand; a script also needs the interpreter that its first line names",
+		}
 	}
 	status, outcome := kgo.AckRelease, "released ("+end.String()+")"
 	switch end.ExitCode() {
