@@ -34,8 +34,9 @@ func workCommand(s *ui.Session) *cli.Command {
 	return cmdline.Special.Command(&cli.Command{
 		Name:      "work",
 		Usage:     "join a share group, and run a program for each record",
-		ArgsUsage: "GROUP -- PROGRAM [ARG...]",
-		Description: cmdline.Describe("The program gets the record's value as its input, and the variables "+
+		ArgsUsage: "GROUP PROGRAM [ARG...]",
+		Description: cmdline.Describe("If the program has flags, give kctl's flags first, and then -- before the program.\n\n"+
+			"The program gets the record's value as its input, and the variables "+
 			"JOB_TOPIC, JOB_PARTITION, JOB_OFFSET and JOB_DELIVERY, which counts from 1. "+
 			"Its exit status 0 accepts the record, 65 rejects it, and any other end releases it for another delivery. "+
 			"A record can come again even after 0, so the program must tolerate that.\n\n"+
