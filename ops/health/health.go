@@ -42,6 +42,8 @@ type Finding struct {
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
+	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
+	For time.Duration
 
 	unhealthy bool     // see Reasons
 	brokers   []int32  // the finding follows from these, if each has a root finding; may hold badLinks
