@@ -53,7 +53,7 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	})
 	send(t, client, 0, "reachable")
 	retry(t, func() error {
-		if body := u.await(200, "/quorum?format=json", `"cluster_level":5`); strings.Count(body, `"voter"`) < 2 {
+		if body := u.await(200, "/quorum?format=json", `"cluster_level":6`); strings.Count(body, `"voter"`) < 2 {
 			return errors.New(body)
 		}
 		return nil

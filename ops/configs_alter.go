@@ -104,18 +104,18 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 	return done, cmp.Or(err, c.WaitForAlterations(ctx, done))
 }
 
-// warnOfWayBack names the settings that keep brokers of the previous level out.
+// warnOfWayBack names the settings that keep brokers of earlier releases out.
 func (c Client) warnOfWayBack(changes []Alteration) {
-	var names []string
+	names := map[metadata.Level][]string{}
 	for _, a := range changes {
 		r := metadata.Resource{Type: metadata.ResourceType(a.Resource.Kind), Name: a.Resource.Name}
-		if a.To != nil && metadata.SettingLevel(r, a.Key) == metadata.SupportedLevel() {
-			names = append(names, a.Key)
+		if level := metadata.SettingLevel(r, a.Key); a.To != nil && level >= metadata.FirstWarnedLevel {
+			names[level] = append(names[level], a.Key)
 		}
 	}
-	if len(names) > 0 {
+	for _, level := range slices.Sorted(maps.Keys(names)) {
 		c.Warn("no broker can go back to a release below cluster level %d while %s is set, to any value",
-			metadata.SupportedLevel(), strings.Join(names, " or "))
+			level, strings.Join(names[level], " or "))
 	}
 }
 

@@ -111,16 +111,16 @@ func (k kubernetes) followPage() {
 // the old image and the old defaults; then the page's commands follow.
 func (k kubernetes) upgradeFromRelease() {
 	run(k.t, "bash", "-c", // the whole tree, because the chart links to the alert rules
-		`set -o pipefail; git -C .. archive --prefix=released/ c31f508b | tar -xC "$0"`, k.dir)
+		`set -o pipefail; git -C .. archive --prefix=released/ 9cf08b46 | tar -xC "$0"`, k.dir)
 	k.sh("helm install karst released/packaging/chart --wait --set image.tag=released,image.repository=" + repository)
 	k.healthy(3)
-	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 4")
+	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 5")
 	k.hasRacks("east", "east", "east")
 	l := k.startLoad()
 	k.sh("helm upgrade karst packaging/chart --reuse-values; kubectl rollout status statefulset/karst")
 	all := sections(k.t)
 	k.typed(all[slices.IndexFunc(all, func(s section) bool { return s.heading == "Upgrade" })].blocks...)
-	k.await("kubectl exec karst-0 -- /kctl cluster status | grep 'cluster level 5'")
+	k.await("kubectl exec karst-0 -- /kctl cluster status | grep 'cluster level 6'")
 	k.hasRacks("east", "east", "east")
 	k.prints("kubectl get events --field-selector reason=FailedPreStopHook -o name", "")
 	l.verify()

@@ -40,7 +40,7 @@ type feature struct {
 	usedIn func(*Image) bool
 }
 
-// features is sorted by level. A new row with the next number adds a level; a released level gets no more rows.
+// features is sorted by level. None is above SupportedLevel, and a released level gets no more rows.
 var features = []feature{
 	// Brokers of level 1 ignore this setting.
 	clusterDefaultFeature(2, "karst.metadata.stall.ms"),
@@ -127,6 +127,14 @@ func clusterDefaultFeature(level Level, option string) feature {
 	}
 }
 
+// HistoryLevel is the level from which a broker keeps a history of events, and serves the calls
+// for it and for notifications. They have no row in features, because the metadata log holds
+// nothing about them.
+const HistoryLevel Level = 6
+
+// FirstWarnedLevel is the lowest level whose settings warn that they keep older brokers out.
+const FirstWarnedLevel Level = 5
+
 // ZonesLevel is the cluster level from which voters follow racks, and brokers can be impaired for
 // other causes than a full or stalled disk. A controller of a lower level would undo both.
 const ZonesLevel Level = 5
@@ -197,7 +205,7 @@ func SettingLevel(r Resource, name string) Level {
 }
 
 // SupportedLevel is the highest level that this build supports.
-func SupportedLevel() Level { return features[len(features)-1].level }
+func SupportedLevel() Level { return HistoryLevel }
 
 // SetLevel returns the command that stores the cluster level.
 func SetLevel(l Level) SetConfigs {

@@ -41,7 +41,7 @@ func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
 	}
 	standby.restartAs(current, follows)
 	main.restartAs(current, follows)
-	demandText(t, standby.MustKctl("cluster", "status"), "cluster level 5")
+	demandText(t, standby.MustKctl("cluster", "status"), "cluster level 6")
 	standby.restartAs(released, follows) // nothing has ended the way back
 	standby.restartAs(current, func() {})
 

@@ -104,7 +104,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		sessions = append(sessions, c.awaitLogin(b, "ann"))
 	}
 	other := c.awaitLogin(c.Broker(3), "bob")
-	c.demand("cluster level 5", 0, "cluster", "status")
+	c.demand("cluster level 6", 0, "cluster", "status")
 	began := time.Now()
 	c.demand("done", 0, "user", "revoke", "ann")
 	took := time.Since(began)
@@ -165,7 +165,7 @@ func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
 	}
 
 	c.restart(second, current)
-	c.demand("cluster level 5", 0, "cluster", "status")
+	c.demand("cluster level 6", 0, "cluster", "status")
 	c.demand("", 0, "user", "delete", "bob", "--yes", "--if-exists")
 	c.restart(second, old)
 	c.awaitLogin(second, "root")

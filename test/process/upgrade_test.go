@@ -137,14 +137,14 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	status("cluster level 1")
 
 	restart(1, current)
-	status("cluster level 1; level 5 is held back by broker 2 (older release), broker 3 (older release)")
+	status("cluster level 1; level 6 is held back by broker 2 (older release), broker 3 (older release)")
 	refused("needs cluster level 2, and the cluster is at level 1: start broker 2 and broker 3 with")
 	restart(2, current)
 	c.Broker(3).Stop()
-	status("cluster level 1; level 5 is held back by broker 3 (dead)")
+	status("cluster level 1; level 6 is held back by broker 3 (dead)")
 	refused("start broker 3 with")
 	restart(3, current)
-	status("cluster level 5")
+	status("cluster level 6")
 	u.ledger.check()
 	u.removeTombstones()
 	for _, name := range levelTwoSettings {
@@ -156,7 +156,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	joiner.Launch()
 	joiner.Await("learn why it is refused", func() bool {
 		_, why := joiner.Ready()
-		return strings.Contains(why, "the cluster is at level 5 and the joining broker supports only level 1")
+		return strings.Contains(why, "the cluster is at level 6 and the joining broker supports only level 1")
 	})
 	joiner.Kill()
 
@@ -174,7 +174,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	back.Kill()
 	c.MustKctl(append([]string{"config", "unset", "broker", "default"}, levelTwoSettings...)...)
 	restart(3, old)
-	status("cluster level 1; level 5 is held back by broker 3 (older release)")
+	status("cluster level 1; level 6 is held back by broker 3 (older release)")
 	restart(2, old)
 	restart(1, old)
 	status("cluster level 1")
@@ -187,7 +187,7 @@ func TestTheSettingForImpairedBrokersBarsAReleaseWhileItIsSet(t *testing.T) {
 	old, c := proc.ReleasedAt(t, 4), proc.NewCluster(t, 3)
 	c.Start()
 	c.AwaitHealth()
-	awaitKctl(t, c, "\ncluster level 5\n", "cluster", "status")
+	awaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")
 	demandText(t, c.MustShell("kctl config set broker default "+setting+"=false 2>&1"), "no broker can go back")
 
 	back := c.Broker(3)
@@ -201,7 +201,7 @@ func TestTheSettingForImpairedBrokersBarsAReleaseWhileItIsSet(t *testing.T) {
 	c.MustKctl("config", "unset", "broker", "default", setting)
 	back.Start()
 	c.AwaitHealth()
-	awaitKctl(t, c, "cluster level 4; level 5 is held back by broker 3", "cluster", "status")
+	awaitKctl(t, c, "cluster level 4; level 6 is held back by broker 3", "cluster", "status")
 }
 
 // setDefault asks one broker to set a cluster default that it must refuse, and returns the reason.

@@ -23,6 +23,7 @@ var releases = []struct {
 	{"0.2.0", "603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
 	{"0.3.0", "eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
 	{"0.4.0", "c31f508b", releasedBinary("c31f508b", "KCTL_RELEASED_LEVEL_4")},
+	{"0.5.0", "9cf08b46", releasedBinary("9cf08b46", "KCTL_RELEASED_LEVEL_5")},
 }
 
 var errNoHistory = errors.New("this test builds a release from git history, which is missing")

@@ -226,9 +226,11 @@ func (p *planner) planWholeCluster() error {
 	if err := p.addCommands(clusterSettings(from, here, p.HasStore)...); err != nil {
 		return err
 	}
-	level := metadata.SupportedLevel()
-	if used := from.FeaturesAbove(level - 1); len(used) > 0 && here.CanGoBelow(level) {
-		p.warnf("", "The backup uses %s, with which this cluster cannot go back below level %d.", used[0], level)
+	for level := metadata.SupportedLevel(); level >= metadata.FirstWarnedLevel; level-- {
+		if used := from.FeaturesAbove(level - 1); len(used) > 0 && here.CanGoBelow(level) {
+			p.warnf("", "The backup uses %s, with which this cluster cannot go back below level %d.", used[0], level)
+			break
+		}
 	}
 	if err := p.addSecurity(from.Security(), here.Security()); err != nil {
 		return err
