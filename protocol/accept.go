@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/refusal"
 )
 
 // Pauses of the accept loop while the process has no descriptors left, or the system no memory.
@@ -43,6 +44,7 @@ func (s *Server) accept(ctx context.Context, l *listener, g *sync.WaitGroup) err
 				s.log.Warn("connections cannot be accepted", "listener", l.Name, "err", err)
 			}
 			l.metrics.failed.Inc()
+			s.opts.Ledger.TurnedAway(refusal.Caller{}, refusal.NoDescriptors, err.Error())
 			tick.Sleep(ctx.Done(), backoff.Pause(failures))
 			failures++
 		}
@@ -68,8 +70,10 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		l.metrics.open.Inc()
 		return c
 	}
+	name, why := s.describeLimitLocked(reached, l, ip)
 	s.mu.Unlock()
 	if reached != noLimit {
+		s.opts.Ledger.TurnedAway(refusal.Caller{Host: ip}, name, why)
 		reason := "max_connections"
 		if reached == addressLimit {
 			reason = "max_connections_per_ip"
@@ -94,6 +98,9 @@ const (
 // reachedLimitLocked returns the connection limit, if any, that refuses a new connection from ip on
 // l.
 func (s *Server) reachedLimitLocked(l *listener, ip netip.Addr) connectionLimit {
+	if l.exempt {
+		return noLimit
+	}
 	limit, ok := s.opts.ConnectionsPerIP[ip]
 	if !ok {
 		limit = s.opts.MaxConnectionsPerIP
@@ -139,6 +146,7 @@ func (s *Server) unregisterConn(c *conn, reason error) {
 	}
 	s.mu.Unlock()
 	c.l.metrics.open.Dec()
+	c.countClose(reason)
 	s.metrics.ended.WithLabelValues(closeReasonLabel(reason)).Inc()
 	info := c.info.Load()
 	s.log.Debug("connection ended", "listener", c.l.Name, "remote", info.Remote, "client", info.ClientName, "err", reason)

@@ -49,6 +49,7 @@ func RouteNew[R kmsg.Request](key, minVersion, maxVersion int16, newRequest func
 			c.Fail(err)
 			return
 		}
+		c.request = req
 		serve(c, req)
 	}}
 }

@@ -26,14 +26,15 @@ type Call struct {
 
 	body    []byte
 	frame   atomic.Pointer[buffer] // held until the body is released
-	recycle recycler               // the pooled Produce or Fetch request, to return to its pool
+	request any                    // as decoded; a recycler goes back to its pool
+	notes   atomic.Pointer[callNotes]
 
 	throttle time.Duration
 	holds    int // bytes that the handler keeps until it answers; see Hold
 
 	answered atomic.Bool
-	next     *Call  // the next call in the connection's replies queue
 	done     bool   // the call is answered; guarded by replies.mu
+	next     *Call  // the next call in the connection's replies queue
 	out      *Parts // nil: nothing is sent
 	charged  int    // bytes charged to the connection's backlog, under the same lock
 }
@@ -81,6 +82,7 @@ func (c *Call) Reply(resp kmsg.Response) {
 			r.SetThrottle(millis(c.throttle))
 		}
 	}
+	c.report(refusalsIn(resp))
 	c.replyEncoded(resp)
 }
 
@@ -93,6 +95,7 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 
 // ReplyProduce answers a Produce request. The response may be used again when it returns.
 func (c *Call) ReplyProduce(r *ProduceResponse) {
+	c.report(r.refusals())
 	p := NewParts()
 	if c.throttle > 0 {
 		throttled := *r // the caller reuses r
@@ -105,6 +108,7 @@ func (c *Call) ReplyProduce(r *ProduceResponse) {
 // ReplyFetch answers a Fetch request; the response's file ranges belong to the answer from here on. The rest of the
 // response may be used again when it returns.
 func (c *Call) ReplyFetch(r *FetchResponse) {
+	c.report(r.refusals())
 	p := NewParts()
 	if c.throttle > 0 {
 		throttled := *r // the caller reuses r
@@ -129,6 +133,14 @@ func (c *Call) NoReply() {
 
 // Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
 func (c *Call) Fail(reason error) {
+	c.report([]Refusal{{Code: CodeClosed, Err: reason}})
+	c.markAnswered()
+	c.conn.fail(c, reason)
+}
+
+// FailProduce is Fail for a Produce request with acks=0. r is the response that is not sent.
+func (c *Call) FailProduce(r *ProduceResponse, reason error) {
+	c.report(r.refusals())
 	c.markAnswered()
 	c.conn.fail(c, reason)
 }
@@ -151,10 +163,10 @@ func (c *Call) ReleaseBody() {
 // calls it first, so that the request's memory is not held meanwhile.
 func (c *Call) ReleaseRequest() {
 	c.ReleaseBody()
-	if c.recycle != nil {
-		c.recycle.giveBack()
-		c.recycle = nil
+	if pooled, ok := c.request.(recycler); ok {
+		pooled.giveBack()
 	}
+	c.request = nil
 }
 
 func (c *Call) markAnswered() {

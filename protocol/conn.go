@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/protocol/refusal"
 )
 
 // A connection yields the CPU after turnRequests requests or turnBytes bytes. It sends its
@@ -37,6 +38,7 @@ type conn struct {
 	activity activity
 	names    interner
 	usage    usage
+	writer   refusal.Cache
 
 	tls     atomic.Pointer[tlsSocket] // nil: plain text, or still in the handshake
 	sasl    *saslSession              // nil: the listener has no SASL
@@ -106,8 +108,10 @@ func (c *conn) run() {
 
 // serve handles requests until a request cannot be read or served, and returns the reason.
 func (c *conn) serve() (reason error) {
-	if q := c.srv.opts.Quotas; q != nil && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
+	if q := c.srv.opts.Quotas; q != nil && !c.l.exempt && !q.Admit(c.ctx, c.l.Name, c.identity.Load().Host) {
 		c.srv.metrics.rejected.WithLabelValues("connection_rate").Inc()
+		c.srv.opts.Ledger.TurnedAway(c.identity.Load().Caller(""), refusal.ConnectionLimit,
+			"the address connects more often than its quota connection_creation_rate allows")
 		c.reset()
 		return errNotAdmitted
 	}

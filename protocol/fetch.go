@@ -61,7 +61,7 @@ type ForgottenTopic struct {
 func RouteFetch(minVersion, maxVersion int16, serve func(*Call, *FetchRequest)) API {
 	return API{Key: keyFetch, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := fetchRequests.Get().(*FetchRequest)
-		c.recycle = req
+		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {
 			c.Fail(err)
 			return

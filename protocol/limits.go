@@ -1,6 +1,13 @@
 package protocol
 
-import "net/netip"
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/protocol/refusal"
+)
 
 // ConnectionLimits limits the number of connections to the listeners that are not Unlimited. 0
 // means no limit.
@@ -10,6 +17,9 @@ type ConnectionLimits struct {
 	PerIP    map[netip.Addr]int // instead of MaxPerIP, for these (max.connections.per.ip.overrides)
 
 	PerListener map[string]int // in addition to Max, by name (listener.name.NAME.max.connections)
+
+	// Descriptors is the limit on open files if Max follows from that, and not from the setting.
+	Descriptors uint64
 }
 
 // SetConnectionLimits changes the limits while the server runs. Connections that are open stay, also above a limit.
@@ -17,5 +27,42 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.opts.MaxConnections, s.opts.MaxConnectionsPerIP, s.opts.ConnectionsPerIP = l.Max, l.MaxPerIP, l.PerIP
-	s.mu.perListener = l.PerListener
+	s.mu.perListener, s.opts.Descriptors = l.PerListener, l.Descriptors
+}
+
+// describeLimitLocked returns the name and the reason with which the refusal.Ledger counts a
+// connection that a limit refuses.
+func (s *Server) describeLimitLocked(reached connectionLimit, l *listener, ip netip.Addr) (name, reason string) {
+	name, reason = refusal.ConnectionLimit, fmt.Sprintf("max.connections allows %d connections", s.opts.MaxConnections)
+	switch limit, own := s.opts.ConnectionsPerIP[ip]; {
+	case reached == addressLimit && own:
+		return name, fmt.Sprintf("max.connections.per.ip.overrides allows %d connections from %s", limit, ip)
+	case reached == addressLimit:
+		limit = max(0, s.opts.MaxConnectionsPerIP)
+		return name, fmt.Sprintf("max.connections.per.ip allows %d connections from %s", limit, ip)
+	case reached == listenerLimit:
+		reason = fmt.Sprintf("listener.name.%s.max.connections allows %d connections",
+			strings.ToLower(l.Name), s.mu.perListener[l.Name])
+	case s.opts.Descriptors != 0:
+		name, reason = refusal.NoDescriptors, fmt.Sprintf(
+			"the limit of %d open files lowers max.connections to %d", s.opts.Descriptors, s.opts.MaxConnections)
+	}
+	if most := s.busiestLocked(); s.mu.perIP[most] > 0 {
+		reason += fmt.Sprintf(", and %s has most of them (%d)", most, s.mu.perIP[most])
+	}
+	return name, reason
+}
+
+// busiestLocked returns the address with the most connections. It searches at most once a second,
+// so that refusing a connection stays cheap.
+func (s *Server) busiestLocked() netip.Addr {
+	if now := s.now(); now >= s.mu.busiestUntil {
+		s.mu.busiestUntil = now + time.Second
+		for ip, n := range s.mu.perIP {
+			if n > s.mu.perIP[s.mu.busiest] {
+				s.mu.busiest = ip
+			}
+		}
+	}
+	return s.mu.busiest
 }

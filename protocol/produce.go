@@ -35,7 +35,7 @@ type ProducePartition struct {
 func RouteProduce(minVersion, maxVersion int16, serve func(*Call, *ProduceRequest)) API {
 	return API{Key: keyProduce, Min: minVersion, Max: maxVersion, burst: true, Serve: func(c *Call) {
 		req := produceRequests.Get().(*ProduceRequest)
-		c.recycle = req
+		c.request = req
 		if err := c.decodeProduceOrFetch(req); err != nil {
 			c.Fail(err)
 			return

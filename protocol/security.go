@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/karstlog/karst/protocol/refusal"
 )
 
 var errLogin = errors.New("login failed")
@@ -102,6 +104,9 @@ func (c *conn) loggedIn(who Identity, clientID string) {
 func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 	if c.l.Security != nil {
 		c.l.Security().Report(who, clientID, cause)
+	}
+	if !errors.Is(cause, errNoKafkaClient) {
+		c.srv.opts.Ledger.TurnedAway(who.Caller(clientID), refusal.LoginFailed, "listener "+c.l.Name+": "+cause.Error())
 	}
 	if c.srv.failureLines.allow(c.srv.now()) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,

@@ -17,6 +17,8 @@ import (
 	"github.com/karstlog/karst/internal/collect"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/refusal"
 )
 
 // Defaults of ServerOptions. The first two are Kafka's socket.request.max.bytes and connections.max.idle.ms.
@@ -47,10 +49,17 @@ type ServerOptions struct {
 	Lobby  *lobby.Lobby   // shared like Memory; limits the unauthenticated connections
 
 	MaxConnections      int
+	Descriptors         uint64 // see ConnectionLimits
 	MaxConnectionsPerIP int
 	ConnectionsPerIP    map[netip.Addr]int // overrides MaxConnectionsPerIP for these addresses
 
 	Quotas Quotas // nil: none
+
+	// Ledger counts writes, and the connections and logins that are refused. Refused gets the errors
+	// of each response that has any, with the names from TopicName. Each may be nil.
+	Ledger    *refusal.Ledger
+	Refused   func(*Call, []Refusal)
+	TopicName func(uuid.UUID) string
 
 	SendBufferBytes, ReceiveBufferBytes int // of sockets; 0: the system decides and adapts
 
@@ -112,11 +121,13 @@ type Server struct {
 
 	mu struct {
 		sync.Mutex
-		conns       map[*conn]struct{}
-		watched     map[*watchedLogin]struct{}
-		perIP       map[netip.Addr]int
-		perListener map[string]int // see ConnectionLimits
-		limited     int            // connections that count for MaxConnections
+		conns        map[*conn]struct{}
+		watched      map[*watchedLogin]struct{}
+		perIP        map[netip.Addr]int
+		perListener  map[string]int // see ConnectionLimits
+		busiest      netip.Addr     // see busiestLocked
+		busiestUntil time.Duration
+		limited      int // connections that count for MaxConnections
 	}
 }
 
@@ -124,7 +135,8 @@ type Server struct {
 type listener struct {
 	ListenerOptions
 	metrics *listenerMetrics
-	open    int // connections; guarded by Server.mu
+	exempt  bool // from all limits on connections
+	open    int  // connections; guarded by Server.mu
 }
 
 // NewServer checks the table and opens the listeners; connections wait in the backlog until Run. Call Close on a server that

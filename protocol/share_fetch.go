@@ -9,6 +9,7 @@ func (c *Call) ReplyShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange
 	if c.throttle > 0 {
 		r.ThrottleMillis = millis(c.throttle)
 	}
+	c.report(refusalsIn(r))
 	p := NewParts()
 	encodeShareFetch(r, records, p)
 	c.ReplyParts(p)

@@ -22,6 +22,8 @@ var corkPool = sync.Pool{New: func() any { return new([corkBytes]byte) }}
 var (
 	errPlainOnTLS = errors.New("plain text on a TLS listener: the client needs security.protocol=SSL or SASL_SSL")
 	errTLSOnPlain = errors.New("TLS on a plain listener: the client needs security.protocol=PLAINTEXT or SASL_PLAINTEXT")
+	// errNoKafkaClient is errPlainOnTLS for other bytes than Kafka's, as a port check sends them.
+	errNoKafkaClient = fmt.Errorf("%w", errPlainOnTLS)
 )
 
 // tlsSocket lies between crypto/tls and the TCP connection. During the handshake it limits the CPU
@@ -66,6 +68,9 @@ func (c *conn) startTLS(security *Security) error {
 			return err
 		}
 		if header, ok := errors.AsType[tls.RecordHeaderError](err); ok && header.Conn != nil {
+			if header.RecordHeader[0] != 0 { // the size of a first request begins with a zero
+				return c.loginFailed(who, "", errNoKafkaClient)
+			}
 			return c.loginFailed(who, "", errPlainOnTLS)
 		}
 		err = c.loginFailed(who, "", fmt.Errorf("TLS handshake: %w", err))

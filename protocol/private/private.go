@@ -4,12 +4,14 @@
 package private
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/protocol"
@@ -147,6 +149,9 @@ type Node struct {
 	GossipAddr    string `json:"gossip_address,omitempty"`
 	// Losses counts the losses of records that nobody has dismissed.
 	Losses int `json:"losses,omitempty"`
+
+	// Refusals is nil from releases up to level 5.
+	Refusals *Refusals `json:"refusals,omitempty"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.
@@ -353,6 +358,15 @@ func (r *request) ResponseKind() kmsg.Response {
 type response struct {
 	frame
 	denied error
+}
+
+// Failure implements protocol.OwnResponse.
+func (r *response) Failure() (code int16, reason string) {
+	body, ok := r.body.(interface{ Refusal() Failure })
+	if !ok || body.Refusal() == (Failure{}) {
+		return 0, ""
+	}
+	return cmp.Or(body.Refusal().Code, kerr.UnknownServerError.Code), body.Refusal().Reason
 }
 
 // RequestKind is part of kmsg.Response. Karst never calls it.

@@ -1,0 +1,71 @@
+package private
+
+// DescribeWriters asks a broker who has written to topics on it since it started. Releases up to
+// level 5 lack it.
+var DescribeWriters = Method[WritersRequest, Writers]{10095}
+
+// Client is a client, as far as the broker knows it.
+type Client struct {
+	ClientID string `json:"client_id"`
+	User     string `json:"user"` // the principal; empty without a login
+	Host     string `json:"host"`
+}
+
+// Refusals is a broker's report on the errors that its clients get.
+type Refusals struct {
+	Lasting []Refused `json:"lasting,omitempty"`
+}
+
+// Refused describes equal refusals that have gone on for a minute; see refusal.Streak.
+type Refused struct {
+	Request     string `json:"request"`
+	Error       string `json:"error"`
+	ByCluster   bool   `json:"by_cluster,omitempty"` // otherwise a client's error, or a configured limit
+	BeforeLogin bool   `json:"before_login,omitempty"`
+	Various     bool   `json:"various,omitempty"`
+	Current     bool   `json:"current,omitempty"`
+	Count       int64  `json:"count"`
+	ForMs       int64  `json:"for_ms"`
+	AgoMs       int64  `json:"ago_ms"`
+
+	// Hidden says that the fields below are empty, because the caller may not see them.
+	Hidden  bool     `json:"hidden,omitempty"`
+	Clients []Client `json:"clients,omitempty"`
+	Reason  string   `json:"reason,omitempty"`
+	Topic   string   `json:"topic,omitempty"`
+	Group   string   `json:"group,omitempty"`
+	TxnID   string   `json:"transactional_id,omitempty"`
+	Name    string   `json:"name,omitempty"`
+}
+
+// NeedsSettings reports whether a reader needs DescribeConfigs on the cluster. It does if no ACL of
+// a topic, group or transactional id covers the reason, which may then name users or settings.
+func (r Refused) NeedsSettings() bool { return r.Topic == "" && r.Group == "" && r.TxnID == "" }
+
+// WritersRequest names topics. Those that the caller may not describe are left out of the answer.
+type WritersRequest struct {
+	Topics []string `json:"topics"`
+}
+
+// Writers is the answer to DescribeWriters.
+type Writers struct {
+	Failure
+	Writers []Writer `json:"writers"`
+	// Partial says that the broker has more writers than it can count.
+	Partial bool `json:"partial,omitempty"`
+}
+
+// Writer is what one client has written to one topic. Its times are ages, so that they do not
+// depend on the broker's clock. -1 means never.
+type Writer struct {
+	Client
+	Topic        string  `json:"topic"`
+	Records      int64   `json:"records"`
+	Bytes        int64   `json:"bytes"`
+	RecordRate   float64 `json:"records_per_second"`
+	ByteRate     float64 `json:"bytes_per_second"`
+	WroteAgoMs   int64   `json:"wrote_ago_ms"`
+	Refusals     int64   `json:"refusals"`
+	RefusedAgoMs int64   `json:"refused_ago_ms"`
+	Error        string  `json:"error,omitempty"` // of the last refusal
+}

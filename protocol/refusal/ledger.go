@@ -1,0 +1,242 @@
+// Package refusal counts what a broker's clients get: every refusal on any port, and the writes to
+// each topic.
+//
+// Checks for known causes miss the causes that nobody has thought of, although the broker itself
+// sends the errors. So health also begins here, from the effect. ClassOf says whose fault a reason
+// is, and the Ledger reports the refusals that go on.
+//
+// Clients choose the names that are counted. So each login, or each address without a login, has a
+// bounded number of entries. Refusals beyond that are still counted, without their names as a key.
+package refusal
+
+import (
+	"cmp"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Connect stands for the request in refusals before a login.
+const Connect = "Connect"
+
+const produce = "Produce"
+
+const (
+	maxOwnStreaks, maxStreaks = 64, 2048
+	maxName, maxReason        = 256, 400 // bytes
+	sweepInterval             = 5 * time.Second
+)
+
+// Caller is a client, as far as it is known.
+type Caller struct {
+	Principal string // "" without a login; after a failed one, the claimed principal
+	Host      netip.Addr
+	ClientID  string
+}
+
+// Refusal is one error that a client got.
+type Refusal struct {
+	Caller
+	// Request and Error name the API and the error. Neither may be a text that the client chose.
+	Request, Error string
+	Class          Class
+	Reason         string // the broker's own words, without secrets or records
+
+	Topic, Group, TxnID string
+	Name                string // of anything else, such as a subject of the registry
+	Partition           int32
+	// WritesTo is the id of Topic if that exists and a write to it was refused.
+	WritesTo uuid.UUID
+	Waited   time.Duration // for the answer
+}
+
+// streakKey is what the refusals of one streak have in common. It lacks client ids, addresses and
+// transactional ids, which many applications take anew at each attempt.
+type streakKey struct {
+	request, error          string
+	class                   Class
+	principal, topic, group string
+}
+
+// owner is who is charged for an entry: a login, or else an address.
+type owner struct {
+	principal string
+	host      netip.Addr
+}
+
+func (c Caller) owner() owner {
+	if c.Principal != "" {
+		return owner{principal: c.Principal}
+	}
+	return owner{host: c.Host}
+}
+
+// shares counts the entries of each owner.
+type shares map[owner]int
+
+func (s shares) release(o owner) {
+	if s[o]--; s[o] <= 0 {
+		delete(s, o)
+	}
+}
+
+// Ledger holds one broker's counts. A nil Ledger counts nothing. It runs no goroutine.
+type Ledger struct {
+	now     func() time.Time
+	log     *slog.Logger
+	total   *prometheus.CounterVec
+	writers writers
+
+	mu sync.Mutex
+	// named has the streaks with names in their keys, and unnamed the others. The latter need no
+	// bound, because the broker has only so many requests and errors.
+	named, unnamed map[streakKey]*streak
+	shares         shares
+	swept          time.Time
+}
+
+// NewLedger returns a Ledger without counts.
+func NewLedger(now func() time.Time, log *slog.Logger, registry prometheus.Registerer) *Ledger {
+	l := &Ledger{now: now, log: log, named: map[streakKey]*streak{}, unnamed: map[streakKey]*streak{}, shares: shares{}}
+	l.writers.all, l.writers.shares = map[writerKey]*writer{}, shares{}
+	l.total = prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "karst_refusals_total",
+		Help: "Errors that clients got on any port, by request, error and class: an ordinary step of the protocol " +
+			"(step), the client's own error or a configured limit (client), or the cluster's failure (cluster).",
+	}, []string{"request", "error", "class"})
+	registry.MustRegister(l.total)
+	return l
+}
+
+// TurnedAway counts a connection or a login that is refused.
+func (l *Ledger) TurnedAway(who Caller, name, reason string) {
+	l.Add(Refusal{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
+}
+
+// Add counts a refusal.
+func (l *Ledger) Add(r Refusal) {
+	if l == nil {
+		return
+	}
+	l.total.WithLabelValues(r.Request, r.Error, r.Class.String()).Inc()
+	if r.Class == Step {
+		return
+	}
+	now, sender := l.now(), r.Caller
+	r.Caller, r.Reason = r.Caller.kept(), printable(r.Reason, maxReason)
+	for _, name := range []*string{&r.Topic, &r.Group, &r.TxnID, &r.Name} {
+		*name = strings.Clone(cut(*name, maxName))
+	}
+	l.mu.Lock()
+	s, began := l.addLocked(now, &r)
+	counts := r.Class != Stuck || s != nil && s.lasting
+	l.mu.Unlock()
+	if !r.WritesTo.IsZero() && counts {
+		l.writers.refused(now, sender, &r, s)
+	}
+	if began {
+		l.log.Warn("clients have been refused for a minute", "request", r.Request, "error", r.Error, "reason", r.Reason,
+			"topic", r.Topic, "group", r.Group, "client", r.ClientID, "principal", r.Principal, "host", r.Host)
+	}
+}
+
+// addLocked returns the refusal's own streak, if it has one, and whether a streak has now lasted.
+func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) {
+	if now.Sub(l.swept).Abs() >= sweepInterval {
+		l.sweepLocked(now)
+	}
+	add := func(s *streak) *streak {
+		if s.Count > 0 && s.over(now) {
+			*s = streak{owner: s.owner}
+		}
+		if before := s.lasting; s.Count == 0 || s.isAbout(r) {
+			s.add(now, r)
+			began = began || s.lasting && !before
+		}
+		return s
+	}
+	key := streakKey{request: r.Request, error: r.Error, class: r.Class}
+	if r.Request != Connect { // before a login, a name proves nothing
+		if own = l.namedLocked(key, r); own != nil && add(own).Count > 1 {
+			return own, began
+		}
+		// Each failover has steps for many names, and each topic is unknown before it is created.
+		if r.Class == Stuck || r.Error == unknownTopic {
+			return own, began
+		}
+	}
+	if l.unnamed[key] == nil {
+		l.unnamed[key] = &streak{}
+	}
+	add(l.unnamed[key]).Various = r.Request != Connect
+	return own, began
+}
+
+// namedLocked finds or makes the streak for a refusal's names. It returns nil if there is no room.
+func (l *Ledger) namedLocked(key streakKey, r *Refusal) *streak {
+	key.principal, key.topic, key.group = r.Principal, r.Topic, r.Group
+	if o := r.owner(); l.named[key] == nil && l.shares[o] < maxOwnStreaks && len(l.named) < maxStreaks {
+		l.named[key] = &streak{owner: o}
+		l.shares[o]++
+	}
+	return l.named[key]
+}
+
+func (l *Ledger) sweepLocked(now time.Time) {
+	l.swept = now
+	maps.DeleteFunc(l.unnamed, func(_ streakKey, s *streak) bool { return s.over(now) })
+	for key, s := range l.named {
+		if s.over(now) {
+			delete(l.named, key)
+			l.shares.release(s.owner)
+		}
+	}
+}
+
+// Lasting lists the refusals that go on: the cluster's first, and then the oldest.
+func (l *Ledger) Lasting() (all []Streak) {
+	if l == nil {
+		return nil
+	}
+	now := l.now()
+	l.mu.Lock()
+	l.sweepLocked(now)
+	for _, streaks := range []map[streakKey]*streak{l.named, l.unnamed} {
+		for _, s := range streaks {
+			if s.lasting {
+				all = append(all, s.report(now))
+			}
+		}
+	}
+	l.mu.Unlock()
+	slices.SortFunc(all, func(a, b Streak) int {
+		return cmp.Or(cmp.Compare(a.Class, b.Class), cmp.Compare(b.For+b.Ago, a.For+a.Ago))
+	})
+	return all
+}
+
+// kept returns a copy of bounded size that can be shown.
+func (c Caller) kept() Caller {
+	return Caller{printable(c.Principal, maxName), c.Host, printable(c.ClientID, maxName)}
+}
+
+func cut(s string, n int) string { return s[:min(len(s), n)] }
+
+// printable copies the start of a text, without the characters that would steer a terminal.
+func printable(s string, n int) string {
+	return strings.Clone(strings.Map(func(r rune) rune {
+		if !unicode.IsPrint(r) {
+			return unicode.ReplacementChar
+		}
+		return r
+	}, cut(s, n)))
+}

@@ -1,0 +1,127 @@
+package refusal
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// Class says whose fault a refusal is, and so when it is reported.
+type Class uint8
+
+// The classes. A reason that the table lacks is the cluster's.
+const (
+	// Cluster is a failure of the cluster.
+	Cluster Class = iota
+	// Passing is a failure of the cluster that every failover causes for a moment. Clients retry it
+	// at once, so it counts only while it has no pause.
+	Passing
+	// Client is a client's own error, or a limit that an operator has set.
+	Client
+	// Stuck is a step of the protocol that a client takes once, such as finding a new leader. It is
+	// the client's error if one client gets it for one thing without a pause.
+	Stuck
+	// Step is an ordinary step of the protocol, or the answer to a question.
+	Step
+)
+
+// BlamesCluster reports whether the cluster itself keeps the client from its work.
+func (c Class) BlamesCluster() bool { return c == Cluster || c == Passing }
+
+// String is the class as a label of the metric.
+func (c Class) String() string { return [...]string{"cluster", "cluster", "client", "step", "step"}[c] }
+
+// Refusals for which Kafka's protocol has no error code.
+const (
+	LoginFailed     = "LOGIN_FAILED"
+	ConnectionLimit = "CONNECTION_LIMIT" // one that an operator has set
+	NoDescriptors   = "NO_FILE_DESCRIPTORS"
+	CrowdedOut      = "TOO_MANY_LOGINS"
+	BadRequest      = "CONNECTION_CLOSED" // the request cannot be answered, even with an error
+)
+
+// KafkaError names one of Kafka's error codes.
+func KafkaError(code int16) string {
+	switch e := kerr.TypedErrorForCode(code); {
+	case e == kerr.NotLeaderForPartition:
+		return "NOT_LEADER_OR_FOLLOWER"
+	case e != nil && e.Code == code:
+		return e.Message
+	}
+	return "ERROR_" + strconv.Itoa(int(code))
+}
+
+// HTTPError names an HTTP status.
+func HTTPError(status int) string { return "HTTP_" + strconv.Itoa(status) }
+
+// ClassOf is the table of reasons. It takes the names of a request and of its error.
+func ClassOf(request, name string) Class {
+	switch name {
+	case "MEMBER_ID_REQUIRED", "REBALANCE_IN_PROGRESS", "ILLEGAL_GENERATION", "FENCED_MEMBER_EPOCH", "STALE_MEMBER_EPOCH",
+		"CONCURRENT_TRANSACTIONS", "UNSTABLE_OFFSET_COMMIT", "OPERATION_NOT_ATTEMPTED", "THROTTLING_QUOTA_EXCEEDED",
+		"FETCH_SESSION_ID_NOT_FOUND", "INVALID_FETCH_SESSION_EPOCH", "FETCH_SESSION_TOPIC_ID_ERROR",
+		"SHARE_SESSION_NOT_FOUND", "INVALID_SHARE_SESSION_EPOCH", "UNKNOWN_SUBSCRIPTION_ID",
+		"TOPIC_ALREADY_EXISTS", "ELECTION_NOT_NEEDED", "NO_REASSIGNMENT_IN_PROGRESS", "REPLICA_NOT_AVAILABLE",
+		"RESOURCE_NOT_FOUND", "TRANSACTIONAL_ID_NOT_FOUND",
+		"SASL_AUTHENTICATION_FAILED": // counted as LoginFailed, with the cause that the client is not told
+		return Step
+
+	case "UNSUPPORTED_VERSION":
+		return stepIf(request == "ApiVersions", Client)
+	case "UNSUPPORTED_SASL_MECHANISM": // also counted as LoginFailed
+		return stepIf(request == "SaslHandshake", Client)
+	case "GROUP_ID_NOT_FOUND", "SECURITY_DISABLED", "DELEGATION_TOKEN_AUTH_DISABLED":
+		return stepIf(IsQuestion(request) || request == "OffsetFetch" || request == "DeleteGroups", Client)
+	case "UNKNOWN_MEMBER_ID":
+		return stepIf(request != "OffsetCommit" && request != "TxnOffsetCommit", Stuck)
+	case unknownTopic, "UNKNOWN_TOPIC_ID":
+		return stepIf(IsQuestion(request) || request == "DeleteTopics", Client)
+
+	case "NOT_LEADER_OR_FOLLOWER", "NOT_COORDINATOR", "FENCED_LEADER_EPOCH", "UNKNOWN_LEADER_EPOCH",
+		"REBOOTSTRAP_REQUIRED", "OFFSET_OUT_OF_RANGE", "INCONSISTENT_TOPIC_ID", "FENCED_STATE_EPOCH",
+		"OUT_OF_ORDER_SEQUENCE_NUMBER", "UNKNOWN_PRODUCER_ID", "INVALID_PRODUCER_ID_MAPPING", "INVALID_PRODUCER_EPOCH",
+		"PRODUCER_FENCED", "TRANSACTION_ABORTABLE", "INVALID_TXN_STATE", "FENCED_INSTANCE_ID", "UNRELEASED_INSTANCE_ID",
+		"INVALID_RECORD_STATE", "PREFERRED_LEADER_NOT_AVAILABLE", "HTTP_404":
+		return Stuck
+
+	case "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED", "CLUSTER_AUTHORIZATION_FAILED",
+		"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "DELEGATION_TOKEN_AUTHORIZATION_FAILED", "ILLEGAL_SASL_STATE",
+		"CORRUPT_MESSAGE", "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP",
+		"INVALID_REQUIRED_ACKS", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION", "INVALID_REQUEST",
+		"POLICY_VIOLATION", "OFFSET_METADATA_TOO_LARGE", "INCONSISTENT_GROUP_PROTOCOL", "INVALID_GROUP_ID",
+		"INVALID_SESSION_TIMEOUT", "GROUP_MAX_SIZE_REACHED", "NON_EMPTY_GROUP", "GROUP_SUBSCRIBED_TO_TOPIC",
+		"UNSUPPORTED_ASSIGNOR", "INVALID_REGULAR_EXPRESSION", "STREAMS_INVALID_TOPOLOGY", "SHARE_SESSION_LIMIT_REACHED",
+		"INVALID_TRANSACTION_TIMEOUT", "TRANSACTION_COORDINATOR_FENCED", "INVALID_PARTITIONS",
+		"INVALID_REPLICATION_FACTOR", "INVALID_REPLICA_ASSIGNMENT", "INVALID_CONFIG", "TOPIC_DELETION_DISABLED",
+		"LOG_DIR_NOT_FOUND", "ELIGIBLE_LEADERS_NOT_AVAILABLE", "INELIGIBLE_REPLICA", "INVALID_UPDATE_VERSION",
+		"STALE_BROKER_EPOCH", "DUPLICATE_BROKER_REGISTRATION", "BROKER_ID_NOT_REGISTERED", "MISMATCHED_ENDPOINT_TYPE",
+		"DELEGATION_TOKEN_NOT_FOUND", "DELEGATION_TOKEN_OWNER_MISMATCH", "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED",
+		"DELEGATION_TOKEN_EXPIRED", "INVALID_PRINCIPAL_TYPE", "DUPLICATE_RESOURCE", "UNACCEPTABLE_CREDENTIAL",
+		"TELEMETRY_TOO_LARGE", LoginFailed, ConnectionLimit, CrowdedOut, BadRequest, "HTTP_501":
+		return Client
+
+	case "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
+		"COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER", "REQUEST_TIMED_OUT",
+		"HTTP_500", "HTTP_503", "HTTP_504": // the registry answers 500 while its topic has no leader
+		return Passing
+	}
+	if strings.HasPrefix(name, "HTTP_4") {
+		return Client
+	}
+	return Cluster
+}
+
+const unknownTopic = "UNKNOWN_TOPIC_OR_PARTITION"
+
+func stepIf(ordinary bool, otherwise Class) Class {
+	if ordinary {
+		return Step
+	}
+	return otherwise
+}
+
+// IsQuestion reports whether a request only asks about the cluster, as admin tools do.
+func IsQuestion(request string) bool {
+	return strings.Contains(request, "Describe") || strings.Contains(request, "List") && request != "ListOffsets"
+}

@@ -1,0 +1,208 @@
+package refusal
+
+import (
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+const (
+	maxOwnWriters, maxWriters = 2048, 16384
+	// A writer is forgotten after writerLife without a write. Where room is short, those that have
+	// been silent for idleWriter give way.
+	writerLife, idleWriter = 7 * 24 * time.Hour, time.Minute
+
+	// Rates are taken over the last rateSlots slots of slotSeconds each.
+	rateSlots, slotSeconds = 6, 10
+)
+
+// Writer is what one client has written to one topic on this broker.
+type Writer struct {
+	Caller
+	Topic                    uuid.UUID
+	Records, Bytes, Refusals int64
+	RecordRate, ByteRate     float64 // a second, over about the last minute
+	LastWrite, LastRefusal   time.Time
+	Error                    string // of the last refusal
+}
+
+type writerKey struct {
+	Caller
+	topic uuid.UUID
+}
+
+func keyOf(who Caller, topic uuid.UUID) writerKey {
+	return writerKey{Caller{cut(who.Principal, maxName), who.Host, cut(who.ClientID, maxName)}, topic}
+}
+
+type writer struct {
+	key     writerKey
+	first   time.Time
+	dropped atomic.Bool
+
+	mu sync.Mutex
+	Writer
+	slots [rateSlots]struct{ number, records, bytes int64 }
+	// failing is the streak in which the cluster last failed this writer, in the partition failed.
+	failing *streak
+	failed  int32
+}
+
+type writers struct {
+	mu            sync.RWMutex
+	all           map[writerKey]*writer
+	shares        shares
+	swept, missed time.Time // missed: when a writer last found no room
+}
+
+// Cache spares a connection the search for its writer, and so a lock that all connections share.
+type Cache struct{ last atomic.Pointer[writer] }
+
+// Write is a batch that a partition has accepted.
+type Write struct {
+	At             time.Time
+	Topic          uuid.UUID
+	Partition      int32
+	Records, Bytes int64
+}
+
+// Wrote counts a write. It allocates only for a writer that is new.
+func (l *Ledger) Wrote(cache *Cache, who Caller, b Write) {
+	if l == nil {
+		return
+	}
+	key, w := keyOf(who, b.Topic), cache.last.Load()
+	if w == nil || w.key != key || w.dropped.Load() {
+		if w = l.writers.find(b.At, key); w == nil {
+			return
+		}
+		cache.last.Store(w)
+	}
+	if cured := w.add(b); cured != nil {
+		l.mu.Lock()
+		cured.cured = true
+		l.mu.Unlock()
+	}
+}
+
+// add returns the streak that the write has disproved, if any.
+func (w *writer) add(b Write) (cured *streak) {
+	number := b.At.Unix() / slotSeconds
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.Records, w.Bytes, w.LastWrite = w.Records+b.Records, w.Bytes+b.Bytes, b.At
+	slot := &w.slots[uint64(number)%rateSlots]
+	if slot.number != number {
+		slot.number, slot.records, slot.bytes = number, 0, 0
+	}
+	slot.records, slot.bytes = slot.records+b.Records, slot.bytes+b.Bytes
+	if w.failing != nil && w.failed == b.Partition {
+		cured, w.failing = w.failing, nil
+	}
+	return cured
+}
+
+func (t *writers) refused(now time.Time, who Caller, r *Refusal, s *streak) {
+	w := t.find(now, keyOf(who, r.WritesTo))
+	if w == nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.Refusals, w.LastRefusal, w.Error = w.Refusals+1, now, r.Error
+	if r.Class.BlamesCluster() {
+		w.failing, w.failed = s, r.Partition
+	}
+}
+
+// find returns a writer, which it makes if necessary. It returns nil if there is no room.
+func (t *writers) find(now time.Time, key writerKey) *writer {
+	t.mu.RLock()
+	w := t.all[key]
+	t.mu.RUnlock()
+	if w != nil {
+		return w
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if w = t.all[key]; w != nil {
+		return w
+	}
+	if t.fullLocked(key.owner()) && now.Sub(t.swept).Abs() >= sweepInterval {
+		t.makeRoomLocked(now)
+	}
+	if t.fullLocked(key.owner()) {
+		t.missed = now
+		return nil
+	}
+	key.Principal, key.ClientID = strings.Clone(key.Principal), strings.Clone(key.ClientID)
+	w = &writer{key: key, first: now}
+	t.all[key] = w
+	t.shares[key.owner()]++
+	return w
+}
+
+func (t *writers) fullLocked(o owner) bool {
+	return t.shares[o] >= maxOwnWriters || len(t.all) >= maxWriters
+}
+
+// makeRoomLocked drops the half of the idle writers that has been silent longest, among those whose
+// owners have no room.
+func (t *writers) makeRoomLocked(now time.Time) {
+	type candidate struct {
+		*writer
+		last time.Time
+	}
+	var idle []candidate
+	for key, w := range t.all {
+		if last := w.lastSeen(); t.fullLocked(key.owner()) && now.Sub(last) > idleWriter {
+			idle = append(idle, candidate{w, last})
+		}
+	}
+	slices.SortFunc(idle, func(a, b candidate) int { return a.last.Compare(b.last) })
+	for _, w := range idle[:(len(idle)+1)/2] {
+		w.dropped.Store(true)
+		delete(t.all, w.key)
+		t.shares.release(w.key.owner())
+	}
+	t.swept = now
+}
+
+func (w *writer) lastSeen() time.Time {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.MaxFunc([]time.Time{w.first, w.LastWrite, w.LastRefusal}, time.Time.Compare)
+}
+
+// Writers lists the writers of the chosen topics. The list is partial if a writer of any topic has
+// lately found no room.
+func (l *Ledger) Writers(chosen func(uuid.UUID) bool) (all []Writer, partial bool) {
+	now, t := l.now(), &l.writers
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	for key, w := range t.all {
+		if chosen(key.topic) && now.Sub(w.lastSeen()) < writerLife {
+			all = append(all, w.report(now))
+		}
+	}
+	return all, now.Sub(t.missed) < time.Hour
+}
+
+func (w *writer) report(now time.Time) Writer {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	out, oldest := w.Writer, now.Unix()/slotSeconds-rateSlots+1
+	out.Caller, out.Topic = w.key.kept(), w.key.topic
+	seconds := max(time.Second, min(now.Sub(w.first), now.Sub(time.Unix(oldest*slotSeconds, 0)))).Seconds()
+	for _, slot := range w.slots {
+		if slot.number >= oldest {
+			out.RecordRate += float64(slot.records) / seconds
+			out.ByteRate += float64(slot.bytes) / seconds
+		}
+	}
+	return out
+}

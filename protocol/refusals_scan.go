@@ -1,0 +1,205 @@
+package protocol
+
+import (
+	"cmp"
+	"reflect"
+	"strings"
+	"sync"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// layout says which fields of a struct in a response are error codes, or lead to some. With it, a
+// response without errors is searched without an allocation.
+type layout struct {
+	codes []codeField
+	lists []listField
+	names []nameField
+}
+
+type codeField struct{ code, message int } // message is -1 if there is none
+
+type listField struct {
+	index int
+	of    *layout
+}
+
+type nameField struct {
+	index int
+	name  string
+}
+
+var layouts sync.Map // of *layout, by reflect.Type
+
+func layoutOf(t reflect.Type) *layout {
+	if l, ok := layouts.Load(t); ok {
+		return l.(*layout)
+	}
+	l := &layout{}
+	for i := range t.NumField() {
+		switch f := t.Field(i); f.Name {
+		case "ErrorCode", "AcknowledgeErrorCode":
+			code := codeField{i, -1}
+			if message, ok := t.FieldByName(strings.TrimSuffix(f.Name, "Code") + "Message"); ok {
+				code.message = message.Index[0]
+			}
+			l.codes = append(l.codes, code)
+		case "Topic", "TopicID", "Partition", "Group", "GroupID", "TransactionalID", "ResourceName", "Key", "User":
+			l.names = append(l.names, nameField{i, f.Name})
+		default:
+			if f.Type.Kind() != reflect.Slice || f.Type.Elem().Kind() != reflect.Struct || describesState(f.Type.Elem()) {
+				continue
+			}
+			if of := layoutOf(f.Type.Elem()); len(of.codes)+len(of.lists) > 0 {
+				l.lists = append(l.lists, listField{i, of})
+			}
+		}
+	}
+	layouts.Store(t, l)
+	return l
+}
+
+// describesState reports whether a type's error code is part of a description that the client has
+// asked for and got, as for a partition without a leader.
+func describesState(t reflect.Type) bool {
+	return t == reflect.TypeFor[kmsg.MetadataResponseTopicPartition]() ||
+		t == reflect.TypeFor[kmsg.DescribeTopicPartitionsResponseTopicPartition]() ||
+		t == reflect.TypeFor[kmsg.DescribeLogDirsResponseDir]()
+}
+
+// OwnResponse is a response that kmsg does not define, and that can carry an error.
+type OwnResponse interface {
+	Failure() (code int16, reason string)
+}
+
+func refusalsIn(resp kmsg.Response) []Refusal {
+	if own, ok := resp.(OwnResponse); ok {
+		if code, reason := own.Failure(); code != 0 {
+			return []Refusal{{Code: code, Reason: reason}}
+		}
+	}
+	if resp.Key() >= firstPrivateKey {
+		return nil
+	}
+	v := reflect.Indirect(reflect.ValueOf(resp))
+	return layoutOf(v.Type()).scan(v, nil)
+}
+
+func (l *layout) scan(v reflect.Value, found []Refusal) []Refusal {
+	first := len(found)
+	for _, f := range l.codes {
+		if code := int16(v.Field(f.code).Int()); code != 0 {
+			found = append(found, Refusal{Code: code})
+			if f.message >= 0 {
+				found[len(found)-1].Reason = textOf(v.Field(f.message))
+			}
+		}
+	}
+	for _, f := range l.lists {
+		list, own := v.Field(f.index), len(found)
+		for i := range list.Len() {
+			found = withoutRepeat(f.of.scan(list.Index(i), found), own)
+		}
+	}
+	for i := first; i < len(found); i++ {
+		l.addNames(v, &found[i])
+	}
+	return found
+}
+
+// withoutRepeat drops the last refusal if it differs from the one before only in its partition.
+// Those before the index from do not count.
+func withoutRepeat(found []Refusal, from int) []Refusal {
+	last := len(found) - 1
+	if last <= from {
+		return found
+	}
+	r, before := found[last], found[last-1]
+	if r.Partition, r.Reason = before.Partition, before.Reason; r == before {
+		return found[:last]
+	}
+	return found
+}
+
+// addNames gives r those names in v that it lacks.
+func (l *layout) addNames(v reflect.Value, r *Refusal) {
+	for _, f := range l.names {
+		field, to := v.Field(f.index), &r.Name
+		switch f.name {
+		case "TopicID":
+			copy(r.TopicID[:], field.Bytes())
+			continue
+		case "Partition":
+			r.Partition = int32(field.Int())
+			continue
+		case "Topic":
+			to = &r.Topic
+		case "Group", "GroupID":
+			to = &r.Group
+		case "TransactionalID":
+			to = &r.TxnID
+		case "ResourceName":
+			switch v.FieldByName("ResourceType").Interface() {
+			case kmsg.ConfigResourceTypeTopic:
+				to = &r.Topic
+			case kmsg.ConfigResourceTypeGroupConfig:
+				to = &r.Group
+			}
+		}
+		*to = cmp.Or(*to, textOf(field))
+	}
+}
+
+// textOf reads a string, or a pointer to one.
+func textOf(v reflect.Value) string {
+	if v = reflect.Indirect(v); v.Kind() != reflect.String {
+		return ""
+	}
+	return v.String()
+}
+
+// addNamesOfRequest gives r the group and the transactional id, which most responses do not repeat.
+func addNamesOfRequest(request any, r *Refusal) {
+	switch req := request.(type) {
+	case *kmsg.FindCoordinatorRequest:
+		switch r.Name = cmp.Or(r.Name, req.CoordinatorKey); req.CoordinatorType {
+		case 0:
+			r.Group, r.Name = r.Name, ""
+		case 1:
+			r.TxnID, r.Name = r.Name, ""
+		}
+	case kmsg.Request:
+		v := reflect.Indirect(reflect.ValueOf(req))
+		layoutOf(v.Type()).addNames(v, r)
+	}
+}
+
+func (r *ProduceResponse) refusals() (found []Refusal) {
+	for i := range r.Topics {
+		t := &r.Topics[i]
+		for j := range t.Partitions {
+			if p := &t.Partitions[j]; p.ErrorCode != 0 {
+				found = withoutRepeat(append(found, Refusal{
+					Code: p.ErrorCode, Reason: p.ErrorMessage, Topic: t.Name, TopicID: t.ID, Partition: p.Index,
+				}), 0)
+			}
+		}
+	}
+	return found
+}
+
+func (r *FetchResponse) refusals() (found []Refusal) {
+	if r.ErrorCode != 0 {
+		found = append(found, Refusal{Code: r.ErrorCode})
+	}
+	for i := range r.Topics {
+		t := &r.Topics[i]
+		for j := range t.Partitions {
+			if p := &t.Partitions[j]; p.ErrorCode != 0 {
+				found = append(found, Refusal{Code: p.ErrorCode, Topic: t.Name, TopicID: t.ID, Partition: p.Index})
+				found = withoutRepeat(found, 0)
+			}
+		}
+	}
+	return found
+}
