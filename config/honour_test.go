@@ -214,6 +214,7 @@ var shownElsewhere = map[string]string{
 	"karst.console":                                 "TestConsoleOpensNothingUnasked",
 	"karst.console.records":                         "TestConsoleOpensNothingUnasked",
 	"karst.console.write":                           "TestConsoleOpensNothingUnasked",
+	"karst.findings.interval.ms":                    "TestTheTimerExaminesOnDutyAndPausesByCost",
 	"karst.http.hosts":                              "TestConsoleOpensNothingUnasked",
 	"karst.metrics.public":                          "TestMetricsNeedALoginBeyondLoopback",
 	"karst.cluster.tls.ca":                          "TestBrokersAmongThemselvesAreProtected",

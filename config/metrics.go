@@ -8,10 +8,16 @@ type Metrics struct {
 	Compat            []string // karst.metrics.compat
 	HistoryBytes      int64    // karst.console.history.bytes
 	TelemetryMaxBytes int32    // telemetry.max.bytes
+
+	FindingsInterval time.Duration // karst.findings.interval.ms
+	FindingsTimed    bool          // that setting is given
 }
 
 func (p *parser) metrics() Metrics {
-	return Metrics{p.list("karst.metrics.compat"), p.int64("karst.console.history.bytes"), p.int32("telemetry.max.bytes")}
+	return Metrics{
+		p.list("karst.metrics.compat"), p.int64("karst.console.history.bytes"), p.int32("telemetry.max.bytes"),
+		p.duration("karst.findings.interval.ms"), p.isSet("karst.findings.interval.ms"),
+	}
 }
 
 // ClientMetrics is a subscription to the metrics of clients (KIP-714).

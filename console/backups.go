@@ -43,7 +43,7 @@ func backupsPage(v *visit) error {
 	v.Tile("Backups", archiveops.Schedule(status.Backups()))
 	v.Tile("Local", page.Bytes(upload.LocalBytes))
 	uploadTiles(v, archived, upload)
-	showSomeFindings(v, health.Examine(&health.Snapshot{Archive: status, Taken: now}, health.ArchiveChecks()))
+	showSomeFindings(v, status.Findings(now))
 	showRestore(v, status.Restore(), now)
 	var topics [][]any
 	for _, t := range status.Topics() {

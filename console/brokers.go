@@ -184,7 +184,7 @@ func drainForm(v *visit, b readmodel.Broker) {
 }
 
 func showFindingsOfBroker(v *visit, id int32) {
-	found := health.Examine(&health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}, health.Checks())
+	found := health.QuickLook(v.healthCluster(), time.Now())
 	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
 		return !strings.HasPrefix(f.Subject+" ", health.BrokerSubject(id)+" ")
 	}))

@@ -183,7 +183,7 @@ func usedPercent(d private.Directory) page.Percent {
 // showQuickFindings runs the health checks that need not examine every partition or group, and
 // shows their findings.
 func showQuickFindings(v *visit) *health.Snapshot {
-	snapshot := &health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now()}
+	snapshot := &health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now(), Gathered: health.AllParts}
 	addMirrors(v, snapshot)
 	snapshot.Archive = v.archiveStatus()
 	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
@@ -206,11 +206,11 @@ func doctorPage(v *visit) error {
 		return err
 	}
 	addCertificates(cluster, v.view)
-	found, err := client.Findings(v.ctx, cluster)
+	r, err := client.Examine(v.ctx, cluster)
 	if err != nil {
 		return err
 	}
-	showFindings(v, cluster, found)
+	showFindings(v, cluster, r.Findings)
 	v.Note(page.Info, "The command below has the same findings. "+
 		"It also checks addresses and clocks from where it runs, and the host.")
 	return nil

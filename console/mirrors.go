@@ -134,7 +134,7 @@ func (p copyProgress) verdict() any {
 }
 
 func showMirrorFindings(v *visit, mirrors []private.Mirror) {
-	found := health.Examine(&health.Snapshot{MirrorStatus: mirrors}, health.MirrorChecks())
+	found := health.Examine(&health.Snapshot{MirrorStatus: mirrors, Gathered: health.Mirrors}, health.MirrorChecks())
 	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
 		return f.Severity == health.Info && v.param("mirror") != "" // that page has the whole lists
 	}))

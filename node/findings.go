@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"time"
@@ -17,17 +18,32 @@ import (
 	"github.com/karstlog/karst/protocol"
 )
 
-// startFindings lets the controller export the findings of `kctl doctor`. The registry gets those
-// that need no login; httpLogins.authorize adds the others. Call it after startRelay.
+// startFindings lets this broker make the examination of `kctl doctor`. The timer runs on the
+// controller, and on each broker that knows none, because somebody must tell of a lost quorum. The
+// registry gets the findings that need no login; httpLogins.authorize adds the others. Call it
+// after startRelay.
 func (n *Node) startFindings(parts *stages) {
-	reports := func() bool { return n.phase.Load() == nil && n.quorum.IsLeader() }
-	n.findings = findings.New(reports, func(ctx context.Context) ([]health.Finding, error) {
-		found, err := n.examine(ctx)
-		if err != nil {
-			n.log.Info("the cluster could not be examined for karst_findings", "err", err)
+	o := findings.Options{
+		Exports:  func() bool { return n.phase.Load() == nil && n.quorum.IsLeader() },
+		Interval: n.o.Config.Metrics.FindingsInterval,
+	}
+	failed := false
+	o.Examine = func(ctx context.Context) findings.Result {
+		r, err := n.examine(ctx)
+		if err != nil && !failed && !errors.Is(err, context.Canceled) {
+			n.log.Info("the cluster could not be examined", "err", err)
 		}
-		return found, err
-	})
+		r.Err, failed = err, err != nil
+		return r
+	}
+	timed := n.o.Examine || n.o.Config.Metrics.FindingsTimed
+	if timed {
+		o.OnDuty = func() bool {
+			_, hasController := n.quorum.Leader()
+			return n.phase.Load() == nil && (!hasController || n.quorum.IsLeader())
+		}
+	}
+	n.findings = findings.New(o)
 	clearance := health.DescribesSettings
 	if n.httpNeedsLogin() {
 		clearance = health.Anybody
@@ -38,13 +54,13 @@ func (n *Node) startFindings(parts *stages) {
 
 // examine sends the requests of `kctl doctor` through the console's relay. It does not send them as
 // the scraper, who often has no login, or may describe no topic.
-func (n *Node) examine(ctx context.Context) ([]health.Finding, error) {
+func (n *Node) examine(ctx context.Context) (findings.Result, error) {
 	support := n.cluster.Support()
 	for _, b := range n.quorum.Image().Brokers() { // one that refuses the requests would look dead
 		level := support[b.ID]
 		refuses := level == metadata.FirstLevel || n.o.Config.Authorization.Enabled && level < metadata.ZonesLevel
 		if refuses && level != metadata.UnknownLevel && !b.Fenced {
-			return nil, fmt.Errorf("broker %d runs an earlier release", b.ID)
+			return findings.Result{}, fmt.Errorf("broker %d runs an earlier release", b.ID)
 		}
 	}
 	who := protocol.Identity{Principal: broker.Examiner, Host: netip.IPv6Loopback()}
@@ -53,7 +69,7 @@ func (n *Node) examine(ctx context.Context) ([]health.Finding, error) {
 	}
 	cl, err := connect()
 	if err != nil {
-		return nil, err
+		return findings.Result{}, err
 	}
 	defer cl.Close()
 	c := ops.Client{
@@ -62,7 +78,7 @@ func (n *Node) examine(ctx context.Context) ([]health.Finding, error) {
 	}
 	cluster, err := c.Survey(ctx)
 	if err != nil {
-		return nil, err
+		return findings.Result{}, err
 	}
-	return c.Findings(ctx, cluster)
+	return c.Examine(ctx, cluster)
 }

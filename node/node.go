@@ -60,6 +60,8 @@ type Options struct {
 	// Fatal is called when the node must not go on and may be stuck in I/O. If it is nil, Run
 	// returns the error.
 	Fatal func(error)
+	// Examine has the cluster examined on a timer, although no setting asks for that.
+	Examine bool
 	// Poison overwrites released request buffers, so that tests detect a use after release.
 	Poison bool
 }
@@ -104,7 +106,7 @@ type Node struct {
 	http        net.Listener
 	https       *login.Port // nil: no HTTP port has TLS
 	relay       *relay.Relay
-	findings    *findings.Exporter
+	findings    *findings.Examiner
 	api         httpAPI
 	phase       atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Gather builds the snapshot that the given health checks need, starting from the result of Survey.
@@ -43,45 +44,60 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 			return nil, err
 		}
 	}
-	if needs&health.Topics != 0 {
-		c.gatherSettings(ctx, s)
-		c.gatherMoves(ctx, s)
+	marked := 0
+	gather := func(part health.Parts, wanted bool, steps ...func(context.Context, *health.Snapshot)) {
+		if needs&part == 0 {
+			return
+		}
+		s.Gathered |= part
+		for _, step := range steps {
+			if wanted {
+				step(ctx, s)
+			}
+		}
+		for ; marked < len(s.Gaps); marked++ {
+			s.Gaps[marked].Of = part
+		}
 	}
-	if needs&health.Disks != 0 && len(s.Nodes) == 0 {
-		c.gatherDisks(ctx, s)
+	isKarst := len(s.Nodes) > 0
+	if needs&health.Transactions != 0 { // leaders report them with their logs
+		needs |= health.Logs
 	}
-	if needs&(health.Logs|health.Transactions) != 0 {
-		c.gatherLogs(ctx, s)
+	if !isKarst {
+		needs &^= health.Logs | health.Groups
+	} else if s.Controller < 0 {
+		needs &^= health.Groups
 	}
-	if needs&health.Transactions != 0 {
-		c.gatherHanging(ctx, s)
-	}
-	if needs&health.Mirrors != 0 && cluster.Mirrors > 0 {
-		c.gatherMirrors(ctx, s)
-	}
-	if needs&health.Groups != 0 && len(s.Nodes) > 0 && s.Controller >= 0 {
-		gatherGroups(ctx, c, s)
-	}
-	if needs&health.Store != 0 {
-		reports, gaps := c.ArchiveOf(ctx, cluster)
-		s.Archive, s.Gaps = reports, append(s.Gaps, gaps...)
-	}
-	if needs&health.Balance != 0 {
-		balance, gaps := BalanceOf(ctx, c, cluster)
-		s.Balance, s.Gaps = balance, append(s.Gaps, gaps...)
-	}
+	gather(health.Topics, true, c.gatherSettings, c.gatherMoves)
+	gather(health.Disks, !isKarst, c.gatherDisks)
+	gather(health.Logs, true, c.gatherLogs)
+	gather(health.Transactions, true, c.gatherHanging)
+	gather(health.Mirrors, cluster.Mirrors > 0, c.gatherMirrors)
+	gather(health.Groups, true, func(ctx context.Context, s *health.Snapshot) { gatherGroups(ctx, c, s) })
+	gather(health.Store, true, c.gatherArchive)
+	gather(health.Balance, true, c.gatherBalance)
 	return s, nil
 }
 
-// Findings runs all of health.Checks, starting from the result of Survey.
-func (c Client) Findings(ctx context.Context, cluster health.Cluster) ([]health.Finding, error) {
+func (c Client) gatherArchive(ctx context.Context, s *health.Snapshot) {
+	reports, gaps := c.ArchiveOf(ctx, s.Cluster)
+	s.Archive, s.Gaps = reports, append(s.Gaps, gaps...)
+}
+
+func (c Client) gatherBalance(ctx context.Context, s *health.Snapshot) {
+	balance, gaps := BalanceOf(ctx, c, s.Cluster)
+	s.Balance, s.Gaps = balance, append(s.Gaps, gaps...)
+}
+
+// Examine runs all of health.Checks, starting from the result of Survey.
+func (c Client) Examine(ctx context.Context, cluster health.Cluster) (health.Result, error) {
 	checks := health.Checks()
 	s, err := c.Gather(ctx, cluster, checks)
 	if err != nil {
-		return nil, err
+		return health.Result{}, err
 	}
 	c.LookAgain(ctx, s, checks)
-	return health.Examine(s, checks), nil
+	return health.ResultOf(s), nil
 }
 
 // GapOf describes what could not be gathered because a request failed.
@@ -98,8 +114,9 @@ type topicFailures map[int16][]string // by error code
 
 func (f topicFailures) gaps(what string) (gaps []health.Gap) {
 	for _, code := range slices.Sorted(maps.Keys(f)) {
-		gaps = append(gaps, GapOf(what+" of "+humanize.Count(len(f[code]), "topic"),
-			fault.About(f[code][0], kerr.ErrorForCode(code))))
+		gap := GapOf(what+" of "+humanize.Count(len(f[code]), "topic"), fault.About(f[code][0], kerr.ErrorForCode(code)))
+		gap.Names = []health.Resource{{Type: acl.Topic, Name: f[code][0]}}
+		gaps = append(gaps, gap)
 	}
 	return gaps
 }
@@ -329,9 +346,6 @@ func (c Client) gatherDisks(ctx context.Context, s *health.Snapshot) {
 }
 
 func (c Client) gatherLogs(ctx context.Context, s *health.Snapshot) {
-	if len(s.Nodes) == 0 {
-		return // Apache Kafka does not have the request
-	}
 	ids := responsiveBrokers(s)
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
 		logs, err := private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})

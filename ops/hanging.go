@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Hanging finds the hanging transactions in partitions. With an error, it still returns those that
@@ -76,7 +77,9 @@ func (c Client) gatherHanging(ctx context.Context, s *health.Snapshot) {
 	defer cancel()
 	var err error
 	if s.Hanging, err = c.findRemainingHanging(ctx, led, s.Logs); err != nil {
-		s.Gaps = append(s.Gaps, GapOf(health.HangingGap, err))
+		gap := GapOf(health.HangingGap, err)
+		gap.Names = []health.Resource{{Type: acl.Topic}} // the error may name any
+		s.Gaps = append(s.Gaps, gap)
 	}
 }
 

@@ -1,138 +1,151 @@
-// Package findings exports what `kctl doctor` finds as a metric, so that a new finding needs no
-// gauge and no alert of its own.
+// Package findings keeps the result of a broker's last examination of its cluster: what
+// `kctl doctor` would find. The metrics, the console and the notifications all read that one
+// result, so a new finding reaches each of them.
 //
-// An examination asks every broker, and takes seconds if one is in trouble. So a scrape never waits
-// for it: the scrape gets the last result, and orders the next. Without scrapes, nothing runs.
+// An examination asks every broker, and takes seconds if one is in trouble. So a reader gets the
+// last result, and orders the next. Without readers and without a timer, nothing runs.
 package findings
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/health"
 )
 
 const (
-	// The pause after an examination is pauseFactor times as long as that took, within these bounds.
-	pauseFactor        = 100
-	minPause, maxPause = 5 * time.Second, 30 * time.Second
-	timeout            = 30 * time.Second
+	// The pause after an examination is pauseFactor times as long as one takes, within these bounds.
+	pauseFactor        = 200
+	minPause, maxPause = time.Second, 30 * time.Second
+	// costSamples is how many examinations the cost is taken from. The fastest of them counts,
+	// because one that has waited for a broker in trouble was slow but not costly.
+	costSamples = 8
+	timeout     = 30 * time.Second
 	// maxAge is how long a result counts. It allows for a scrape every two minutes.
 	maxAge = 150 * time.Second
 )
 
-var (
-	findingsDesc = prometheus.NewDesc("karst_findings",
-		"Findings of `kctl doctor`, by id and severity. An id without findings has no series.",
-		[]string{"id", "severity"}, nil)
-	knownDesc = prometheus.NewDesc("karst_findings_known",
-		"1 if `karst_findings` is current. 0 if it is absent because the last examination failed or is too old.",
-		nil, nil)
-	ageDesc = prometheus.NewDesc("karst_findings_age_seconds",
-		"Time since the examination behind `karst_findings` began.", nil, nil)
-)
+// Result is the outcome of one examination.
+type Result = health.Result
 
-// Exporter holds the result of the last examination.
-type Exporter struct {
-	reports func() bool
-	examine func(context.Context) ([]health.Finding, error)
-	wake    chan struct{}
-
-	mu   sync.Mutex
-	last result
+// Options configure an Examiner.
+type Options struct {
+	// Examine makes one examination. It need not set Began.
+	Examine func(context.Context) Result
+	// Exports reports whether this broker has the metrics now.
+	Exports func() bool
+	// Interval is the pause between the examinations of the timer. Costly ones get up to three times
+	// as much. It also shortens the pause between those that readers order.
+	Interval time.Duration
+	// OnDuty reports whether the timer examines now. If it is nil, there is no timer.
+	OnDuty func() bool
+	// Observe gets each result, whoever has ordered it. It must not block, and may be nil.
+	Observe func(Result)
 }
 
-type result struct {
-	counts     map[series]int // nil: there is no result
-	began, due time.Time      // due: of the next examination
+// Examiner makes examinations, one at a time, and holds the last result.
+type Examiner struct {
+	o    Options
+	wake chan struct{}
+
+	// Only Run uses these.
+	ended time.Time
+	took  []time.Duration
+
+	mu      sync.Mutex
+	last    Result
+	due     time.Time     // from when a reader can order the next examination
+	renewed chan struct{} // closed when last is replaced
 }
 
-type series struct {
-	id       string
-	severity health.Severity
+// New returns an Examiner without a result.
+func New(o Options) *Examiner {
+	return &Examiner{o: o, wake: make(chan struct{}, 1), renewed: make(chan struct{})}
 }
 
-// New returns an Exporter that has series only while reports is true.
-func New(reports func() bool, examine func(context.Context) ([]health.Finding, error)) *Exporter {
-	return &Exporter{reports: reports, examine: examine, wake: make(chan struct{}, 1)}
-}
-
-// Run makes the examinations that scrapes order, until ctx ends.
-func (e *Exporter) Run(ctx context.Context) error {
+// Run makes the examinations that readers and the timer order, until ctx ends.
+func (e *Examiner) Run(ctx context.Context) error {
+	var ticks <-chan time.Time
+	if e.o.OnDuty != nil { // it ticks more often than it examines, so that a new controller begins soon
+		ticker := time.NewTicker(e.o.Interval / 5)
+		defer ticker.Stop()
+		ticks, e.ended = ticker.C, time.Now()
+	}
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-e.wake:
-			if !time.Now().Before(e.result().due) {
+			if _, due, _ := e.state(); due {
+				e.renew(ctx)
+			}
+		case <-ticks:
+			if time.Since(e.ended) >= max(e.pause(), e.o.Interval)-e.o.Interval/5 && e.o.OnDuty() {
 				e.renew(ctx)
 			}
 		}
 	}
 }
 
-func (e *Exporter) renew(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+// pause is the least time between two examinations.
+func (e *Examiner) pause() time.Duration {
+	if len(e.took) == 0 {
+		return 0
+	}
+	return min(max(pauseFactor*slices.Min(e.took), minPause), 3*e.o.Interval, maxPause)
+}
+
+func (e *Examiner) renew(ctx context.Context) {
+	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	r := result{began: time.Now()}
-	if found, err := e.examine(ctx); err == nil && ctx.Err() == nil {
-		r.counts = map[series]int{}
-		for _, f := range found {
-			r.counts[series{f.ID, f.Severity}]++
-		}
-	}
-	r.due = time.Now().Add(min(max(pauseFactor*time.Since(r.began), minPause), maxPause))
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.last = r
-}
-
-func (e *Exporter) result() result {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	return e.last
-}
-
-// For returns the metrics for a reader with a clearance.
-func (e *Exporter) For(clearance health.Clearance) prometheus.Collector {
-	return collector{e, clearance}
-}
-
-type collector struct {
-	*Exporter
-	clearance health.Clearance
-}
-
-// Describe implements prometheus.Collector.
-func (collector) Describe(out chan<- *prometheus.Desc) {
-	out <- findingsDesc
-	out <- knownDesc
-	out <- ageDesc
-}
-
-// Collect implements prometheus.Collector.
-func (c collector) Collect(out chan<- prometheus.Metric) {
-	if !c.reports() {
+	began := time.Now()
+	r := e.o.Examine(limited)
+	if ctx.Err() != nil { // to a broker that stops, all others look dead
 		return
 	}
-	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
-		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	if err := limited.Err(); err != nil {
+		r = Result{Err: err}
 	}
-	r := c.result()
-	tick.Wake(c.wake)
-	if r.counts == nil || time.Since(r.began) > maxAge {
-		gauge(knownDesc, 0)
-		return
+	r.Began, e.ended = began, time.Now()
+	e.took = append(e.took[max(0, len(e.took)+1-costSamples):], e.ended.Sub(began))
+	e.mu.Lock()
+	close(e.renewed)
+	e.last, e.due, e.renewed = r, e.ended.Add(e.pause()), make(chan struct{})
+	e.mu.Unlock()
+	if e.o.Observe != nil {
+		e.o.Observe(r)
 	}
-	gauge(knownDesc, 1)
-	gauge(ageDesc, time.Since(r.began).Seconds())
-	for s, n := range r.counts {
-		if c.clearance >= health.ClearanceFor(s.id) {
-			gauge(findingsDesc, float64(n), s.id, string(s.severity))
+}
+
+func (e *Examiner) state() (r Result, due bool, renewed <-chan struct{}) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if time.Since(e.last.Began) <= maxAge {
+		r = e.last
+	}
+	return r, !time.Now().Before(e.due), e.renewed
+}
+
+// Last returns the last result at once, and orders the next if that is due. It returns the zero
+// Result if there is none, or only one that is too old.
+func (e *Examiner) Last() Result {
+	r, _, _ := e.state()
+	tick.Wake(e.wake)
+	return r
+}
+
+// Await is Last for a reader that will not ask again soon. If an examination is due, it waits for
+// that until ctx ends.
+func (e *Examiner) Await(ctx context.Context) Result {
+	if _, due, renewed := e.state(); due {
+		tick.Wake(e.wake)
+		select {
+		case <-renewed:
+		case <-ctx.Done():
 		}
 	}
+	return e.Last()
 }

@@ -12,10 +12,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/health"
 )
 
-func demand(t *testing.T, e *Exporter, clearance health.Clearance, want string) {
+func demand(t *testing.T, e *Examiner, clearance health.Clearance, want string) {
 	t.Helper()
 	r := prometheus.NewPedanticRegistry()
 	r.MustRegister(e.For(clearance))
@@ -41,14 +42,15 @@ func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var examined atomic.Int32
 		var deposed atomic.Bool
-		e := New(func() bool { return !deposed.Load() }, func(context.Context) ([]health.Finding, error) {
+		examine := func(context.Context) Result {
 			if examined.Add(1) == 3 {
-				return nil, errors.New("no answer")
+				return Result{Err: errors.New("no answer")}
 			}
 			time.Sleep(time.Second)
 			down := health.Finding{ID: "broker-down"}
-			return []health.Finding{down, down, {ID: "http-open"}, {ID: "mirror-wide-acls"}}, nil
-		})
+			return Result{Findings: []health.Finding{down, down, {ID: "http-open"}, {ID: "mirror-wide-acls"}}}
+		}
+		e := New(Options{Examine: examine, Exports: func() bool { return !deposed.Load() }, Interval: 10 * time.Second})
 		go func() { _ = e.Run(t.Context()) }()
 		const current = " age_seconds=2 known=1"
 
@@ -67,5 +69,46 @@ func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 		demand(t, e, health.Anybody, "known=0") // the third has failed
 		deposed.Store(true)
 		demand(t, e, health.Anybody, "")
+	})
+}
+
+func TestTheTimerExaminesOnDutyAndPausesByCost(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var onDuty atomic.Bool
+		var takes, observed atomic.Int64
+		e := New(Options{
+			Interval: 10 * time.Second, OnDuty: onDuty.Load, Observe: func(Result) { observed.Add(1) },
+			Examine: func(ctx context.Context) Result {
+				tick.Sleep(ctx.Done(), time.Duration(takes.Load()))
+				return Result{}
+			},
+		})
+		go func() { _ = e.Run(t.Context()) }()
+		expect := func(what string, each, within time.Duration, least, most int64) {
+			takes.Store(int64(each))
+			time.Sleep(within)
+			if n := observed.Swap(0); n < least || n > most {
+				t.Errorf("%s: %d examinations, want %d to %d", what, n, least, most)
+			}
+		}
+		expect("off duty", time.Millisecond, time.Minute, 0, 0)
+		onDuty.Store(true)
+		expect("a new controller", time.Millisecond, 3*time.Second, 1, 1)
+		expect("cheap", time.Millisecond, 100*time.Second, 10, 10)
+		expect("slow for a while", 3*time.Second, time.Minute, 4, 6)
+		expect("costly", time.Second, 50*time.Minute, 100, 104)
+	})
+}
+
+func TestAnExaminationThatHangsHasCheckedNothing(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		e := New(Options{Interval: time.Second, Examine: func(ctx context.Context) Result {
+			<-ctx.Done()
+			return Result{}
+		}})
+		go func() { _ = e.Run(t.Context()) }()
+		if r := e.Await(t.Context()); r.Err == nil || r.Checked(health.Finding{ID: "broker-down"}) {
+			t.Errorf("%+v", r)
+		}
 	})
 }

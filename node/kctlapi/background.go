@@ -17,8 +17,18 @@ func failingParts(failures *failing.Tracker, visible func(failing.Work) bool, wh
 		p := private.FailingPart{Part: string(s.Part), Count: s.Count, ForMs: s.For.Milliseconds()}
 		if visible(s.Work) {
 			p.Subject, p.Reason = s.Subject(), s.Err.Error()
+			p.Names = &private.FailureNames{Group: s.Group, Settings: s.Topic == ""}
+			if s.Topic != "" && !isVisibleToAll(s.Work) {
+				p.Names.Topics = []string{s.Topic}
+			}
 			if e, ok := errors.AsType[failing.NamesTopics](s.Err); ok && who != nil {
-				p.Reason = e.TextFor(func(topic string) bool { return who.Sees(acl.Topic, topic) })
+				p.Reason = e.TextFor(func(topic string) bool {
+					sees := who.Sees(acl.Topic, topic)
+					if sees {
+						p.Names.Topics = append(p.Names.Topics, topic)
+					}
+					return sees
+				})
 			}
 		}
 		out = append(out, p)

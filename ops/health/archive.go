@@ -66,6 +66,11 @@ func ArchiveChecks() []Check {
 	}
 }
 
+// Findings runs ArchiveChecks on the brokers' reports.
+func (a Archive) Findings(now time.Time) []Finding {
+	return Examine(&Snapshot{Archive: a, Taken: now, Gathered: Store}, ArchiveChecks())
+}
+
 func storeMissing(s *Snapshot) (out []Finding) {
 	store := s.Archive.Store()
 	for _, r := range s.Archive {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // partRule says what it means when one kind of background work fails.
@@ -131,7 +132,7 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 	f := Finding{
 		Severity: rule.severity, Subject: BrokerSubject(broker) + " " + p.Part, Fix: cmp.Or(rule.fix, retriedFix),
 		Evidence:  fmt.Sprintf("for %s, %s", millisText(p.ForMs), rule.effect),
-		unhealthy: rule.stopsClients, toldBy: rule.toldBy,
+		unhealthy: rule.stopsClients, toldBy: rule.toldBy, Names: namedInFailure(p),
 	}
 	if slices.Contains([]failing.Part{failing.Transactions, failing.Markers, failing.Registry}, failing.Part(p.Part)) {
 		f.brokers = s.cutOffBy(broker) // this work waits for other brokers
@@ -148,6 +149,22 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 		f.Evidence += ": " + p.Subject + ": " + p.Reason + andMore(p.Count)
 	}
 	return f
+}
+
+func namedInFailure(p private.FailingPart) (names []Resource) {
+	switch {
+	case p.Reason == "":
+		return nil
+	case p.Names == nil:
+		return []Resource{{Type: acl.Topic}}
+	}
+	for _, topic := range p.Names.Topics {
+		names = append(names, Resource{Type: acl.Topic, Name: topic})
+	}
+	if p.Names.Group != "" {
+		names = append(names, Resource{Type: acl.Group, Name: p.Names.Group})
+	}
+	return append(names, clusterResource(p.Names.Settings))
 }
 
 // withoutRepeats drops each failure of background work that another finding describes.

@@ -186,7 +186,7 @@ func Causes(found []Finding) (n int) {
 // consequences.
 // Losses that nobody has dismissed come with them.
 func Outages(c Cluster) []Finding {
-	return slices.DeleteFunc(Examine(&Snapshot{Cluster: c}, Checks()), func(f Finding) bool {
+	return slices.DeleteFunc(QuickLook(c, time.Time{}), func(f Finding) bool {
 		return !f.root && f.ID != recordsLostID && (f.Cause == "" || !f.unhealthy)
 	})
 }

@@ -3,6 +3,7 @@ package health
 import (
 	"maps"
 	"slices"
+	"strings"
 )
 
 // NotChecked is the id of the findings about data that could not be gathered (Gap). These findings
@@ -19,12 +20,17 @@ type Gap struct {
 	// Excused says that nothing has failed: the user lacks a permission, or the broker does not
 	// support the request. That is the same at every run, so it causes no warning.
 	Excused bool `json:",omitempty"`
+	// Of are the parts that it leaves incomplete. None means all.
+	Of Parts `json:"-"`
+	// Names is as in a Finding.
+	Names []Resource `json:"-"`
 }
 
 // Finding returns the finding that reports the gap. It is a warning, unless the gap is Excused.
 func (g Gap) Finding() Finding {
 	f := Finding{
 		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
+		Names: g.Names,
 	}
 	if g.Excused {
 		f.Severity, f.Fix = Info, "nothing has failed; check again with more permissions, or after an upgrade"
@@ -32,10 +38,40 @@ func (g Gap) Finding() Finding {
 	return f
 }
 
+// ungathered returns the gap of the parts that checks need, and that nobody has asked the brokers for.
+func (s *Snapshot) ungathered(checks []Check) []Gap {
+	gap := Gap{Why: "the brokers were not asked"}
+	for _, c := range checks {
+		gap.Of |= c.Needs &^ s.Gathered
+	}
+	var names []string
+	for i, name := range partNames {
+		if gap.Of&(1<<i) != 0 {
+			names = append(names, name)
+		}
+	}
+	gap.What = strings.Join(names, ", ")
+	switch {
+	case gap.Of == 0:
+		return nil
+	case len(s.Nodes) == 0 && len(s.Live) > 0:
+		gap.Why, gap.Excused = "only Karst's brokers report them", true
+	case s.Controller < 0:
+		gap.Why = "the cluster has no controller"
+	}
+	return []Gap{gap}
+}
+
+// blinds reports whether a failure has kept input from a check, at either look.
+func (s *Snapshot) blinds(gaps []Gap, c Check) bool {
+	hits := func(g Gap) bool { return !g.Excused && (g.Of == 0 || g.Of&c.Needs != 0) }
+	return slices.ContainsFunc(gaps, hits) || c.pause != nil && slices.ContainsFunc(s.latest().Gaps, hits)
+}
+
 // gapFindings returns a finding for each Gap. If the cluster has lost its quorum, they are marked
 // as consequences of that loss.
-func (s *Snapshot) gapFindings() (out []Finding) {
-	for _, g := range s.Gaps {
+func (s *Snapshot) gapFindings(gaps []Gap) (out []Finding) {
+	for _, g := range gaps {
 		f := g.Finding()
 		if !g.Excused {
 			f.brokers = s.lostMajority()

@@ -31,12 +31,13 @@ type Finding struct {
 	Subject, Evidence, Fix string
 
 	// Topic is the topic that the texts name, if any. Setting says that the texts show a setting's
-	// value. Brokers report both to whoever may describe the cluster; the console uses these fields
-	// to hide more.
+	// value. Redact goes by these, by Group and by Names.
 	Topic   string
 	Setting bool
 	Mirror  string // the mirror that it is about, if any
 	Group   string // the group that it is about, if any
+	// Names are the further topics, groups and transactional ids that the texts name.
+	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
 	// if any. See Below.
 	Cause string
@@ -126,20 +127,40 @@ func Checks() []Check {
 	})
 }
 
-// Examine runs checks and returns their findings, the most urgent first.
-func Examine(s *Snapshot, checks []Check) (found []Finding) {
+// Examine runs checks and returns their findings, the most urgent first. A part that one of them
+// needs and the snapshot lacks is reported as NotChecked.
+func Examine(s *Snapshot, checks []Check) []Finding {
+	found, _ := s.examine(checks, s.ungathered(checks))
+	return found
+}
+
+// QuickLook returns the findings that a survey alone shows. It can bring only bad news: most checks
+// need more, so an empty result does not mean that all is well.
+func QuickLook(c Cluster, now time.Time) []Finding {
+	found, _ := (&Snapshot{Cluster: c, Taken: now}).examine(Checks(), nil)
+	return found
+}
+
+// examine also returns the ids of the checks whose input a failure has left incomplete.
+func (s *Snapshot) examine(checks []Check, more []Gap) (found []Finding, blind map[string]bool) {
+	gaps, blind := slices.Concat(s.Gaps, more), map[string]bool{}
 	for _, c := range checks {
+		blind[c.ID] = s.blinds(gaps, c)
 		for _, f := range c.run(s) {
 			f.ID = cmp.Or(f.ID, c.ID) // the finding about a gap has its own id
+			if f.ID == NotChecked && f.Severity != Info {
+				blind[c.ID] = true
+			}
 			if f.Topic == private.Hidden {
 				f = c.inHiddenTopic(f)
 			}
 			found = append(found, f)
 		}
 	}
-	found = append(withoutRepeats(found), s.gapFindings()...)
+	s.addNamesOfGroups(found)
+	found = append(withoutRepeats(found), s.gapFindings(gaps)...)
 	Sort(found)
-	return s.groupUnderCauses(found)
+	return s.groupUnderCauses(found), blind
 }
 
 // inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
@@ -151,7 +172,7 @@ func (c Check) inHiddenTopic(f Finding) Finding {
 		what, rights = "describe or read", "Describe and Read"
 	}
 	f.Topic, f.Subject = "", theCluster
-	f.Evidence = c.Doc + ", in a topic that you may not " + what
+	f.Evidence = c.summary() + ", in a topic that you may not " + what
 	f.Fix = "ask a user with " + rights + " on all topics to run `kctl doctor`"
 	return f
 }
@@ -176,7 +197,7 @@ func Sort(found []Finding) {
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's
 // decision are not among them. A slow broker or a bad link is listed only if it causes a reason.
 func Reasons(c Cluster) []Finding {
-	found := Examine(&Snapshot{Cluster: c}, Checks())
+	found := QuickLook(c, time.Time{})
 	var causes []int32
 	for _, f := range found {
 		if f.unhealthy {

@@ -14,7 +14,7 @@ const gib = 1 << 30
 
 // sound is a snapshot of three healthy brokers with one topic, looked at twice.
 func sound() *Snapshot {
-	s := &Snapshot{Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
+	s := &Snapshot{Gathered: AllParts, Taken: time.Unix(1_900_000_000, 0), Topics: []Topic{{
 		Name: "t", MinISR: 2, CleanupPolicy: "delete",
 		Partitions: []Partition{{Leader: 1, Replicas: []int32{1, 2, 3}, ISR: []int32{1, 2, 3}}},
 	}}}

@@ -217,7 +217,7 @@ func raisedRetention(s *Snapshot) (out []Finding) {
 	}
 	for _, topic := range slices.Sorted(maps.Keys(values)) {
 		out = append(out, Finding{
-			Severity: Info, Subject: topic, Topic: topic,
+			Severity: Info, Subject: topic, Topic: topic, Setting: true,
 			Evidence: "a restore has set " + strings.Join(values[topic], " and ") +
 				", so it keeps records for longer than it did",
 			Fix: "when its oldest records may expire: " +

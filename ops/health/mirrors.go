@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // No finding about a mirror makes the cluster unhealthy. Each such finding needs a decision or a
@@ -344,9 +345,13 @@ func mirrorIncomplete(_ *Snapshot, m private.Mirror) (out []Finding) {
 }
 
 func firstNote(m private.Mirror, notes []private.MirrorNote, severity Severity) Finding {
+	var names []Resource
+	if group := notes[0].Group; group != "" {
+		names = []Resource{{Type: acl.Group, Name: group}}
+	}
 	return Finding{
 		Severity: severity, Topic: notes[0].Topic, Evidence: strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes)),
-		Fix: mirrorStatus(m) + " has the whole list",
+		Fix: mirrorStatus(m) + " has the whole list", Names: names,
 	}
 }
 

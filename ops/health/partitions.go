@@ -68,6 +68,8 @@ func firstTenIDs(ids []int32) string {
 	return strings.Join(texts, ",")
 }
 
+const leaderlessID = "leaderless"
+
 func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
@@ -192,7 +194,7 @@ func underMinISR(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR,
 				firstTenIDs(ids)),
-			Fix: fix, brokers: missing,
+			Fix: fix, brokers: missing, Setting: true,
 		}
 	})
 	// The brokers' count may include leaderless partitions. Whether it includes one is known only
@@ -372,7 +374,7 @@ func lowMinISR(s *Snapshot) (out []Finding) {
 	for _, t := range s.Topics {
 		if t.MinISR == 1 && !slices.ContainsFunc(t.Partitions, few) {
 			out = append(out, Finding{
-				Severity: Warning, Subject: t.Name, Topic: t.Name,
+				Severity: Warning, Subject: t.Name, Topic: t.Name, Setting: true,
 				Evidence: "min.insync.replicas=1: a write with acks=all can succeed with the record on one disk",
 				Fix:      RaiseMinISR(t.Name),
 			})
@@ -406,7 +408,7 @@ func minISRAtReplicaCount(s *Snapshot) []Finding {
 	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
-			Severity: Warning, Fix: s.adviceForSlack(t, ids),
+			Severity: Warning, Fix: s.adviceForSlack(t, ids), Setting: true,
 			Evidence: fmt.Sprintf("min.insync.replicas=%d needs every replica: losing one broker stops acks=all",
 				t.MinISR),
 		}
@@ -420,6 +422,7 @@ func uncleanElections(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Warning, Fix: commandOn("kctl config set topic %s unclean.leader.election.enable=false", t.Name),
 			Evidence: "unclean.leader.election.enable=true: a replica that lacks acknowledged records may lead",
+			Setting:  true,
 		}
 	})
 	return out

@@ -180,7 +180,7 @@ func rackShared(s *Snapshot) []Finding {
 	})
 	for _, name := range slices.Sorted(maps.Keys(left)) {
 		out = append(out, Finding{
-			Severity: Warning, Subject: name, Topic: name,
+			Severity: Warning, Subject: name, Topic: name, Setting: true,
 			Evidence: fmt.Sprintf("the loss of a rack can leave %d replicas, and min.insync.replicas=%d then stops "+
 				"acks=all", left[name], s.topic(name).MinISR),
 			Fix: commandOn("kctl config set topic %s min.insync.replicas=%d", name, left[name]),

@@ -21,9 +21,16 @@ const (
 	Store                          // Archive
 	Balance                        // Balance
 	Groups                         // Groups
+
+	AllParts Parts = 1<<iota - 1
 )
 
-// Snapshot is what was gathered about a cluster. A part that was not gathered causes no finding.
+// partNames says what each part holds, in their order.
+var partNames = [...]string{
+	"topics", "logs", "disks", "transactions", "mirrors", "the object store", "the balance of the brokers", "groups",
+}
+
+// Snapshot is what was gathered about a cluster.
 type Snapshot struct {
 	Cluster            // empty for Apache Kafka
 	Taken   time.Time  // on the gatherer's clock
@@ -36,6 +43,9 @@ type Snapshot struct {
 	Hanging []private.OpenTxn
 	Groups  []private.GroupProgress // those that the user may describe
 	Gaps    []Gap
+
+	// Gathered are the parts that were asked for. Gaps says what of them is missing.
+	Gathered Parts
 
 	MirrorStatus []private.Mirror
 	Archive      Archive

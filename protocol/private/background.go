@@ -14,4 +14,13 @@ type FailingPart struct {
 	// These fields are left empty if they could name a resource that the caller may not describe.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
+	// Names says what those fields name. Brokers below cluster level 6 do not send it.
+	Names *FailureNames `json:"names,omitempty"`
+}
+
+// FailureNames is what a reader must be allowed to describe to see the details of a failure.
+type FailureNames struct {
+	Topics   []string `json:"topics,omitempty"`
+	Group    string   `json:"group,omitempty"`
+	Settings bool     `json:"settings,omitempty"` // those of the cluster
 }

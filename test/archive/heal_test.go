@@ -67,7 +67,7 @@ func (s *site) awaitLoss(text string) {
 	s.T.Helper()
 	s.Eventually(func() error {
 		status := health.Archive(s.describe(""))
-		found := health.Examine(&health.Snapshot{Archive: status, Taken: time.Now()}, health.ArchiveChecks())
+		found := status.Findings(time.Now())
 		named := slices.ContainsFunc(found, func(f health.Finding) bool {
 			return f.ID == "archive-lost" && f.Severity == health.Critical && strings.HasPrefix(f.Evidence, text)
 		})

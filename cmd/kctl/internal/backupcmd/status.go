@@ -152,7 +152,7 @@ func backupStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (*h
 
 // printFindings prints doctor's findings about the store, and fails if one is critical.
 func printFindings(s *ui.Session, status health.Archive) (err error) {
-	for _, f := range health.Examine(&health.Snapshot{Archive: status, Taken: s.Now()}, health.ArchiveChecks()) {
+	for _, f := range status.Findings(s.Now()) {
 		text := ui.Printable(f.Subject + ": " + f.Evidence)
 		if f.Severity == health.Critical && err == nil {
 			err = &exit.Error{Status: exit.Unhealthy, Text: text, Advice: f.Fix}

@@ -51,6 +51,10 @@ func findingColumns() []output.Column[health.Finding] {
 			Key: "cause", Head: "-", Doc: "the brokers whose absence or impairment it follows from, the network, or null",
 			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
 		},
+		{
+			Key: "target", Head: "-", Doc: "the TOPIC[:P,P] that the fix changes, if one command can change many; else empty",
+			Value: func(f health.Finding) any { return f.Target() },
+		},
 	}
 }
 

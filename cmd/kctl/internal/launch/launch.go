@@ -63,6 +63,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
 	n := node.New(node.Options{
 		Config: loaded.Broker, Static: loaded.Static, Logger: log, Level: level, Version: s.Build.Version,
+		Examine: true,
 		Fatal: func(err error) {
 			if node.IsRemoval(err) {
 				return // the node stops in order

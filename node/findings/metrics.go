@@ -1,0 +1,68 @@
+package findings
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/karstlog/karst/ops/health"
+)
+
+var (
+	findingsDesc = prometheus.NewDesc("karst_findings",
+		"Findings of `kctl doctor`, by id and severity. An id without findings has no series.",
+		[]string{"id", "severity"}, nil)
+	knownDesc = prometheus.NewDesc("karst_findings_known",
+		"1 if `karst_findings` is current. 0 if it is absent because the last examination failed or is too old.",
+		nil, nil)
+	ageDesc = prometheus.NewDesc("karst_findings_age_seconds",
+		"Time since the examination behind `karst_findings` began.", nil, nil)
+)
+
+type series struct {
+	id       string
+	severity health.Severity
+}
+
+// For returns the metrics for a reader with a clearance.
+func (e *Examiner) For(clearance health.Clearance) prometheus.Collector {
+	return collector{e, clearance}
+}
+
+type collector struct {
+	*Examiner
+	clearance health.Clearance
+}
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(out chan<- *prometheus.Desc) {
+	out <- findingsDesc
+	out <- knownDesc
+	out <- ageDesc
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	if !c.o.Exports() {
+		return
+	}
+	gauge := func(d *prometheus.Desc, value float64, labels ...string) {
+		out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
+	}
+	r := c.Last()
+	if !r.Known() {
+		gauge(knownDesc, 0)
+		return
+	}
+	gauge(knownDesc, 1)
+	gauge(ageDesc, time.Since(r.Began).Seconds())
+	counts := map[series]int{}
+	for _, f := range r.Findings {
+		counts[series{f.ID, f.Severity}]++
+	}
+	for s, n := range counts {
+		if c.clearance >= health.ClearanceFor(s.id) {
+			gauge(findingsDesc, float64(n), s.id, string(s.severity))
+		}
+	}
+}

@@ -1,0 +1,158 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/internal/pattern"
+)
+
+const (
+	// foldedNames is how many subjects a fold names. Up to that many equal findings stay apart.
+	foldedNames = 3
+	// maxTargetBytes bounds the list of topics in a command, where the command can look them up.
+	maxTargetBytes = 1000
+)
+
+// Folded stands for equal findings. If there are several, its subject has their number and a few
+// names, and its fix is for all of them.
+type Folded struct {
+	Finding
+	All []Finding
+}
+
+// Fold joins findings that differ only in names and figures, so that one cause in 500 topics does
+// not bury the rest. It is for people; programs get the findings apart. A fold stands where its
+// first finding stood. Redact findings before they are folded.
+func Fold(found []Finding) (out []Folded) {
+	shapes, equal := make([]string, len(found)), map[string][]Finding{}
+	for i, f := range found {
+		shapes[i] = f.shape()
+		equal[shapes[i]] = append(equal[shapes[i]], f)
+	}
+	done := map[string]bool{}
+	for i, f := range found {
+		switch all := equal[shapes[i]]; {
+		case len(all) <= foldedNames || f.root: // a root has its own consequences below it
+			out = append(out, Folded{f, found[i : i+1 : i+1]})
+		case !done[shapes[i]]:
+			out, done[shapes[i]] = append(out, Folded{join(all), all}), true
+		}
+	}
+	return out
+}
+
+// shape is what equal findings have in common.
+func (f Finding) shape() string {
+	words := []string{f.ID, string(f.Severity), f.Cause, f.Mirror}
+	if target, fix := f.sharedFix(); target != "" {
+		return strings.Join(append(words, fix), " ")
+	}
+	for word := range strings.FieldsSeq(f.Evidence) {
+		word = strings.TrimRight(word, ".,:;")
+		isFigure := strings.ContainsFunc(word, unicode.IsDigit) || word == "B" || strings.HasSuffix(word, "iB")
+		if !isFigure && word != f.Topic && word != f.Group {
+			words = append(words, strings.TrimSuffix(word, "s"))
+		}
+	}
+	return strings.Join(words, " ")
+}
+
+func join(all []Finding) Finding {
+	first := all[0]
+	f := Finding{
+		ID: first.ID, Severity: first.Severity, Subject: joinedSubject(all), Evidence: first.Evidence,
+		Fix: joinedFix(all), Mirror: first.Mirror, Cause: first.Cause, Weakness: first.Weakness, ownFix: first.ownFix,
+	}
+	for _, other := range all {
+		f.For = max(f.For, other.For)
+	}
+	if slices.ContainsFunc(all, func(other Finding) bool { return other.Evidence != first.Evidence }) {
+		f.Evidence = "for example " + first.name() + ": " + first.Evidence
+	}
+	return f
+}
+
+func joinedSubject(all []Finding) string {
+	var names []string
+	seen, topics, groups := map[string]bool{}, true, true
+	for _, f := range all {
+		name := f.name()
+		topics, groups = topics && name == f.Topic, groups && strings.HasPrefix(name, "group ")
+		if !seen[name] {
+			names, seen[name] = append(names, name), true
+		}
+	}
+	count, more := fmt.Sprint(len(all), " times"), ""
+	if topics {
+		count = fmt.Sprint(len(names), " topics")
+	} else if groups && len(names) > 1 {
+		count = fmt.Sprint(len(names), " groups")
+		for i := range names {
+			names[i] = strings.TrimPrefix(names[i], "group ")
+		}
+	}
+	if len(names) > foldedNames {
+		names, more = names[:foldedNames], fmt.Sprintf(" and %d more", len(names)-foldedNames)
+	}
+	return count + ": " + strings.Join(names, ", ") + more
+}
+
+func joinedFix(all []Finding) string {
+	first := all[0]
+	if !slices.ContainsFunc(all, func(f Finding) bool { return f.Fix != first.Fix }) {
+		return first.Fix
+	}
+	target, fix := first.sharedFix()
+	if target == "" {
+		return fmt.Sprintf("`kctl doctor --only %s` has the fix of each. For %s: %s", first.ID, first.name(), first.Fix)
+	}
+	var targets []string
+	for _, f := range all {
+		targets = append(targets, f.Target())
+	}
+	list := strings.Join(targets, " ")
+	// All findings of these checks have the same fix, so their id selects no topic too many.
+	uniform := []string{"low-min-isr", "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
+	if len(list) > maxTargetBytes && slices.Contains(uniform, first.ID) {
+		list = "-- $(kctl doctor --only " + first.ID + " -o 'go={{.target}}')"
+	} else if strings.Contains(" "+list, " -") {
+		list = "-- " + list
+	}
+	return strings.ReplaceAll(fix, targetMark, list)
+}
+
+// targetMark stands in a shared fix for the list of topics.
+const targetMark = "\x00"
+
+// sharedCommand matches the commands, as commandOn writes them, that have a form for many topics.
+// Those that give up records are left out on purpose: a person decides that for each topic.
+var sharedCommand = pattern.Lazy(`kctl (?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
+	`|partition reassign (?:([\w.:,-]+) (-r \d+ --yes)|(-r \d+ --yes) -- ([\w.:,-]+)))`)
+
+// sharedFix splits a fix into the topic or partitions that it changes, and a text that serves for
+// many. The target is empty if the fix has any other command.
+func (f Finding) sharedFix() (target, fix string) {
+	var targets []string
+	fix = sharedCommand().ReplaceAllStringFunc(f.Fix, func(command string) string {
+		m := sharedCommand().FindStringSubmatch(command)
+		targets = append(targets, m[1]+m[3]+m[6])
+		if m[2] != "" {
+			return "kctl topic alter -c " + m[2] + " " + targetMark
+		}
+		return "kctl partition reassign " + m[4] + m[5] + " " + targetMark
+	})
+	if f.Group != "" || len(targets) != strings.Count(f.Fix, "kctl ") || len(slices.Compact(targets)) != 1 {
+		return "", ""
+	}
+	return targets[0], fix
+}
+
+// Target is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
+// It is empty for other fixes.
+func (f Finding) Target() string {
+	target, _ := f.sharedFix()
+	return target
+}

@@ -1,0 +1,122 @@
+package health
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Resource is something that a finding's texts name, and that ACLs can hide.
+type Resource struct {
+	Type acl.ResourceType `json:"type"`
+	// Name is empty if it is not known. Then only a reader to whom no ACL applies may see the texts.
+	Name string `json:"name"`
+	// Settings says that the texts may quote its settings.
+	Settings bool `json:"settings,omitempty"`
+}
+
+// Reader decides what one login may do.
+type Reader func(acl.Operation, acl.ResourceType, string) acl.Decision
+
+func (decide Reader) lacks(r Resource) bool {
+	d := decide(acl.Describe, r.Type, r.Name)
+	if r.Name == "" {
+		return d.Reason != acl.SuperUser && d.Reason != acl.NoAuthorizer
+	}
+	return !d.Allowed || r.Settings && !decide(acl.DescribeConfigs, r.Type, r.Name).Allowed
+}
+
+func (decide Reader) isDeniedReading(topic string) bool {
+	d := decide(acl.Read, acl.Topic, topic)
+	return !d.Allowed && d.Reason == acl.MatchingACL
+}
+
+func clusterResource(settings bool) Resource { return Resource{acl.Cluster, acl.ClusterName, settings} }
+
+var checksByID = sync.OnceValue(func() map[string]Check {
+	all := map[string]Check{}
+	for _, c := range Checks() {
+		all[c.ID] = c
+	}
+	return all
+})
+
+const askAnother = "ask a user who has that permission"
+
+// Redact returns what `kctl doctor` would show a reader of a finding that was made with more
+// permissions, and false if that is nothing. Harm stays visible without its names, so that no
+// cluster looks healthy only because its reader may see little. Redact needs only the exported
+// fields, so it also serves findings that were stored.
+func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
+	if reader.lacks(clusterResource(ClearanceFor(f.ID) == DescribesSettings)) {
+		return Finding{}, false
+	}
+	check := checksByID()[f.ID]
+	owner := clusterResource(true)
+	if f.Topic != "" {
+		owner = Resource{acl.Topic, f.Topic, true}
+	}
+	hidden := Finding{ID: f.ID, Severity: f.Severity, Subject: theCluster, Fix: askAnother, Cause: f.Cause, For: f.For}
+	hidden.Mirror, hidden.root = f.Mirror, f.root
+	switch {
+	case f.Topic != "" && (reader.lacks(Resource{Type: acl.Topic, Name: f.Topic}) ||
+		check.Needs&Transactions != 0 && reader.isDeniedReading(f.Topic)):
+		hidden = check.inHiddenTopic(hidden)
+	case f.Group != "" && reader.lacks(Resource{Type: acl.Group, Name: f.Group}):
+		hidden.Evidence = check.summary() + ", in a group that you may not describe"
+	case f.Setting && reader.lacks(owner):
+		hidden.Evidence = "in settings that you may not describe"
+	case slices.ContainsFunc(f.Names, reader.lacks):
+		if id, ok := f.Broker(); ok {
+			hidden.Subject = BrokerSubject(id)
+		} else if f.Group != "" {
+			hidden.Subject, hidden.Group = "group "+displayName(f.Group), f.Group
+		}
+		hidden.Evidence = check.summary() + "; the details name something that you may not describe"
+		return hidden, true
+	default:
+		return f, true
+	}
+	if check.passesOverHidden() {
+		return Finding{}, false
+	}
+	return hidden, true
+}
+
+// summary says what the check finds. A stored finding may be of a check that this release lacks.
+func (c Check) summary() string { return cmp.Or(c.Doc, "a problem") }
+
+// passesOverHidden reports whether brokers leave the topics and groups that a user may not describe
+// out of the check's input. For the other checks they count them, or list them without names.
+func (c Check) passesOverHidden() bool {
+	counted := []string{leaderlessID, "under-min-isr", "under-replicated"}
+	return c.Needs&Groups != 0 || c.Needs == Topics && !slices.Contains(counted, c.ID) || c.ID == "retention-raised"
+}
+
+// addNamesOfGroups fills in the further topics and transactional ids that findings about groups name.
+func (s *Snapshot) addNamesOfGroups(found []Finding) {
+	index := make(map[string]int, len(s.Groups))
+	for i, p := range s.Groups {
+		index[p.Group] = i
+	}
+	for i, f := range found {
+		at, ok := index[f.Group]
+		if !ok {
+			continue
+		}
+		add := func(kind acl.ResourceType, name, shown string) {
+			if name != "" && (strings.Contains(f.Evidence, shown) || strings.Contains(f.Fix, shown)) {
+				found[i].Names = append(found[i].Names, Resource{Type: kind, Name: name})
+			}
+		}
+		for _, t := range s.Groups[at].Topics {
+			if t.Topic != f.Topic {
+				add(acl.Topic, t.Topic, t.Topic)
+			}
+			add(acl.TransactionalID, t.Held.Txn, displayName(t.Held.Txn))
+		}
+	}
+}

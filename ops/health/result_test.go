@@ -1,0 +1,66 @@
+package health
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
+	dead := func(s *Snapshot) { delete(s.Nodes, 2); s.Brokers[1].State = "fenced" }
+	noMirrors := func(s *Snapshot) { s.Gaps = []Gap{{What: "mirrors", Of: Mirrors}} }
+	noQuorum := func(s *Snapshot) { s.Controller = -1 }
+	for _, c := range []struct {
+		id, subject string
+		cause       fault
+		want        bool
+	}{
+		{"dir-full", "broker 2 /d", dead, false},
+		{"dir-full", "broker 3 /d", dead, true},
+		{"dir-full", "broker 22 /d", dead, true},
+		{"two-replicas", "t", dead, false},
+		{"group-trouble", "group g", dead, true},
+		{"hanging-transaction", "t-0", func(s *Snapshot) { delete(s.Nodes, 2) }, false},
+		{"log-damaged", "t-0 on broker 3", func(s *Snapshot) { s.Silent = map[int32]string{3: "why"} }, false},
+		{"mirror-behind", "mirror m", noMirrors, false},
+		{"low-min-isr", "t", noMirrors, true},
+		{"mirror-stalled", "mirror m", func(s *Snapshot) { s.Later = sound(); noMirrors(s.Later) }, false},
+		{"group-trouble", "group g", func(s *Snapshot) { s.Gathered &^= Groups }, false},
+		{"under-min-isr", "t", func(s *Snapshot) { s.Topics[0].Partitions[0].Leader = -1 }, false},
+		{"under-min-isr", "t", noQuorum, false},
+		{brokerDown, "broker 2", noQuorum, true},
+	} {
+		s, f := sound(), Finding{ID: c.id, Subject: c.subject, Topic: "t"}
+		if !ResultOf(s).Checked(f) {
+			t.Errorf("%s is not checked in a sound cluster", c.id)
+		}
+		c.cause(s)
+		if got := ResultOf(s).Checked(f); got != c.want {
+			t.Errorf("%s of %s: checked is %v", c.id, c.subject, got)
+		}
+	}
+}
+
+func TestAPartThatWasNotGatheredIsNotChecked(t *testing.T) {
+	for i, name := range partNames {
+		s, part := sound(), Parts(1<<i)
+		s.Gathered &^= part
+		found := Examine(s, Checks())
+		if len(found) != 1 || found[0].ID != NotChecked || found[0].Severity != Warning || found[0].Subject != name {
+			t.Errorf("without %s: %+v", name, found)
+		}
+		others := slices.DeleteFunc(Checks(), func(c Check) bool { return c.Needs&part != 0 })
+		if found := Examine(s, others); len(found) > 0 {
+			t.Errorf("without %s and its checks: %+v", name, found)
+		}
+	}
+	if 1<<len(partNames)-1 != AllParts {
+		t.Error("a part has no name")
+	}
+}
+
+func TestAKeyOutlastsChangingFigures(t *testing.T) {
+	key := func(subject string) string { return Finding{ID: leaderlessID, Subject: subject}.Key() }
+	if first := key("t (1 of 6 partitions)"); first != key("t (2 of 8 partitions)") || first == key("u") {
+		t.Errorf("%q", first)
+	}
+}
