@@ -28,6 +28,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/events"
 	"github.com/karstlog/karst/node/findings"
 	"github.com/karstlog/karst/node/kctlapi"
 	"github.com/karstlog/karst/node/login"
@@ -97,8 +98,10 @@ type Node struct {
 	quotas      *broker.Quotas
 	handlers    *broker.Broker
 	model       *readmodel.Model
-	guard       *broker.Guard // nil: no authorizer and no audit log
-	audit       *audit.Logger // nil: no audit log
+	events      *events.Log    // this broker's part of the history
+	history     *events.Reader // all parts
+	guard       *broker.Guard  // nil: no authorizer and no audit log
+	audit       *audit.Logger  // nil: no audit log
 	certs       *certs.Watcher
 	logins      *login.Listeners
 	lobby       *lobby.Lobby
@@ -208,7 +211,7 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// The console starts before the partitions, so that /readyz can explain a long recovery. It starts after the data lock,
 	// so that a second process reports the locked directory and not a port in use.
 	for _, step := range []func(context.Context, *stages) error{
-		n.openCluster, n.openMetadata, n.openLogs, n.openGuard, n.openLogins, n.openConsole,
+		n.openCluster, n.openMetadata, n.openLogs, n.openHistory, n.openGuard, n.openLogins, n.openConsole,
 		n.listen, n.recoverAndRegister, n.openAccounts, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {

@@ -13,12 +13,17 @@ import (
 	"github.com/karstlog/karst/readmodel/telemetry"
 )
 
-func (n *Node) newReadModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
+// modelPeers returns new connections to the other brokers, for calls that depend on each one's release.
+func (n *Node) modelPeers() peerapi.ModelPeers {
 	pool := &peerapi.Pool{Level: metadata.FirstLevel, InForce: n.cluster.Level}
-	peers := peerapi.ModelPeers{Pool: pool, Support: n.cluster.Support}
 	if n.member != nil {
 		pool.Link = n.member.Link()
 	}
+	return peerapi.ModelPeers{Pool: pool, Support: n.cluster.Support}
+}
+
+func (n *Node) newReadModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) *readmodel.Model {
+	peers := n.modelPeers()
 	return readmodel.New(readmodel.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,

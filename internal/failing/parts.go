@@ -26,6 +26,7 @@ const (
 	Sweep        Part = "sweep"
 	Mirrors      Part = "mirrors"
 	Audit        Part = "audit-log"
+	History      Part = "history"
 	Certificates Part = "certificates"
 	Keys         Part = "keys"
 	Controller   Part = "controller"
@@ -39,7 +40,7 @@ const (
 // Parts lists all parts.
 func Parts() []Part {
 	return []Part{
-		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs,
+		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit,
 		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs,
 	}

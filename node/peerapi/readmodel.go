@@ -15,12 +15,17 @@ type ModelPeers struct {
 	Support func() metadata.Support
 }
 
-// Peer implements readmodel.Options.Peer.
-func (p ModelPeers) Peer(ctx context.Context, id metadata.BrokerID) (private.Requester, error) {
+// LevelOf returns the level that a broker supports, or UnknownLevel if it cannot be found out.
+func (p ModelPeers) LevelOf(ctx context.Context, id metadata.BrokerID) metadata.Level {
 	if p.Pool.Link != nil && p.Support()[id] == metadata.UnknownLevel {
 		Client{p.Pool.Link}.Measure(ctx, id, nil) // every release serves it, and the greeting reports the level
 	}
-	switch level := p.Support()[id]; {
+	return p.Support()[id]
+}
+
+// Peer implements readmodel.Options.Peer.
+func (p ModelPeers) Peer(ctx context.Context, id metadata.BrokerID) (private.Requester, error) {
+	switch level := p.LevelOf(ctx, id); {
 	case level == metadata.UnknownLevel:
 		return nil, errors.New("it cannot be reached")
 	case level < readmodel.Level:

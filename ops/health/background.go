@@ -57,6 +57,8 @@ func ruleOf(part failing.Part) partRule {
 		r.fix = "remove the cause. A reassignment then goes on by itself. A move between log directories must be " +
 			"requested again; to give it up, request a move to the directory that has the log"
 		return r
+	case failing.History:
+		return warns("the history of events is not saved, so a restart loses the newest ones")
 	case failing.Checkpoints:
 		return warns("checkpoints are not written, so a start after a crash takes longer")
 	case failing.Compaction:

@@ -1,0 +1,64 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/node/events"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// openHistory opens this broker's part of the history, and records its start and later its stop.
+func (n *Node) openHistory(ctx context.Context, parts *stages) error {
+	n.events = events.Open(events.Options{
+		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.o.Wall, Failures: n.failures,
+	})
+	peers := n.modelPeers()
+	n.history = &events.Reader{Log: n.events, Brokers: n.registeredBrokers, Peers: peers.Pool, Level: peers.LevelOf}
+	parts.start("history", n.events.Run, nil)
+	n.recordStart()
+	parts.onStop("history", func() error {
+		if errors.Is(context.Cause(ctx), context.Canceled) {
+			n.recordOwn("broker-stopped", health.Info, "stopped on request")
+		} else {
+			n.recordOwn("broker-stopped", health.Warning, "stopped because of an error, which its log names")
+		}
+		return nil
+	})
+	return nil
+}
+
+func (n *Node) registeredBrokers() (ids []metadata.BrokerID) {
+	for _, b := range n.quorum.Image().Brokers() {
+		ids = append(ids, b.ID)
+	}
+	return ids
+}
+
+func (n *Node) recordStart() {
+	severity, text, start := health.Info, "started", n.dirs.Start()
+	switch before, known := n.quorum.Image().Broker(n.id); {
+	case !known:
+		text += " for the first time"
+	case !slices.Contains(start.Known, before.Incarnation):
+		severity, text = health.Warning, text+" with other log directories than those of its last run"
+	case start.Clean:
+		text += " after a clean stop"
+	default:
+		severity, text = health.Warning, text+" after an unclean stop"
+	}
+	if n.o.Version != "" {
+		text += " (version " + n.o.Version + ")"
+	}
+	n.recordOwn("broker-started", severity, text)
+}
+
+func (n *Node) recordOwn(name string, severity health.Severity, text string) {
+	n.events.Append(private.Event{
+		Kind: private.EventBroker, Name: name, Subject: health.BrokerSubject(n.ID()), Severity: string(severity),
+		Text: text,
+	})
+}

@@ -1,0 +1,91 @@
+package events
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+)
+
+// minShare is the least room that is worth giving to a source of events.
+const minShare = 8 << 10
+
+// expire drops the events that are too old both by the clock and by the time for which the broker
+// has run since. So a clock that jumps deletes nothing. It reports whether it dropped any.
+func (c *contents) expire(now time.Time, running time.Duration) bool {
+	before := len(c.entries)
+	c.entries = slices.DeleteFunc(c.entries, func(e *entry) bool {
+		// An event that still lies in the future was dated by a wrong clock.
+		age := now.Sub(e.Event.Time)
+		return running-time.Duration(e.Ran)*time.Second > maxAge && (age > maxAge || age < 0)
+	})
+	if len(c.entries) == before {
+		return false
+	}
+	c.Begins, c.bytes = now.Add(-maxAge), sizeOf(c.entries)
+	return true
+}
+
+// thin drops events until the rest fits into room. The oldest events of the busiest sources go, so
+// that a flood pushes out only its own kind.
+func (c *contents) thin(room int) {
+	kept := map[*entry]bool{}
+	c.bytes = share(c.entries, room, 0, kept)
+	c.entries = slices.DeleteFunc(c.entries, func(e *entry) bool {
+		if !kept[e] {
+			c.Thinned = later(c.Thinned, e.Event.Time)
+		}
+		return !kept[e]
+	})
+}
+
+// source says where an event comes from, from the coarsest to the finest. The name and the subject
+// are part of it because all clients of a cluster without logins are one user.
+type source [4]string
+
+func (e *entry) source() source {
+	if e.Event.IsFinding() {
+		return source{"finding", "", e.Event.Name, e.Event.Subject}
+	}
+	return source{string(e.Event.Kind), e.Event.User, e.Event.Name, e.Event.Subject}
+}
+
+// share divides room equally among the sources that differ at depth, and gives what one does not
+// need to the others. It marks the entries that fit, and returns their size.
+func share(entries []*entry, room, depth int, kept map[*entry]bool) (used int) {
+	if depth == len(source{}) {
+		return keepNewest(entries, room, kept)
+	}
+	groups, sizes := map[string][]*entry{}, map[string]int{}
+	for _, e := range entries {
+		key := e.source()[depth]
+		groups[key], sizes[key] = append(groups[key], e), sizes[key]+e.size
+	}
+	if len(groups)*minShare > room { // too many to tell apart
+		return share(entries, room, depth+1, kept)
+	}
+	smallestFirst := slices.SortedFunc(maps.Keys(groups), func(a, b string) int {
+		return cmp.Or(cmp.Compare(sizes[a], sizes[b]), cmp.Compare(a, b))
+	})
+	for i, key := range smallestFirst {
+		used += share(groups[key], (room-used)/(len(groups)-i), depth+1, kept)
+	}
+	return used
+}
+
+func keepNewest(entries []*entry, room int, kept map[*entry]bool) (used int) {
+	for _, e := range slices.Backward(entries) {
+		if used+e.size > room {
+			break
+		}
+		kept[e], used = true, used+e.size
+	}
+	return used
+}
+
+func sizeOf(entries []*entry) (n int) {
+	for _, e := range entries {
+		n += e.size
+	}
+	return n
+}

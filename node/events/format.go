@@ -1,0 +1,101 @@
+package events
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"hash/crc32"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// line is a line of the file, which storage/formats.md describes. The first has the state, and each
+// of the others an entry.
+type line struct {
+	State *state `json:"state,omitempty"`
+	entry
+}
+
+// entry is a stored event. It never changes.
+type entry struct {
+	Event private.Event `json:"event,omitzero"`
+	Ran   int64         `json:"ran_s,omitempty"` // Log.running when it was added
+	size  int           // of its line
+}
+
+// state says what a log lacks.
+type state struct {
+	Begins  time.Time `json:"begins"`
+	Thinned time.Time `json:"thinned,omitzero"` // of the newest event that was dropped for room
+	Damaged time.Time `json:"damaged,omitzero"` // events before this time were lost to damage
+}
+
+// gaps lists what is lacking after since.
+func (s state) gaps(broker int32, since time.Time) (gaps []private.EventGap) {
+	for reason, until := range map[private.GapReason]time.Time{
+		private.GapBegins: s.Begins, private.GapThinned: s.Thinned, private.GapDamaged: s.Damaged,
+	} {
+		if !until.IsZero() && !until.Before(since) {
+			gaps = append(gaps, private.EventGap{Broker: broker, Reason: reason, Until: until})
+		}
+	}
+	return gaps
+}
+
+// contents is what a log holds.
+type contents struct {
+	state
+	entries []*entry // in the order in which they were added
+	bytes   int      // of their lines
+}
+
+func checksum(body []byte) string { return fmt.Sprintf("%08x", crc32.ChecksumIEEE(body)) }
+
+func appendLine(b []byte, l line) []byte {
+	body, _ := json.Marshal(l) // fails only after the year 9999; the line then counts as damaged
+	return fmt.Appendf(b, "%s %s\n", checksum(body), body)
+}
+
+// decode reads all lines that are intact, and reports whether more can be appended to the file. An
+// unfinished last line is what a crash leaves, and does not count as damage.
+func decode(b []byte, now time.Time) (s state, entries []*entry, intact bool) {
+	intact = true
+	afterDamage := false
+	for text := range bytes.Lines(b) {
+		whole, finished := bytes.CutSuffix(text, []byte("\n"))
+		sum, body, _ := bytes.Cut(whole, []byte(" "))
+		var l line
+		switch {
+		case !finished:
+			intact = false
+		case string(sum) != checksum(body) || json.Unmarshal(body, &l) != nil:
+			intact, afterDamage = false, true
+		case l.State != nil:
+			s = *l.State
+		case l.Event.ID != "":
+			l.size = len(text)
+			entries = append(entries, &l.entry)
+			if afterDamage {
+				s.Damaged, afterDamage = later(s.Damaged, l.Event.Time), false
+			}
+		}
+	}
+	if afterDamage {
+		s.Damaged = now
+	}
+	if s.Begins.IsZero() {
+		s.Begins, intact = now, false
+		if len(entries) > 0 {
+			s.Begins = entries[0].Event.Time
+		}
+	}
+	return s, entries, intact
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

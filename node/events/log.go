@@ -1,0 +1,137 @@
+// Package events keeps the cluster's history: the beginnings and ends of findings, the changes
+// that users have ordered, and the starts and stops of brokers.
+//
+// Each broker has a Log of the events that it has seen itself, and a Reader merges the logs of all
+// brokers. The history is no topic, because it is needed most when the cluster has no quorum.
+package events
+
+import (
+	"crypto/rand"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	maxAge   = 30 * 24 * time.Hour
+	maxBytes = 4 << 20
+	maxPage  = 500 // events
+
+	maxText, maxName = 2000, 300 // bytes
+)
+
+// Options configures a Log.
+type Options struct {
+	FS       vfs.FS
+	Dir      string // the data directory
+	Broker   int32
+	Wall     func() time.Time
+	Failures *failing.Tracker
+}
+
+// Log is one broker's part of the history. All of it is in memory, and Run keeps the file up to
+// date. So neither writers nor readers wait for the disk.
+type Log struct {
+	o      Options
+	opened time.Time
+	wake   chan struct{}
+	file   file // only Run uses it
+
+	mu struct {
+		sync.Mutex
+		contents
+		loaded  bool          // the file has been read; until then it must not be written
+		ran     time.Duration // how long the broker had run before this start
+		saved   int           // how many of the entries have been handed to the file
+		rewrite bool          // the file has something else than the first of the entries
+	}
+}
+
+// Open reads the history of a data directory. It cannot fail: Run reports an unreadable file, and
+// tries again.
+func Open(o Options) *Log {
+	l := &Log{o: o, opened: time.Now(), wake: make(chan struct{}, 1)}
+	_ = l.load()
+	return l
+}
+
+// Append adds an event. It sets the Broker, fills an empty ID and Time, and cuts long texts.
+func (l *Log) Append(e private.Event) {
+	if e.ID == "" {
+		e.ID = strings.ToLower(rand.Text()[:16])
+	}
+	if e.Time.IsZero() {
+		e.Time = l.o.Wall()
+	}
+	e.Broker, e.Time, e.Since = l.o.Broker, stamp(e.Time), stamp(e.Since)
+	for _, s := range []*string{&e.User, &e.ClientID} {
+		*s = cut(*s, maxName)
+	}
+	for _, s := range []*string{&e.Subject, &e.Text, &e.Fix, &e.Topic, &e.Group, &e.Mirror} {
+		*s = cut(*s, maxText)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	en := &entry{Event: e, Ran: int64(l.running() / time.Second)}
+	en.size = len(appendLine(nil, line{entry: *en}))
+	l.add(en)
+	tick.Wake(l.wake)
+}
+
+// add needs the lock.
+func (l *Log) add(entries ...*entry) {
+	l.mu.entries = append(l.mu.entries, entries...)
+	if l.mu.bytes += sizeOf(entries); l.mu.bytes > maxBytes {
+		l.mu.thin(maxBytes * 3 / 4) // with room to spare, so that the file is seldom rewritten
+		l.mu.rewrite = true
+	}
+}
+
+// running returns for how long the broker has run since the file was made. It needs the lock.
+func (l *Log) running() time.Duration { return l.mu.ran + time.Since(l.opened) }
+
+// stamp returns a time as it is after a way through the file or to another broker.
+func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }
+
+// cut returns a copy, because the text may point into the buffer of a request.
+func cut(s string, limit int) string {
+	if len(s) > limit {
+		return strings.ToValidUTF8(s[:limit], "") + "…"
+	}
+	return strings.Clone(strings.ToValidUTF8(s, "\uFFFD"))
+}
+
+// page returns this broker's answer to a query.
+func (l *Log) page(q private.EventQuery) (page private.Events) {
+	l.mu.Lock()
+	entries, state, loaded := slices.Clone(l.mu.entries), l.mu.state, l.mu.loaded
+	l.mu.Unlock()
+	page.Gaps = state.gaps(l.o.Broker, q.Since)
+	if !loaded {
+		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapUnreadable})
+	}
+	entries = slices.DeleteFunc(entries, func(e *entry) bool {
+		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Place().Compare(*q.Before) >= 0
+	})
+	slices.SortFunc(entries, func(a, b *entry) int { return b.Event.Place().Compare(a.Event.Place()) })
+	if limit := limitOf(q); len(entries) > limit {
+		entries, page.Next = entries[:limit], new(entries[limit-1].Event.Place())
+	}
+	for _, e := range entries {
+		page.Events = append(page.Events, e.Event)
+	}
+	return page
+}
+
+func limitOf(q private.EventQuery) int {
+	if q.Limit <= 0 {
+		return maxPage
+	}
+	return min(q.Limit, maxPage)
+}

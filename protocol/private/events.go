@@ -1,0 +1,154 @@
+package private
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+// ListEvents reads a page of the cluster's history, which the broker merges from all brokers.
+var ListEvents = Method[EventQuery, Events]{10090}
+
+// EventKind says what an event records.
+type EventKind string
+
+// The kinds of events that users are shown.
+const (
+	EventBegan  EventKind = "began"  // a finding has begun
+	EventEnded  EventKind = "ended"  // a finding has ended
+	EventChange EventKind = "change" // a user has changed something
+	EventBroker EventKind = "broker" // a broker has started or stopped
+)
+
+// Event is an entry of the history. Brokers also store it in this form.
+type Event struct {
+	// Events with the same ID and Kind are one event, which several brokers have recorded. A
+	// finding's beginning and end have the same ID.
+	ID     string    `json:"id"`
+	Kind   EventKind `json:"kind"`
+	Time   time.Time `json:"time"`
+	Broker int32     `json:"broker"` // who has recorded it
+
+	// Name is the id of a finding, or the like for another event: topic-deleted, broker-started.
+	Name     string `json:"name"`
+	Subject  string `json:"subject"`
+	Text     string `json:"text"`
+	Severity string `json:"severity,omitempty"`
+	Topic    string `json:"topic,omitempty"`
+	Group    string `json:"group,omitempty"`
+	Mirror   string `json:"mirror,omitempty"`
+	Setting  bool   `json:"setting,omitempty"` // the text shows settings
+	// Names lists what else the texts name. It decides who may read them, and no reader gets it.
+	Names []EventName `json:"names,omitempty"`
+
+	// Findings have these.
+	Fix      string    `json:"fix,omitempty"`
+	Cause    string    `json:"cause,omitempty"`
+	Weakness bool      `json:"weakness,omitempty"`
+	Since    time.Time `json:"since,omitzero"` // of an end: when the finding began
+
+	// Changes have these.
+	User     string `json:"user,omitempty"`
+	Address  string `json:"address,omitempty"`
+	ClientID string `json:"client_id,omitempty"`
+	// Unconfirmed says that the request timed out, so the change may or may not have been made.
+	Unconfirmed bool `json:"outcome_unknown,omitempty"`
+}
+
+// EventName is a resource that an event names. Type is its number in Kafka's ACLs.
+type EventName struct {
+	Type     int8   `json:"type"`
+	Name     string `json:"name"`
+	Settings bool   `json:"settings,omitempty"` // the event shows its settings
+}
+
+// IsFinding reports whether the event is the beginning or the end of a finding.
+func (e *Event) IsFinding() bool { return e.Kind == EventBegan || e.Kind == EventEnded }
+
+// EventPlace is a position in the history.
+type EventPlace struct {
+	Time time.Time `json:"time"`
+	ID   string    `json:"id"`
+	Kind EventKind `json:"kind"`
+}
+
+// Place returns the event's position.
+func (e *Event) Place() EventPlace { return EventPlace{e.Time, e.ID, e.Kind} }
+
+// Compare orders positions, the older first.
+func (p EventPlace) Compare(o EventPlace) int {
+	if c := p.Time.Compare(o.Time); c != 0 {
+		return c
+	}
+	return cmp.Or(cmp.Compare(p.Kind, o.Kind), cmp.Compare(p.ID, o.ID))
+}
+
+// EventQuery asks for the newest events in a span of the history.
+type EventQuery struct {
+	Since  time.Time   `json:"since,omitzero"`
+	Before *EventPlace `json:"before,omitempty"` // Events.Next of the last page; nil: the first page
+	Limit  int         `json:"limit,omitempty"`  // 0: as many as the broker puts on a page
+}
+
+// Events is a part of the history.
+type Events struct {
+	Events []Event     `json:"events"` // the newest first
+	Gaps   []EventGap  `json:"gaps,omitempty"`
+	Next   *EventPlace `json:"next,omitempty"` // set if there are older events, even on an empty page
+	Failure
+}
+
+// EventGap says in what way one broker's part of the history is incomplete.
+type EventGap struct {
+	Broker int32     `json:"broker"`
+	Reason GapReason `json:"reason"`
+	Until  time.Time `json:"until,omitzero"` // if set, only events up to this time are concerned
+}
+
+// GapReason says why events may be missing.
+type GapReason string
+
+// The reasons of gaps. With the first three, nothing is known of the broker's part.
+const (
+	GapUnreachable GapReason = "unreachable"
+	GapOldRelease  GapReason = "earlier-release"
+	GapUnreadable  GapReason = "unreadable"
+	GapBegins      GapReason = "begins-later" // the file is younger, or older events have expired
+	GapThinned     GapReason = "size-limit"
+	GapDamaged     GapReason = "damaged"
+	GapClock       GapReason = "clock" // its clock differs, so its events may lie outside the span
+)
+
+// Unknown lists the brokers whose part could not be read.
+func (h *Events) Unknown() (ids []int32) {
+	for _, g := range h.Gaps {
+		if g.Reason == GapUnreachable || g.Reason == GapOldRelease || g.Reason == GapUnreadable {
+			ids = append(ids, g.Broker)
+		}
+	}
+	return slices.Compact(ids)
+}
+
+// MergeEvents joins pages, or the parts of several brokers. Of an event that was recorded more
+// than once, it keeps the earliest record. It sets no Next.
+func MergeEvents(parts ...Events) (all Events) {
+	for _, p := range parts {
+		all.Events, all.Gaps = append(all.Events, p.Events...), append(all.Gaps, p.Gaps...)
+	}
+	slices.SortStableFunc(all.Events, func(a, b Event) int { return a.Place().Compare(b.Place()) })
+	seen := map[EventPlace]bool{}
+	all.Events = slices.DeleteFunc(all.Events, func(e Event) bool {
+		key := EventPlace{ID: e.ID, Kind: e.Kind}
+		repeated := seen[key]
+		seen[key] = true
+		return repeated
+	})
+	slices.Reverse(all.Events)
+	slices.SortFunc(all.Gaps, func(a, b EventGap) int {
+		return cmp.Or(cmp.Compare(a.Broker, b.Broker), cmp.Compare(a.Reason, b.Reason), b.Until.Compare(a.Until))
+	})
+	all.Gaps = slices.CompactFunc(all.Gaps, func(a, b EventGap) bool {
+		return a.Broker == b.Broker && a.Reason == b.Reason
+	})
+	return all
+}
