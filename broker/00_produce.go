@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/schema/registry/validation"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage/producer"
@@ -104,11 +105,12 @@ type produce struct {
 // produceWait tracks one partition of a request, from the append until its records are committed.
 type produceWait struct {
 	replica.CommitWait
-	produce   *produce
-	partition *replica.Partition
-	records   []byte // until they are appended
-	result    *protocol.ProducePartitionResult
-	err       error // the result of the append or of the wait
+	produce      *produce
+	partition    *replica.Partition
+	records      []byte // until they are appended
+	result       *protocol.ProducePartitionResult
+	count, bytes int32 // of the batch that was appended
+	err          error // the result of the append or of the wait
 }
 
 func newProduce() any { return &produce{seen: map[*replica.Partition]struct{}{}} }
@@ -147,6 +149,8 @@ func (p *produce) appendAllPartitions(r *protocol.ProduceRequest) {
 			p.refuse(w.err, w.partition, w.result)
 		} else if w.End > 0 {
 			left = append(left, *w)
+		} else {
+			p.countWrite(w)
 		}
 	}
 	clear(p.waits[len(left):])
@@ -199,6 +203,7 @@ func (p *produce) appendPartition(r *protocol.ProduceRequest, w *produceWait) er
 		return err
 	}
 	w.result.BaseOffset, w.result.LogAppendTime, w.result.LogStart = a.First, a.AppendTime, a.LogStart
+	w.count, w.bytes = int32(a.Last-a.First+1), int32(len(admitted.Batch))
 	if r.Acks == -1 && !a.Committed {
 		w.End, w.Epoch = a.Last+1, a.Epoch
 	}
@@ -231,13 +236,20 @@ func (p *produce) storeBatch(
 // endWithoutReply completes a request with acks=0. On an error it closes the connection, which makes the client refresh its
 // metadata.
 func (p *produce) endWithoutReply() {
-	c, err := p.call, p.firstErr
-	p.recycle()
-	if err != nil {
-		c.Fail(err)
-		return
+	if p.firstErr != nil {
+		p.call.FailProduce(&p.resp, p.firstErr)
+	} else {
+		p.call.NoReply()
 	}
-	c.NoReply()
+	p.recycle()
+}
+
+// countWrite counts a batch that has succeeded for the topic's list of writers.
+func (p *produce) countWrite(w *produceWait) {
+	p.call.Wrote(refusal.Write{
+		At: p.opts.Now, Topic: w.partition.TopicID(), Partition: w.partition.Index(),
+		Records: int64(w.count), Bytes: int64(w.bytes),
+	})
 }
 
 // reply adds the results of the waits to the response and sends it.
@@ -250,6 +262,8 @@ func (p *produce) reply() {
 				base = -1
 			}
 			w.result.BaseOffset = base
+		} else {
+			p.countWrite(w)
 		}
 	}
 	p.call.ReplyProduce(&p.resp)

@@ -78,6 +78,7 @@ func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 		for j := range t.Partitions {
 			q := &t.Partitions[j]
 			l := offsetLookup{version: r.Version, index: q.Partition, timestamp: q.Timestamp, out: &out.Partitions[j]}
+			l.call, l.topic = c, t.Topic
 			err := cmp.Or(denied, errDuplicatePartition)
 			if denied == nil && twice[fetchKey{name: t.Topic, partition: q.Partition}] == 1 {
 				err = l.resolvePartition(h.set, r, t.Topic, q)
@@ -155,6 +156,8 @@ type listedOffset = kmsg.ListOffsetsResponseTopicPartition
 
 // offsetLookup is one partition of a ListOffsets request.
 type offsetLookup struct {
+	call      *protocol.Call
+	topic     string
 	version   int16
 	index     int32
 	timestamp int64
@@ -197,7 +200,7 @@ func (l *offsetLookup) emptyResult() listedOffset {
 
 func (l *offsetLookup) errorResult(err error) listedOffset {
 	a := l.emptyResult()
-	a.ErrorCode = listOffsetsCode(err, l.version)
+	a.ErrorCode = l.call.Explain(l.topic, listOffsetsCode(err, l.version), err)
 	return a
 }
 

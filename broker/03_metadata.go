@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -96,7 +97,7 @@ func (a *adminAPI) requestedTopics(
 		case !w.id.IsZero():
 			t = a.topicByID(c, im, req, w.id)
 		case r.Topic == nil:
-			t = unknownTopic(nil, w.id, codeUnknown)
+			t = unknownTopic(nil, w.id, refuse(c, errNoTopicName))
 		default:
 			t = a.topicByName(c, im, req, w.name)
 			if t.ErrorCode == codeUnknownTopic && a.mayAutoCreateTopics(req) && a.quotas.chargeAutoCreate(c, a.admin.View().Defaults.NumPartitions) {
@@ -132,15 +133,15 @@ func (a *adminAPI) topicByID(c *protocol.Call, im *metadata.Image, req *kmsg.Met
 func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.MetadataRequest, name string) kmsg.MetadataResponseTopic {
 	t, exists := im.Topic(name)
 	code := codeUnknownTopic
-	switch {
-	case a.guard.check(c, acl.Describe, acl.Topic, name) != nil:
-		code = codeTopicNotAuthorized
+	switch denied := a.guard.check(c, acl.Describe, acl.Topic, name); {
+	case denied != nil:
+		code = refuseIn(c, name, denied)
 	case exists:
 		return topicMetadata(im, t, a.guard.authorizedOperations(c, req.IncludeTopicAuthorizedOperations, acl.Topic, name))
 	case metadata.CheckTopicName(name) != nil:
 		code = codeInvalidTopic
-	case a.mayAutoCreateTopics(req) && a.guard.checkCreateTopic(c, name, "auto-creation") != nil:
-		code = codeTopicNotAuthorized
+	case a.mayAutoCreateTopics(req):
+		code = cmp.Or(refuseIn(c, name, a.guard.checkCreateTopic(c, name, "auto-creation")), code)
 	}
 	return unknownTopic(&name, uuid.UUID{}, code)
 }

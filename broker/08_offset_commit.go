@@ -58,7 +58,7 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -69,7 +69,8 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 // sendResponse sends the response.
 func (o *offsetCommit) sendResponse(a group.Answer, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
-		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = codeForVersion(err, o.call.Version(), 9)
+		t := &o.resp.Topics[at.topic]
+		t.Partitions[at.partition].ErrorCode = o.call.Explain(t.Topic, codeForVersion(err, o.call.Version(), 9), err)
 	})
 	o.call.Reply(o.resp)
 }

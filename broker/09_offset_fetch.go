@@ -121,7 +121,7 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 		f.adjustForLostRecords(h.groups)
 		return out
 	}
-	out.ErrorCode = offsetFetchCode(err)
+	out.ErrorCode = c.Explain("", offsetFetchCode(err), err)
 	if !errors.Is(err, errGroupDenied) {
 		h.ensureOffsetsTopic()
 	}
@@ -205,7 +205,7 @@ func (f *offsetFetch) addTopicResults(
 		}
 	}
 	if failed == codeNone {
-		failed = codeOf(f.guard.check(f.call, acl.Describe, acl.Topic, t.Topic))
+		failed = refuseIn(f.call, t.Topic, f.guard.check(f.call, acl.Describe, acl.Topic, t.Topic))
 	}
 	t.Partitions = make([]kmsg.OffsetFetchResponseGroupTopicPartition, 0, len(q.Partitions))
 	for _, p := range q.Partitions {

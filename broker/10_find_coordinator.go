@@ -61,12 +61,12 @@ func (h *groupAPI) locateCoordinator(c *protocol.Call, kind int8, key string) km
 	none := ""
 	k.ErrorMessage = &none
 	if err := h.authorizeLookup(c, kind, key); err != nil {
-		k.ErrorCode, k.ErrorMessage = codeOf(err), errorMessage(err)
+		k.ErrorCode, k.ErrorMessage = refuse(c, err), errorMessage(err)
 		return k
 	}
 	id, at, err := h.coordinatorOf(c.Conn().Listener, kind, key)
 	if err != nil {
-		k.ErrorCode, k.ErrorMessage = codeOf(err), errorMessage(err)
+		k.ErrorCode, k.ErrorMessage = refuse(c, err), errorMessage(err)
 		return k
 	}
 	k.NodeID, k.Host, k.Port = int32(id), at.Host, at.Port

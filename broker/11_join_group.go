@@ -72,7 +72,7 @@ func millis(n int32) time.Duration { return time.Duration(n) * time.Millisecond 
 // client sent, or the new id with which it must join again.
 func (h *groupAPI) replyJoinError(c *protocol.Call, req *kmsg.JoinGroupRequest, err error) {
 	resp := kmsg.NewPtrJoinGroupResponse()
-	resp.ErrorCode, resp.Generation, resp.MemberID = codeOf(err), -1, req.MemberID
+	resp.ErrorCode, resp.Generation, resp.MemberID = refuse(c, err), -1, req.MemberID
 	if required, ok := errors.AsType[*group.MemberIDRequiredError](err); ok {
 		resp.MemberID = required.MemberID
 	}

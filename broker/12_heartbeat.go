@@ -15,7 +15,7 @@ func (h *groupAPI) heartbeat(c *protocol.Call, req *kmsg.HeartbeatRequest) {
 	}
 	answer := func(_ group.Answer, err error) {
 		resp := kmsg.NewPtrHeartbeatResponse()
-		resp.ErrorCode = heartbeatCode(err)
+		resp.ErrorCode = c.Explain("", heartbeatCode(err), err)
 		c.Reply(resp)
 	}
 	if err := h.admitMember(c, req.Group); err != nil {

@@ -16,7 +16,7 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	}
 	if err := h.admitMember(c, req.Group); err != nil {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
 		return
 	}
@@ -32,18 +32,18 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	}
 	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		resp := kmsg.NewPtrLeaveGroupResponse()
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		if err != nil {
 			c.Reply(resp)
 			return
 		}
 		for _, l := range a.(*group.LeaveAnswer).Results {
 			if req.Version < 3 {
-				resp.ErrorCode = codeOf(l.Err)
+				resp.ErrorCode = refuse(c, l.Err)
 				continue
 			}
 			m := kmsg.NewLeaveGroupResponseMember()
-			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, nilIfEmpty(l.InstanceID), codeOf(l.Err)
+			m.MemberID, m.InstanceID, m.ErrorCode = l.MemberID, nilIfEmpty(l.InstanceID), refuse(c, l.Err)
 			resp.Members = append(resp.Members, m)
 		}
 		c.Reply(resp)

@@ -24,7 +24,7 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 	}
 	answer := func(a group.Answer, err error) {
 		resp := kmsg.NewPtrSyncGroupResponse()
-		resp.ErrorCode, resp.MemberAssignment = codeOf(err), []byte{}
+		resp.ErrorCode, resp.MemberAssignment = refuse(c, err), []byte{}
 		if err == nil {
 			s := a.(*group.SyncAnswer)
 			resp.ProtocolType, resp.Protocol, resp.MemberAssignment = &s.ProtocolType, &s.Protocol, s.Assignment

@@ -32,7 +32,7 @@ func (h *groupAPI) listGroups(c *protocol.Call, req *kmsg.ListGroupsRequest) {
 		resp.Groups = slices.DeleteFunc(resp.Groups, func(g kmsg.ListGroupsResponseGroup) bool { return !visible(g.Group) })
 	}
 	slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return cmp.Compare(a.Group, b.Group) })
-	resp.ErrorCode = codeOf(err)
+	resp.ErrorCode = refuse(c, err)
 	c.Reply(resp)
 }
 

@@ -34,13 +34,13 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			a.Partition = t.Partitions[j].Partition
 			detail := fmt.Sprintf("partition %d before offset %d", a.Partition, t.Partitions[j].Offset)
 			if err := h.guard.checkChange(c, acl.Delete, acl.Topic, t.Topic, detail); err != nil {
-				a.LowWatermark, a.ErrorCode = -1, codeOf(err)
+				a.LowWatermark, a.ErrorCode = -1, refuseIn(c, t.Topic, err)
 				continue
 			}
 			left.Add(1)
 			h.deleteRecordsBefore(t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
 				func(low int64, err error) {
-					a.LowWatermark, a.ErrorCode = low, codeOf(err)
+					a.LowWatermark, a.ErrorCode = low, refuseIn(c, t.Topic, err)
 					done()
 				})
 		}

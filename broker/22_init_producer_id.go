@@ -2,6 +2,7 @@ package broker
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -34,7 +35,8 @@ func (h *txnAPI) initProducerID(c *protocol.Call, r *kmsg.InitProducerIDRequest)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}
-	resp.ErrorCode, resp.ProducerID, resp.ProducerEpoch = codeForVersion(err, r.Version, 4), p.ID, p.Epoch
+	resp.ErrorCode = c.Explain("", codeForVersion(err, r.Version, 4), err)
+	resp.ProducerID, resp.ProducerEpoch = p.ID, p.Epoch
 	c.Reply(resp)
 }
 
@@ -62,7 +64,7 @@ func (h *txnAPI) newProducer(c *protocol.Call, r *kmsg.InitProducerIDRequest) (t
 	defer cancel()
 	id, err := h.ids.ProducerID(ctx)
 	if err != nil { // any failure to get a block of ids is temporary
-		return txn.Producer{}, errNoProducerIDs
+		return txn.Producer{}, fmt.Errorf("%w: %v", errNoProducerIDs, err)
 	}
 	return txn.Producer{ID: id}, nil
 }

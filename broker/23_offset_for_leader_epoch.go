@@ -31,7 +31,7 @@ func (h *offsetsAPI) offsetForLeaderEpoch(c *protocol.Call, r *kmsg.OffsetForLea
 				e, err = h.leaderEpochEnd(t.Topic, q)
 			}
 			a := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-			a.Partition, a.ErrorCode = q.Partition, codeOf(err)
+			a.Partition, a.ErrorCode = q.Partition, refuseIn(c, t.Topic, err)
 			a.LeaderEpoch, a.EndOffset = e.Epoch, e.End
 			out.Partitions = append(out.Partitions, a)
 		}

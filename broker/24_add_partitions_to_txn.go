@@ -20,7 +20,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 	resp := req.ResponseKind().(*kmsg.AddPartitionsToTxnResponse)
 	if req.Version >= 4 {
 		if err := h.guard.checkCluster(c, acl.ClusterAction); err != nil {
-			resp.ErrorCode = codeOf(err)
+			resp.ErrorCode = refuse(c, err)
 			c.Reply(resp)
 			return
 		}
@@ -43,7 +43,7 @@ func (h *txnAPI) addPartitionsToTxn(c *protocol.Call, req *kmsg.AddPartitionsToT
 		out.Topic = t.Topic
 		for j, p := range t.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTopicPartition()
-			each.Partition, each.ErrorCode = p, codeForVersion(a.errs[i][j], req.Version, 2)
+			each.Partition, each.ErrorCode = p, c.Explain(t.Topic, codeForVersion(a.errs[i][j], req.Version, 2), a.errs[i][j])
 			out.Partitions = append(out.Partitions, each)
 		}
 		resp.Topics = append(resp.Topics, out)
@@ -100,7 +100,7 @@ func (h *txnAPI) addBatched(c *protocol.Call, version int16, t *kmsg.AddPartitio
 		to.Topic = topic.Topic
 		for j, partition := range topic.Partitions {
 			each := kmsg.NewAddPartitionsToTxnResponseTransactionTopicPartition()
-			each.Partition, each.ErrorCode = partition, codeOf(a.errs[i][j])
+			each.Partition, each.ErrorCode = partition, refuseIn(c, topic.Topic, a.errs[i][j])
 			if version < 5 && errors.Is(a.errs[i][j], txn.ErrNotInTxn) {
 				each.ErrorCode = codeInvalidTxnState
 			}

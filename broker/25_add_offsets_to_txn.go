@@ -17,7 +17,8 @@ func (h *txnAPI) addOffsetsToTxn(c *protocol.Call, req *kmsg.AddOffsetsToTxnRequ
 		return
 	}
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
-	resp.ErrorCode = codeForVersion(h.addOffsets(c, req), req.Version, 2)
+	err := h.addOffsets(c, req)
+	resp.ErrorCode = c.Explain("", codeForVersion(err, req.Version, 2), err)
 	c.Reply(resp)
 }
 

@@ -19,7 +19,7 @@ func (h *txnAPI) endTxn(c *protocol.Call, req *kmsg.EndTxnRequest) {
 	}
 	resp := kmsg.NewPtrEndTxnResponse()
 	p, err := h.commitOrAbort(c, req)
-	resp.ErrorCode = endTxnCode(err, req.Version)
+	resp.ErrorCode = c.Explain("", endTxnCode(err, req.Version), err)
 	if err != nil {
 		p = txn.Producer{ID: -1, Epoch: -1}
 	}

@@ -36,14 +36,14 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 				at := &w.resp.Markers[i].Topics[j].Partitions[k]
 				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
 				if err := h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
-					at.ErrorCode = codeOf(err)
+					at.ErrorCode = refuseIn(c, t.Topic, err)
 					w.countMarkerDone()
 					continue
 				}
 				h.txns.Write(t.Topic, p, batch.Marker{
 					ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
 				}, func(err error) {
-					at.ErrorCode = codeOf(err)
+					at.ErrorCode = refuseIn(c, t.Topic, err)
 					w.countMarkerDone()
 				})
 			}

@@ -85,7 +85,7 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition
-		a.ErrorCode = o.set.add(missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
+		a.ErrorCode = o.set.add(o.call, missing, commitIndex{len(o.resp.Topics), len(out.Partitions)}, group.CommitOffset{
 			Topic: name, Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: orEmpty(p.Metadata),
 		})
 		out.Partitions = append(out.Partitions, a)
@@ -96,7 +96,8 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 // sendResponse sends the response.
 func (o *txnOffsetCommit) sendResponse(a group.Answer, err error) {
 	o.set.setOffsetErrors(a, err, func(at commitIndex, err error) {
-		o.resp.Topics[at.topic].Partitions[at.partition].ErrorCode = txnOffsetCommitCode(err, o.call.Version())
+		t := &o.resp.Topics[at.topic]
+		t.Partitions[at.partition].ErrorCode = o.call.Explain(t.Topic, txnOffsetCommitCode(err, o.call.Version()), err)
 	})
 	o.call.Reply(o.resp)
 }

@@ -31,7 +31,7 @@ func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest)
 	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
-		r.ErrorCode, r.ErrorMessage = codeOf(err), errorMessage(err)
+		r.ErrorCode, r.ErrorMessage = refuse(c, err), errorMessage(err)
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)

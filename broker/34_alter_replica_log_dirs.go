@@ -28,7 +28,7 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 			for _, n := range t.Partitions {
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = n
-				p.ErrorCode = codeOf(h.move(c, t.Topic, n, d.Dir))
+				p.ErrorCode = refuseIn(c, t.Topic, h.move(c, t.Topic, n, d.Dir))
 				resp.Topics[i].Partitions = append(resp.Topics[i].Partitions, p)
 			}
 		}

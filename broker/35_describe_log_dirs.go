@@ -37,7 +37,7 @@ func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRe
 	wanted := wantedPartitions(r)
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	if err := h.guard.checkCluster(c, acl.Describe); err != nil {
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
 		return
 	}

@@ -35,7 +35,7 @@ func (h *accountsAPI) createToken(c *protocol.Call, req *kmsg.CreateDelegationTo
 		t.Renewers = append(t.Renewers, r.PrincipalType+":"+r.PrincipalName)
 	}
 	err := h.issueToken(c, &t, req.MaxLifetimeMillis)
-	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: codeOf(err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
+	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: refuse(c, err), IssueTimestamp: -1, ExpiryTimestamp: -1, MaxTimestamp: -1}
 	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(t.Owner, ":")
 	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName, _ = strings.Cut(t.Requester, ":")
 	if err == nil {

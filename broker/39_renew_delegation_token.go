@@ -22,7 +22,7 @@ func (h *accountsAPI) renewToken(c *protocol.Call, req *kmsg.RenewDelegationToke
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
 	}
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "renew", renew))
+	resp.ErrorCode = refuse(c, h.changeToken(c, req.HMAC, "renew", renew))
 	c.Reply(resp)
 }
 

@@ -27,7 +27,7 @@ func (h *accountsAPI) expireToken(c *protocol.Call, req *kmsg.ExpireDelegationTo
 		resp.ExpiryTimestamp, *cmd = t.ExpiresMillis, replaceToken(t)
 		return err
 	}
-	resp.ErrorCode = codeOf(h.changeToken(c, req.HMAC, "expire", expire))
+	resp.ErrorCode = refuse(c, h.changeToken(c, req.HMAC, "expire", expire))
 	if resp.ErrorCode == codeNone && req.ExpiryPeriodMillis <= 0 {
 		c.EndRevoked()
 		h.store.ConfirmRevocations(c.Ctx())

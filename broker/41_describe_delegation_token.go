@@ -14,7 +14,7 @@ import (
 // DescribeDelegationToken, key 41, versions 0-3. Null owners select every visible token, and an empty list selects none.
 // v3 requesters (KIP-373)
 func (h *accountsAPI) describeTokens(c *protocol.Call, req *kmsg.DescribeDelegationTokenRequest) {
-	resp := &kmsg.DescribeDelegationTokenResponse{ErrorCode: codeOf(h.tokensAllowed(c))}
+	resp := &kmsg.DescribeDelegationTokenResponse{ErrorCode: refuse(c, h.tokensAllowed(c))}
 	if resp.ErrorCode != codeNone {
 		c.Reply(resp)
 		return

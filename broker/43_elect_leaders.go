@@ -23,7 +23,7 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
 	if req.ElectionType != electPreferred && req.ElectionType != electUnclean {
-		resp.ErrorCode = codeOf(errElectionType)
+		resp.ErrorCode = refuse(c, errElectionType)
 		c.Reply(resp)
 		return
 	}
@@ -39,7 +39,7 @@ func (a *adminAPI) electLeaders(c *protocol.Call, req *kmsg.ElectLeadersRequest)
 	var elections []cluster.Election
 	if err := a.guard.checkAlterCluster(c, "unclean %t, %s", req.ElectionType == electUnclean,
 		partitionList(of)); err != nil {
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		for _, p := range of {
 			elections = append(elections, cluster.Election{Partition: p, Err: err})
 		}

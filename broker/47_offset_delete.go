@@ -18,7 +18,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetDeleteResponse()
 	if err := h.guard.check(c, acl.Delete, acl.Group, req.Group); err != nil {
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
 		return
 	}
@@ -33,7 +33,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 			a := kmsg.NewOffsetDeleteResponseTopicPartition()
 			a.Partition = p.Partition
 			_, err := topicIDOfPartition(im, t.Topic, p.Partition)
-			if a.ErrorCode = codeOf(cmp.Or(denied, err)); a.ErrorCode == codeNone {
+			if a.ErrorCode = refuseIn(c, t.Topic, cmp.Or(denied, err)); a.ErrorCode == codeNone {
 				r.Partitions = append(r.Partitions, group.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				at = append(at, place{i, j})
 			}
@@ -43,7 +43,7 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	}
 	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		if err != nil { // Kafka lists no topics then
-			resp.ErrorCode, resp.Topics = codeOf(err), nil
+			resp.ErrorCode, resp.Topics = refuse(c, err), nil
 			c.Reply(resp)
 			return
 		}

@@ -24,11 +24,11 @@ func (h *txnAPI) describeTransactions(c *protocol.Call, req *kmsg.DescribeTransa
 		out.TransactionalID, out.ProducerID, out.ProducerEpoch, out.StartTimestamp = id, -1, -1, -1
 		switch denied := h.guard.check(c, acl.Describe, acl.TransactionalID, id); {
 		case denied != nil:
-			out.ErrorCode = codeOf(denied)
+			out.ErrorCode = refuse(c, denied)
 		case id == "":
 			out.ErrorCode = codeOf(errInvalidRequest)
 		case unavailable != nil:
-			out.ErrorCode = codeOf(unavailable)
+			out.ErrorCode = refuse(c, unavailable)
 		default:
 			describeTxn(im, &out, h.guard.filter(c, acl.Describe, acl.Topic))
 			if t, ok := im.Txn(id); ok {

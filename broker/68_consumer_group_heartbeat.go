@@ -26,7 +26,7 @@ func (h *groupAPI) consumerGroupHeartbeat(c *protocol.Call, req *kmsg.ConsumerGr
 	}
 	done := func(a group.Answer, err error) {
 		resp := kmsg.NewPtrConsumerGroupHeartbeatResponse()
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
+		resp.ErrorCode, resp.ErrorMessage = refuse(c, err), errorMessage(err)
 		if a, ok := a.(*consumer.HeartbeatAnswer); ok {
 			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 			resp.Assignment = consumerAssignment(a.Assignment)

@@ -22,5 +22,5 @@ func (h telemetryAPI) push(c *protocol.Call, req *kmsg.PushTelemetryRequest) {
 	err := h.receiver.Accept(c.Received(), telemetryClient(c, req.ClientInstanceID), telemetry.Request{
 		Subscription: req.SubscriptionID, Terminating: req.Terminating, Compression: req.CompressionType, Data: req.Metrics,
 	})
-	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: codeOf(err)})
+	c.Reply(&kmsg.PushTelemetryResponse{ErrorCode: refuse(c, err)})
 }

@@ -25,7 +25,7 @@ const (
 func (a *adminAPI) listConfigResources(c *protocol.Call, req *kmsg.ListConfigResourcesRequest) {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
 	if err := a.guard.checkCluster(c, acl.DescribeConfigs); err != nil {
-		resp.ErrorCode = codeOf(err)
+		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
 		return
 	}

@@ -22,7 +22,7 @@ func (h *shareAPI) shareGroupHeartbeat(c *protocol.Call, req *kmsg.ShareGroupHea
 	}
 	reply := func(answer group.Answer, err error) {
 		resp := kmsg.NewPtrShareGroupHeartbeatResponse()
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
+		resp.ErrorCode, resp.ErrorMessage = refuse(c, err), errorMessage(err)
 		if a, ok := answer.(*share.HeartbeatAnswer); ok && err == nil {
 			resp.MemberID, resp.MemberEpoch, resp.HeartbeatIntervalMillis = &req.MemberID, a.Epoch, int32(a.Interval.Milliseconds())
 			resp.Assignment = shareAssignment(a.Assignment)

@@ -95,7 +95,8 @@ func (h *shareAPI) shareFetchResponse(c *protocol.Call, done delivery.Response) 
 	records := make([][]protocol.FileRange, len(done.Results))
 	for i, r := range done.Results {
 		p := kmsg.ShareFetchResponseTopicPartition{
-			Partition: r.Partition, ErrorCode: shareFetchCode(r.Err), ErrorMessage: errorMessage(r.Err),
+			Partition: r.Partition, ErrorCode: c.Explain("", shareFetchCode(r.Err), r.Err),
+			ErrorMessage:         errorMessage(r.Err),
 			AcknowledgeErrorCode: codeOf(r.AckErr), AcknowledgeErrorMessage: errorMessage(r.AckErr),
 		}
 		records[i] = r.Records

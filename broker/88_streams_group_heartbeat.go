@@ -39,7 +39,7 @@ func (h streamsAPI) streamsGroupHeartbeat(c *protocol.Call, req *kmsg.StreamsGro
 		if err == nil {
 			h.answer(c, req, answer.(*streams.Answer), resp)
 		}
-		resp.ErrorCode, resp.ErrorMessage = codeOf(err), errorMessage(err)
+		resp.ErrorCode, resp.ErrorMessage = refuse(c, err), errorMessage(err)
 		c.Reply(resp)
 	}
 	r, err := h.admitHeartbeat(c, req)

@@ -35,7 +35,7 @@ func (s *commitSet) authorizedTopicName(c *protocol.Call, topic string, id [16]b
 
 // add accepts an offset if its topic and partition exist, and otherwise returns an error code. missing is the error of the
 // topic lookup.
-func (s *commitSet) add(missing error, at commitIndex, o group.CommitOffset) int16 {
+func (s *commitSet) add(c *protocol.Call, missing error, at commitIndex, o group.CommitOffset) int16 {
 	err := missing
 	if err == nil {
 		o.TopicID, err = topicIDOfPartition(s.im, o.Topic, o.Partition)
@@ -43,7 +43,7 @@ func (s *commitSet) add(missing error, at commitIndex, o group.CommitOffset) int
 	if err == nil {
 		s.at, s.offsets = append(s.at, at), append(s.offsets, o)
 	}
-	return codeOf(err)
+	return refuseIn(c, o.Topic, err)
 }
 
 // setOffsetErrors sets the error of each offset. An error of the whole request applies to all of

@@ -148,6 +148,7 @@ const (
 var (
 	errInvalidAcks        = errors.New("acks must be -1, 0 or 1")
 	errDuplicatePartition = errors.New("duplicate partition in the request")
+	errNoTopicName        = errors.New("a topic has neither a name nor an id")
 	errNullRecords        = errors.New("records are null")
 	errVersionTooOld      = errors.New("the operation is not supported in this request version")
 	errSessionNotFound    = errors.New("fetch session unknown")
@@ -406,6 +407,7 @@ var errorTable = []errorRow{
 
 	rowForErrorValue(errInvalidAcks, codeInvalidAcks),
 	rowForErrorValue(errDuplicatePartition, codeInvalidRequest),
+	rowForErrorValue(errNoTopicName, codeUnknown),
 	rowForErrorValue(errNullRecords, codeInvalidRecord),
 	rowForErrorValue(errVersionTooOld, codeUnsupportedVersion),
 	rowForErrorValue(errSessionNotFound, codeSessionNotFound),

@@ -123,6 +123,7 @@ func (f *fetch) fillPartitionError(it *fetchItem, out *protocol.FetchPartitionRe
 	if f.version < 6 {
 		out.ErrorCode = codeForOldClients(it.err)
 	}
+	f.call.Explain(f.topicName(it), out.ErrorCode, it.err)
 	if f.version < 16 {
 		return
 	}
@@ -255,4 +256,12 @@ func (f *fetch) takeSessionPartitions() {
 			part: m.replica, member: m,
 		})
 	})
+}
+
+// topicName names an item's topic, which the request may give by its id.
+func (f *fetch) topicName(it *fetchItem) string {
+	if t, ok := f.api.set.Image().TopicByID(f.topics[it.topic].id); ok {
+		return t.Name
+	}
+	return f.topics[it.topic].name
 }

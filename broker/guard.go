@@ -48,7 +48,7 @@ func (g *Guard) hasAuthorizer() bool { return g != nil && g.Policy != nil }
 // Examiner is the principal as which the controller looks for findings. It may describe everything,
 // and can neither read records nor change anything. No login can give it, because it lacks the
 // prefix "User:". It comes only through the relay, which takes any principal from a broker anyway.
-const Examiner = "karst-findings"
+const Examiner = protocol.Examiner
 
 // Decide answers a request from the current ACLs. It writes nothing to the audit log.
 func (g *Guard) Decide(q acl.Request) acl.Decision {

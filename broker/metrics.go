@@ -84,11 +84,15 @@ func (m *metrics) produceFailed(p *replica.Partition, code int16) {
 // countRefusal counts a refused request for a partition. A topic that does not exist gets no time
 // series of its own, because clients could then create any number of series.
 func countRefusal(refusals *prometheus.CounterVec, p *replica.Partition, code int16) {
-	topic := ""
-	if p != nil {
-		topic = p.Topic()
+	refusals.WithLabelValues(topicOf(p), strconv.Itoa(int(code))).Inc()
+}
+
+// topicOf returns "" for a partition that was not found.
+func topicOf(p *replica.Partition) string {
+	if p == nil {
+		return ""
 	}
-	refusals.WithLabelValues(topic, strconv.Itoa(int(code))).Inc()
+	return p.Topic()
 }
 
 // countProduceConversion counts a rewritten message set by the magic of its first entry.

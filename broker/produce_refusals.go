@@ -102,7 +102,7 @@ func (p *produce) refuse(err error, part *replica.Partition, out *protocol.Produ
 	if p.firstErr == nil {
 		p.firstErr = err
 	}
-	out.ErrorCode = code
+	out.ErrorCode = p.call.Explain(topicOf(part), code, err)
 	out.ErrorMessage, out.RecordErrors = produceErrorDetails(err)
 	if out.Leader = p.api.hint.leader(err); out.Leader != nil {
 		p.resp.Endpoints = p.api.hint.addEndpoint(p.resp.Endpoints, out.Leader, p.call.Conn().Listener)

@@ -3,6 +3,7 @@ package broker
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -139,6 +140,8 @@ func txnRefusal(err error, version int16) error {
 		return err
 	case errors.Is(err, txn.ErrBusy) && version >= 12:
 		return err
+	case errors.Is(err, txn.ErrBusy):
+		return errVerifyLater
 	}
 	return errNotVerified
 }
@@ -146,4 +149,5 @@ func txnRefusal(err error, version int16) error {
 var (
 	errFencedProducer = errors.New("the producer's epoch is older than the one of the transactional id")
 	errNotVerified    = errors.New("the transaction coordinator is temporarily unavailable")
+	errVerifyLater    = fmt.Errorf("%w: the producer's last transaction is being completed", errNotVerified)
 )

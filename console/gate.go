@@ -33,6 +33,8 @@ type Gate struct {
 	Origins []string
 	// Refuse writes an error in the form of the API.
 	Refuse func(w http.ResponseWriter, r *http.Request, status int, message string)
+	// Count is told of each request that Admit refuses. It may be nil.
+	Count func(r *http.Request, status int, message string)
 	// EndStream adds such an error to a response that has begun, if that is a stream, and reports
 	// whether it did. It may be nil.
 	EndStream func(w http.ResponseWriter, r *http.Request, status int, message string) bool
@@ -62,7 +64,11 @@ func (g Gate) Admit(w http.ResponseWriter, r *http.Request) (_ Login, ok bool) {
 		h.Set("Access-Control-Expose-Headers", "Retry-After, Karst-Warning")
 	}
 	refuse := func(status int, format string, args ...any) (Login, bool) {
-		g.Refuse(w, r, status, fmt.Sprintf(format, args...))
+		message := fmt.Sprintf(format, args...)
+		if g.Count != nil {
+			g.Count(r, status, message)
+		}
+		g.Refuse(w, r, status, message)
 		return Login{}, false
 	}
 	switch {

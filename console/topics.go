@@ -249,6 +249,7 @@ func producersPage(v *visit, t *metadata.Topic) error {
 	}
 	v.Table("Producers", "Partition, Producer, Epoch, Sequence, Open transaction at, Last write", rows).
 		Empty = "No idempotent or transactional producer has written here lately."
+	writersTable(v, t)
 	return nil
 }
 

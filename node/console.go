@@ -31,7 +31,7 @@ func (n *Node) openConsole(ctx context.Context, parts *stages) error {
 	}
 	n.http = l
 	server := n.newHTTPServer(n.portHandler())
-	parts.serveHTTP("console", server, n.withTLS(n.lobby.Guard(server, l, n.o.Config.HTTPS())))
+	parts.serveHTTP("console", server, n.withTLS(n.guardHTTP(server, l, n.o.Config.HTTPS())))
 	return nil
 }
 

@@ -83,8 +83,12 @@ func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
 }
 
 func connectionLimits(c config.Network) protocol.ConnectionLimits {
-	return protocol.ConnectionLimits{
+	limits := protocol.ConnectionLimits{
 		Max: connectionLimit(int(c.MaxConnections), openFileLimit()), MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: resolveIPLimits(c.PerIPOverrides),
 		PerListener: c.PerListener,
 	}
+	if limits.Max < int(c.MaxConnections) {
+		limits.Descriptors = openFileLimit()
+	}
+	return limits
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/sasl"
 	"github.com/karstlog/karst/security/sso"
@@ -142,6 +143,8 @@ func (h *httpLogins) finishLogin(r *http.Request, a loginAttempt, failure error)
 	if failure != nil {
 		event.Detail = failure.Error()
 		h.n.audit.Log(event)
+		h.n.refusals.TurnedAway(refusal.Caller{Principal: a.Principal, Host: remoteHost(r)}, refusal.LoginFailed,
+			"HTTP: "+failure.Error())
 		h.n.logins.CountHTTPFailure(a.mechanism)
 		tick.Sleep(r.Context().Done(), failedLoginDelay)
 		return console.Login{}, failure

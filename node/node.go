@@ -36,6 +36,7 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/readmodel/telemetry"
 	"github.com/karstlog/karst/schema/registry"
@@ -65,6 +66,8 @@ type Options struct {
 	Examine bool
 	// Poison overwrites released request buffers, so that tests detect a use after release.
 	Poison bool
+	// WrapAPI replaces each handler of clients' requests, so that tests can make it fail. It may be nil.
+	WrapAPI func(protocol.API) protocol.API
 }
 
 // Node is one broker. Run runs it; the accessors are valid once Ready is closed.
@@ -73,6 +76,7 @@ type Node struct {
 	log      *slog.Logger
 	registry *prometheus.Registry
 	failures *failing.Tracker
+	refusals *refusal.Ledger
 	ready    *oneTimeSignal
 	started  time.Time
 
@@ -130,6 +134,7 @@ func New(o Options) *Node {
 	}
 	n := &Node{o: o, log: o.Logger, registry: prometheus.NewRegistry(), ready: newOneTimeSignal()}
 	n.failures = failing.NewTracker()
+	n.refusals = refusal.NewLedger(o.Wall, n.log, n.registry)
 	n.enterPhase("starting")
 	return n
 }
@@ -200,7 +205,9 @@ func (n *Node) Run(ctx context.Context) (err error) {
 		return err
 	}
 	parts.start("start-up progress", n.reportProgress, nil)
-	n.lobby = lobby.New(lobby.Options{Seats: maxUnauthenticated(openFileLimit()), Logger: n.log, Registry: n.registry})
+	n.lobby = lobby.New(lobby.Options{
+		Seats: maxUnauthenticated(openFileLimit()), Logger: n.log, Registry: n.registry, Evicted: n.countEviction,
+	})
 	n.certs = certs.NewWatcher(n.log, n.registry)
 	n.certs.Failures, n.certs.FS, n.certs.Dir = n.failures, n.o.FS, n.o.Config.Data
 	parts.start("certificates", n.certs.Run, nil)
@@ -305,17 +312,23 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Security:      n.securityFacts,
 		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Config:        c, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
-		Failures: n.failures,
+		Failures: n.failures, Ledger: n.refusals,
 	})
 	n.registry.MustRegister(n.archiveGauges(kctl))
 	n.model = n.newReadModel(kctl, pushes)
 	guarded := append(n.wireBalancer(kctl), kctl.GroupLags(n.model.Lags))
 	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
+	refusals := broker.Refusals{Ledger: n.refusals, Image: n.set.Image}
 	o := protocol.ServerOptions{
 		APIs: append(n.handlers.APIs(), kctlAPIs...), NodeID: int32(n.id), ClusterID: n.ClusterID, Quotas: n.quotas,
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
-		MaxConnections: connectionLimit(int(c.Network.MaxConnections), openFileLimit()), MaxConnectionsPerIP: int(c.Network.MaxConnectionsPerIP),
-		ConnectionsPerIP: resolveIPLimits(c.Network.PerIPOverrides), Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
+		Ledger: n.refusals, Refused: refusals.Count, TopicName: refusals.TopicName,
+		Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
+	}
+	if n.o.WrapAPI != nil {
+		for i, api := range o.APIs {
+			o.APIs[i] = n.o.WrapAPI(api)
+		}
 	}
 	for _, l := range n.clientListeners() {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr(), Security: n.logins.Security(l.Name)})
@@ -323,6 +336,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
 	}
+	n.server.SetConnectionLimits(connectionLimits(c.Network))
 	for _, l := range o.Listeners {
 		n.logins.WarnIfOpen(l.Name, n.server.Addr(l.Name))
 	}

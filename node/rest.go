@@ -57,7 +57,7 @@ func (n *Node) openAPIPorts(ctx context.Context, parts *stages) error {
 				"addr", l.Addr().String())
 		}
 		server := n.newHTTPServer(p.handler(n, newAPIGate(logins, p.Addr, "")))
-		l = n.lobby.Guard(server, l, p.TLS)
+		l = n.guardHTTP(server, l, p.TLS)
 		if p.TLS {
 			l = n.https.Listen(l)
 		}
@@ -103,7 +103,7 @@ func (n *Node) withAPIs(logins *httpLogins, next http.Handler) http.Handler {
 
 func newAPIGate(logins *httpLogins, addr, ownPort string) console.Gate {
 	n, c := logins.n, logins.n.o.Config
-	g := console.Gate{Loopback: !exposed(addr), OwnPort: ownPort, Origins: c.HTTPOrigins}
+	g := console.Gate{Loopback: !exposed(addr), OwnPort: ownPort, Origins: c.HTTPOrigins, Count: n.countAtGate}
 	g.Ready = func() bool {
 		select {
 		case <-n.Ready():
@@ -158,8 +158,8 @@ func httpIdentity(principal string, groups []string, host netip.Addr) protocol.I
 func (n *Node) startRecordsAPI(parts *stages) {
 	n.api.records = rest.New(rest.Options{
 		ID: n.id, Dial: n.relay.Dial, Image: n.set.Image, Layers: n.set.Layers, Decide: n.guard.Decide,
-		Security: n.cluster.Security().State,
-		Audit:    n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
+		Security: n.cluster.Security().State, Refusals: n.refusals,
+		Audit: n.audit, Memory: n.budget, Readers: int(min(rest.MaxReaders, openFileLimit()/16)),
 		Schemas: func(ctx context.Context, u rest.User, q private.SchemaCall) private.SchemaAnswer {
 			return n.schemas.Serve(ctx, httpIdentity(u.Principal, u.Groups, u.Host), q)
 		},

@@ -74,6 +74,9 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 	s.mu.Unlock()
 	if reached != noLimit {
 		s.opts.Ledger.TurnedAway(refusal.Caller{Host: ip}, name, why)
+		if s.limitLines.allow(s.now(), 1) { // at once, since kctl cannot connect to ask
+			s.log.Warn("connections are refused", "listener", l.Name, "reason", why)
+		}
 		reason := "max_connections"
 		if reached == addressLimit {
 			reason = "max_connections_per_ip"

@@ -108,7 +108,7 @@ func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 	if !errors.Is(cause, errNoKafkaClient) {
 		c.srv.opts.Ledger.TurnedAway(who.Caller(clientID), refusal.LoginFailed, "listener "+c.l.Name+": "+cause.Error())
 	}
-	if c.srv.failureLines.allow(c.srv.now()) {
+	if c.srv.failureLines.allow(c.srv.now(), 20) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,
 			"principal", fmt.Sprintf("%.200s", who.Principal), "err", fmt.Sprintf("%.500s", cause))
 	}
@@ -124,18 +124,18 @@ func (c *conn) logTLSOnPlainListener(reason error) {
 	}
 }
 
-// logRateLimit allows 20 log lines in 10 seconds.
+// logRateLimit allows a number of log lines in 10 seconds.
 type logRateLimit struct {
 	mu    sync.Mutex
 	until time.Duration
 	left  int
 }
 
-func (l *logRateLimit) allow(now time.Duration) bool {
+func (l *logRateLimit) allow(now time.Duration, lines int) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now >= l.until {
-		l.until, l.left = now+10*time.Second, 20
+		l.until, l.left = now+10*time.Second, lines
 	}
 	l.left--
 	return l.left >= 0

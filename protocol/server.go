@@ -115,6 +115,7 @@ type Server struct {
 	handshakes   chan struct{} // a slot for each TLS handshake that may compute; half of the cores stay free
 	heavyQueue   *cpuHeavyQueue
 	failureLines logRateLimit
+	limitLines   logRateLimit
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
 	versionFallback *apiEntry     // answers ApiVersions requests that are too new

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/url"
 	"strconv"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -27,7 +28,9 @@ type call struct {
 	ctx   context.Context
 	user  User
 	query url.Values
+	began time.Time
 
+	routed   bool   // the API has its method and path
 	answered bool   // the status is sent
 	warning  string // the first of the request
 

@@ -217,6 +217,7 @@ func (w *write) parseLine(line []byte, encoder *recordops.Encoder) (*kgo.Record,
 func (w *write) answerOffsets() error {
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	if e, _ := w.failure(); e != nil {
+		w.c.count(e)
 		status, head = e.status, beforeOffsets(jsonLine(e.v1()))
 	}
 	return w.answer(status, string(head), "]"+w.c.warningMember()+"}", func(b []byte, s recordRef) []byte {

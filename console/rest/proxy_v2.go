@@ -237,6 +237,7 @@ func (q *requestV2) answer(w *write) error {
 	w.c.w.Header().Set("Content-Type", typeV2)
 	status, head := http.StatusOK, []byte(`{"offsets":[`)
 	if e, anyWritten := w.failure(); e != nil && (!anyWritten || e.status == http.StatusForbidden) {
+		w.c.count(e)
 		e = failureV2(e)
 		status, head = e.status, beforeOffsets(jsonLine(e.proxy()))
 	}

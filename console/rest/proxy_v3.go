@@ -159,6 +159,7 @@ func (s *streamV3) exhausted() bool { return s.body.ended && len(bytes.TrimSpace
 
 func (s *streamV3) failure(err error) []byte {
 	s.anyPassing = s.anyPassing || classify(err).passing()
+	s.c.count(err)
 	return failureV3(err)
 }
 

@@ -291,6 +291,7 @@ func (f *fetcher) stream() error {
 		case c.ctx.Err() != nil: // the client comes back, here or elsewhere
 			return nil
 		case failure != nil:
+			c.count(failure)
 			return c.send(errorEvent(failure))
 		}
 	}

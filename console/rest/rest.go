@@ -33,6 +33,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	ledger "github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
 )
@@ -58,7 +59,8 @@ type Options struct {
 	// The metadata from Image may be older.
 	Security func() *metadata.Security
 	Decide   func(acl.Request) acl.Decision
-	Audit    *audit.Logger // nil: none
+	Audit    *audit.Logger  // nil: none
+	Refusals *ledger.Ledger // nil: none
 	Memory   *memory.Budget
 	Readers  int // at most MaxReaders
 	// Schemas answers a call of the schema registry, with the permissions of a user.
@@ -167,8 +169,9 @@ func (s *Service) Serve(w http.ResponseWriter, r *http.Request, who User) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(s.stopping, func() { time.AfterFunc(stopGrace, cancel) })()
-	c := &call{s: s, w: w, r: r, ctx: ctx, user: who}
+	c := &call{s: s, w: w, r: r, ctx: ctx, user: who, began: time.Now()}
 	if err := c.dispatch(); err != nil && !c.answered {
+		c.count(err)
 		fail(w, r, err)
 	}
 }
@@ -199,6 +202,7 @@ func (c *call) dispatch() error {
 			allowed = append(allowed, rt.method)
 			continue
 		}
+		c.routed = true
 		if err := c.parseQuery(rt.params); err != nil {
 			return err
 		}

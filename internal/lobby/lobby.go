@@ -60,6 +60,8 @@ type Options struct {
 	Seats    int                   // the most connections; 0: as many as Bytes allows
 	Logger   *slog.Logger          // nil: discarded
 	Registry prometheus.Registerer // nil: metrics are not registered
+	// Evicted is told of each connection that is closed to make room. It may be nil.
+	Evicted func(port string, host netip.Addr)
 }
 
 // Lobby tracks and limits the connections of one broker that have not logged in. It runs no
@@ -67,6 +69,7 @@ type Options struct {
 type Lobby struct {
 	size   usage
 	log    *slog.Logger
+	tell   func(port string, host netip.Addr)
 	closed *prometheus.CounterVec
 	freed  chan struct{} // capacity 1: signals that a seat was released
 
@@ -102,6 +105,7 @@ type origin struct {
 func New(o Options) *Lobby {
 	l := &Lobby{
 		log:   cmp.Or(o.Logger, slog.New(slog.DiscardHandler)),
+		tell:  o.Evicted,
 		freed: make(chan struct{}, 1),
 	}
 	l.size.bytes = cmp.Or(o.Bytes, DefaultBytes)
@@ -214,6 +218,9 @@ func (l *Lobby) evict(match func(origin) bool, own *Seat) bool {
 	close(s.evicted)
 	closeSeat()
 	l.closed.WithLabelValues(s.origin.port).Inc()
+	if l.tell != nil {
+		l.tell(s.origin.port, s.origin.network)
+	}
 	if warn {
 		l.log.Warn("too many connections have not logged in: closing those that are silent longest",
 			"port", s.origin.port, "host", s.origin.network, "connections", held)

@@ -148,9 +148,10 @@ func (h *Handlers) countPartitions(im *metadata.Image) private.Partitions {
 	}
 }
 
-// describeNode adds to DescribeNode what depends on the caller's listener.
+// describeNode adds to DescribeNode what depends on the caller's listener and permissions.
 func (h *Handlers) describeNode(c *protocol.Call, _ private.Empty) {
 	node := h.DescribeNode()
+	node.Refusals.Lasting = describeRefusals(h.o.Ledger.Lasting(), h.o.Guard.Caller(c))
 	if bound := h.o.Bound(c.Conn().Listener); bound != nil {
 		node.Bound = bound.String()
 	}
@@ -173,6 +174,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	if verdict, fresh := h.o.Cluster.Impairments(); fresh {
 		out.Impairments = readmodel.DescribeImpairments(verdict, h.o.Quorum.Image(), time.Now())
 	}
+	out.Refusals = &private.Refusals{}
 	out.Losses = len(h.o.Dirs.Losses())
 	out.LapsedLeaders = h.o.Set.LapsedLeaders()
 	out.OfflineReplicas, _ = h.o.Set.Offline()

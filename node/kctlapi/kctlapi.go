@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/node/member"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
 )
@@ -40,6 +41,7 @@ type Options struct {
 	Archive  *Archive // nil without a store
 	Restores Restores
 	Failures *failing.Tracker
+	Ledger   *refusal.Ledger
 	// Bound returns the address on which a client listener listens; nil for an unknown name.
 	Bound func(listener string) net.Addr
 	// UnknownPolicy lists the imported topics whose cleanup and retention settings are unknown and
@@ -79,6 +81,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
+		private.DescribeWriters.QueueCall(w, private.Writers{Failure: busy}, h.describeWriters),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
 		private.DismissLosses.Queue(w, private.Losses{Failure: busy}, h.dismissLosses),

@@ -39,18 +39,19 @@ type Finding struct {
 	// Names are the further topics, groups and transactional ids that the texts name.
 	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
-	// if any. See Below.
+	// if any. For refusals it may also be the id of the finding that explains them. See Below.
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
 	For time.Duration
 
-	unhealthy bool     // see Reasons
-	brokers   []int32  // the finding follows from these, if each has a root finding; may hold badLinks
-	root      bool     // it reports what is wrong with brokers[0]
-	ownFix    bool     // Fix says more than to start or repair those brokers
-	toldBy    []string // see withoutRepeats
+	unhealthy bool      // see Reasons
+	brokers   []int32   // the finding follows from these, if each has a root finding; may hold badLinks
+	root      bool      // it reports what is wrong with brokers[0]
+	ownFix    bool      // Fix says more than to start or repair those brokers
+	toldBy    []string  // see withoutRepeats
+	refusals  []refused // see belowKnownCauses
 }
 
 // Check is the rule that produces the findings with one id.
@@ -110,6 +111,9 @@ func Checks() []Check {
 		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
 		{"under-min-isr", "partitions that refuse acks=all", Topics, underMinISR, nil},
 		{"under-replicated", "replicas that stay out of sync", Topics, underReplicated, underReplicatedPause},
+		{"requests-failing", "requests that the cluster has failed for a minute", 0, requestsFailing, nil},
+		{"clients-refused", "requests that a client's error or a limit has failed for a minute", 0, clientsRefused, nil},
+		{"connections-refused", "connections and logins that have been refused for a minute", 0, connectionsRefused, nil},
 		{"unbalanced", "brokers that hold much less than their share", Balance, unbalanced, nil},
 		{"balance-paused", "karst.balance=auto has work and cannot do it", Balance, balancePaused, nil},
 		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
@@ -160,7 +164,7 @@ func (s *Snapshot) examine(checks []Check, more []Gap) (found []Finding, blind m
 	s.addNamesOfGroups(found)
 	found = append(withoutRepeats(found), s.gapFindings(gaps)...)
 	Sort(found)
-	return s.groupUnderCauses(found), blind
+	return belowKnownCauses(s.groupUnderCauses(found)), blind
 }
 
 // inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the

@@ -37,6 +37,7 @@ import (
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/schema/registry/state"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -81,7 +82,8 @@ type Options struct {
 	RevokedAt func(principal string) int64
 
 	Decide   func(acl.Request) acl.Decision
-	Audit    *audit.Logger // may be nil
+	Audit    *audit.Logger   // may be nil
+	Refusals *refusal.Ledger // may be nil
 	Memory   *memory.Budget
 	Wall     func() time.Time
 	Logger   *slog.Logger

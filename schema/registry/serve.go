@@ -33,7 +33,11 @@ func (s *Service) API() protocol.API {
 		u.clientID = c.ClientID()
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
-		private.Schemas.Reply(c, u.answer(c.Ctx(), q))
+		a := u.answer(c.Ctx(), q)
+		if q.Method != http.MethodGet { // kctl and the console also look for schemas that need not exist
+			u.countRefusal(c.Ctx(), routes.Answer{Status: a.Status, Body: a.Body}, c.Received())
+		}
+		private.Schemas.Reply(c, a)
 	})
 }
 
@@ -65,7 +69,8 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request, who protocol
 		u.serve(r.Context(), private.SchemaCall{Method: r.Method, URI: "?" + r.URL.RawQuery}).Send(w, r)
 		return
 	}
-	routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u, s.o.Memory.HTTP.Bodies)
+	began := time.Now()
+	u.countRefusal(r.Context(), routes.ServeHTTP(watchedAnswer{w, r, s.o.Memory}, r, u, s.o.Memory.HTTP.Bodies), began)
 }
 
 func (s *Service) newUser(who protocol.Identity, method, uri string) *userCall {

@@ -16,14 +16,14 @@ const ContentType = "application/vnd.schemaregistry.v1+json"
 
 // ServeHTTP answers a request whose path begins at the API's root. It must not have passed a
 // ServeMux, which redirects paths with dots. The body's memory comes from the pool.
-func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) {
+func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory.Pool) (sent Answer) {
 	c := Call{Method: r.Method, URI: r.URL.EscapedPath() + "?" + r.URL.RawQuery}
 	if c.Method == http.MethodHead {
 		c.Method = http.MethodGet
 	}
 	body := stall.Body{Pool: bodies, MaxBytes: MaxBodyBytes, Copies: 1} // Backend.Reserve has the others
 	defer body.Release()
-	serveBody(r.Context(), b, c, func() ([]byte, error) {
+	sent = serveBody(r.Context(), b, c, func() ([]byte, error) {
 		text, err := body.Read(w, r)
 		switch {
 		case errors.Is(err, stall.ErrTooLarge):
@@ -34,7 +34,9 @@ func ServeHTTP(w http.ResponseWriter, r *http.Request, b Backend, bodies *memory
 			return nil, state.Errorf(state.CodeBadRequest, "The body could not be read: %v", err)
 		}
 		return text, nil
-	}).Send(w, r)
+	})
+	sent.Send(w, r)
+	return sent
 }
 
 // Send writes the answer to a request.

@@ -125,3 +125,6 @@ func before(a, b *entry) bool {
 	}
 	return byName(a, b) < 0
 }
+
+// TopicOf returns the topic whose ACLs apply to a subject.
+func TopicOf(subject string) string { return permissionFor(Describe, subject).Topic }

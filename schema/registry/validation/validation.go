@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/config"
@@ -208,9 +209,9 @@ func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	case err == nil:
 		return nil
 	case s.Strategy == config.RecordNameStrategy: // any user's schema will do, and err names its fields
-		return fmt.Errorf("it does not match schema %s", nameOf(f))
+		return fmt.Errorf(mismatch+"%s", nameOf(f))
 	default:
-		return fmt.Errorf("it does not match schema %s: %w", nameOf(f), err)
+		return fmt.Errorf(mismatch+"%s: %w", nameOf(f), err)
 	}
 }
 
@@ -302,4 +303,16 @@ func nameOf(f schema.Frame) string {
 		return schema.FormatGUID(f.GUID)
 	}
 	return strconv.Itoa(int(f.ID))
+}
+
+const mismatch = "it does not match schema "
+
+// WithoutRecord cuts from the text of a refusal the part that may quote the record.
+func WithoutRecord(reason string) string {
+	before, after, found := strings.Cut(reason, mismatch)
+	if !found {
+		return reason
+	}
+	name, _, _ := strings.Cut(after, ": ")
+	return before + mismatch + name
 }

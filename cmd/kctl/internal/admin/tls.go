@@ -130,8 +130,12 @@ func (l *Client) SecurityAdvice(err error) string {
 		if strings.EqualFold(used, l.Props.profile.Properties["security.protocol"]) {
 			used += " from the profile"
 		}
-		return "the broker closed the connection, and kctl used security.protocol=" + used +
+		advice := "the broker closed the connection, and kctl used security.protocol=" + used +
 			"; set the listener's protocol, and any client certificate, with -X or --command-config"
+		if errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) || strings.Contains(err.Error(), "reset") {
+			advice += ". A broker that has reached a limit on connections does the same; its log then names the limit"
+		}
+		return advice
 	}
 	return ""
 }

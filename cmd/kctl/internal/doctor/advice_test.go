@@ -66,6 +66,8 @@ var noCommand = map[string]string{
 	"clock-skew":                   "run a time service",
 	"file-system":                  "move the data, or mount it otherwise",
 	"slow-sync":                    "use another disk",
+	"requests-failing":             "remove the cause that the evidence names",
+	"connections-refused":          "correct the client, or choose a higher limit",
 	"check-yourself":               "go through the checklist; the finding stays",
 }
 

@@ -30,6 +30,7 @@ type topicDetail struct {
 	partitions []partitionDetail
 	mirror     *mirrorops.Copy
 	archive    *private.ArchivedTopic
+	writers    ops.Writers
 }
 
 type partitionDetail struct {
@@ -53,7 +54,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 	for _, c := range topicColumns() {
 		cols = append(cols, output.Column[topicDetail]{Key: c.Key, Doc: c.Doc, Value: func(t topicDetail) any { return c.Value(t.topicRow) }})
 	}
-	return append(cols,
+	cols = append(cols,
 		output.Column[topicDetail]{Key: "configs", Doc: "settings of the topic itself, as name and value", Value: func(t topicDetail) any {
 			o := output.Object{}
 			for _, r := range t.configs {
@@ -74,6 +75,7 @@ func topicDetailColumns() []output.Column[topicDetail] {
 		},
 		archiveColumn(),
 	)
+	return append(cols, writersColumns()...)
 }
 
 func topicDescribeCommand(s *ui.Session) *cli.Command {
@@ -81,7 +83,7 @@ func topicDescribeCommand(s *ui.Session) *cli.Command {
 		Name:      "describe",
 		Usage:     "show topics in detail",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("",
+		Description: cmdline.Describe("Without --partitions and --configs, it also lists the clients that write to each topic.",
 			"kctl topic describe orders",
 			"kctl topic describe orders --partitions",
 			"kctl topic describe orders -o 'go={{.name}} {{.partitions}}'"),
@@ -134,6 +136,9 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 				return err
 			}
 		}
+		if !c.Bool("configs") && !c.Bool("partitions") {
+			d.printWriters(p)
+		}
 	}
 	return nil
 }
@@ -149,9 +154,10 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 	}
 	facts := loadPartitionFacts(ctx, l, topics)
 	copies := mirrorops.Copies(ctx, l.Ops())
+	writers := loadWriters(ctx, l, topics)
 	var out []topicDetail
 	for i, t := range topics {
-		d := topicDetail{topicRow: rows[i]}
+		d := topicDetail{topicRow: rows[i], writers: writers}
 		if c, ok := copies[*t.Topic]; ok {
 			d.mirror = &c
 		}

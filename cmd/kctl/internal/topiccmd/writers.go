@@ -1,0 +1,94 @@
+package topiccmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// shownWriters is how many writers a table has without -o wide.
+const shownWriters = 10
+
+func loadWriters(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) ops.Writers {
+	var brokers []int32
+	var names []string
+	for _, t := range topics {
+		names = append(names, *t.Topic)
+		for _, p := range t.Partitions {
+			brokers = append(brokers, p.Replicas...)
+		}
+	}
+	return l.Ops().Writers(ctx, brokers, names...)
+}
+
+func writersColumns() []output.Column[topicDetail] {
+	return []output.Column[topicDetail]{
+		{
+			Key: "writers",
+			Doc: "who has written since the brokers started: client_id, user, host, topic, records, bytes, " +
+				"records_per_second and bytes_per_second (over the last minute), wrote_ago_ms, refusals, refused_ago_ms " +
+				"(-1: never), error (of the last refusal); null: unknown",
+			Value: func(t topicDetail) any {
+				if t.writers.ByTopic == nil {
+					return nil
+				}
+				return output.NotNil(t.writers.ByTopic[t.name])
+			},
+		},
+		{
+			Key: "writers_missing", Doc: "why writers may be missing; empty if none is",
+			Value: func(t topicDetail) any { return output.NotNil(t.writers.Missing) },
+		},
+	}
+}
+
+// printWriters prints a line for each writer. It is not for output with a table, whose lines
+// scripts count.
+func (d topicDetail) printWriters(p *output.Printer) {
+	all := d.writers.ByTopic[d.name]
+	for i, w := range all {
+		if i == shownWriters && p.Format != "wide" {
+			fmt.Fprintf(p.W, "writers: %d more; -o wide lists all\n", len(all)-i)
+			break
+		}
+		fmt.Fprintln(p.W, "writer", writerText(w))
+	}
+	switch why := strings.Join(d.writers.Missing, "; "); {
+	case d.writers.ByTopic == nil:
+		fmt.Fprintln(p.W, "writers: unknown:", why)
+	case why != "":
+		fmt.Fprintln(p.W, "writers: some may be missing:", why)
+	case len(all) == 0 && !d.internal && d.mirror == nil:
+		fmt.Fprintln(p.W, "writers: none in the last week, or since the brokers started")
+	}
+}
+
+func writerText(w private.Writer) string {
+	ago := func(ms int64) string { return humanize.Duration(time.Duration(ms)*time.Millisecond) + " ago" }
+	text := fmt.Sprintf("%q", w.ClientID)
+	if w.User != "" {
+		text += " as " + w.User
+	}
+	text += " at " + w.Host + ": "
+	if w.WroteAgoMs < 0 {
+		text += "nothing written"
+	} else {
+		text += fmt.Sprintf("%.1f records/s, %s/s, last write %s", w.RecordRate, units.FormatSize(int64(w.ByteRate)),
+			ago(w.WroteAgoMs))
+	}
+	if w.Refusals == 0 {
+		return text + ", no refusals"
+	}
+	return fmt.Sprintf("%s, %s, the last %s with %s", text, humanize.Count(w.Refusals, "refusal"), ago(w.RefusedAgoMs),
+		w.Error)
+}

@@ -1,0 +1,48 @@
+package console
+
+import (
+	"cmp"
+	"math"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/protocol"
+)
+
+// writersTable shows which clients write to a topic, and which of them are refused.
+func writersTable(v *visit, t *metadata.Topic) {
+	if !v.mayDescribeCluster() {
+		v.Note(page.Info, "To see which clients write here, you need Describe on the cluster.")
+		return
+	}
+	var brokers []int32
+	for _, p := range t.Partitions {
+		for _, id := range p.Replicas {
+			brokers = append(brokers, int32(id))
+		}
+	}
+	ctx, cancel := v.shortContext()
+	defer cancel()
+	writers, now := v.ops().Writers(ctx, brokers, t.Name), time.Now()
+	at := func(agoMs int64) any {
+		if agoMs < 0 {
+			return page.Shown{As: "never"}
+		}
+		return now.Add(-time.Duration(agoMs) * time.Millisecond)
+	}
+	var rows [][]any
+	for _, w := range writers.ByTopic[t.Name] {
+		rows = append(rows, []any{
+			w.ClientID, cmp.Or(w.User, protocol.Anonymous), w.Host, math.Round(10*w.RecordRate) / 10, page.Bytes(w.ByteRate),
+			at(w.WroteAgoMs), toneIf(w.Refusals > 0, page.Warn, w.Refusals), at(w.RefusedAgoMs), w.Error,
+		})
+	}
+	table := v.Table("Writers", "Client, User, Host, Records/s, Bytes/s, Last write, Refusals, Last refusal, Error", rows)
+	table.Top, table.Empty = true, "No client has written here in the last week, or since the brokers started."
+	if len(writers.Missing) > 0 {
+		table.Empty = "Unknown."
+		v.Note(page.Warn, "Writers may be missing: "+strings.Join(writers.Missing, "; ")+".")
+	}
+}

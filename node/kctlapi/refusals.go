@@ -1,0 +1,74 @@
+package kctlapi
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// describeRefusals lists all lasting refusals, but with details only where the caller may see them.
+func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refused) {
+	for _, s := range streaks {
+		bare := private.Refused{
+			Request: s.Request, Error: s.Error, ByCluster: s.Class.BlamesCluster(), BeforeLogin: s.Request == refusal.Connect,
+			Various: s.Various, Current: s.Current, Count: s.Count, ForMs: s.For.Milliseconds(), AgoMs: s.Ago.Milliseconds(),
+		}
+		r := bare
+		r.Reason, r.Topic, r.Group, r.TxnID, r.Name = s.Reason, s.Topic, s.Group, s.TxnID, s.Name
+		for _, c := range s.Clients {
+			r.Clients = append(r.Clients, describeClient(c))
+		}
+		if !maySeeRefusal(who, r) {
+			r = bare
+			r.Hidden = true
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+func maySeeRefusal(who caller, r private.Refused) bool {
+	if r.NeedsSettings() {
+		return who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	}
+	sees := func(t acl.ResourceType, name string) bool { return name == "" || who.Sees(t, name) }
+	return sees(acl.Topic, r.Topic) && sees(acl.Group, r.Group) && sees(acl.TransactionalID, r.TxnID)
+}
+
+func describeClient(c refusal.Caller) private.Client {
+	out := private.Client{ClientID: c.ClientID, User: c.Principal}
+	if c.Host.IsValid() {
+		out.Host = c.Host.String()
+	}
+	return out
+}
+
+func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q private.WritersRequest) private.Writers {
+	who, im, names := h.o.Guard.Caller(c), h.o.Set.Image(), map[uuid.UUID]string{}
+	for _, name := range q.Topics {
+		if t, ok := im.Topic(name); ok && who.Sees(acl.Topic, name) {
+			names[t.ID] = name
+		}
+	}
+	writers, partial := h.o.Ledger.Writers(func(id uuid.UUID) bool { return names[id] != "" })
+	out, now := private.Writers{Partial: partial}, h.o.Wall()
+	ago := func(t time.Time) int64 {
+		if t.IsZero() {
+			return -1
+		}
+		return max(0, now.Sub(t).Milliseconds())
+	}
+	for _, w := range writers {
+		out.Writers = append(out.Writers, private.Writer{
+			Client: describeClient(w.Caller), Topic: names[w.Topic], Records: w.Records, Bytes: w.Bytes,
+			RecordRate: w.RecordRate, ByteRate: w.ByteRate, WroteAgoMs: ago(w.LastWrite),
+			Refusals: w.Refusals, RefusedAgoMs: ago(w.LastRefusal), Error: w.Error,
+		})
+	}
+	return out
+}

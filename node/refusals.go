@@ -1,0 +1,53 @@
+package node
+
+import (
+	"crypto/tls"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+
+	"github.com/karstlog/karst/protocol/refusal"
+)
+
+// These functions count what the HTTP ports refuse before a login.
+
+// countEviction counts a connection that was closed to make room for other logins.
+func (n *Node) countEviction(port string, host netip.Addr) {
+	n.refusals.TurnedAway(refusal.Caller{Host: host}, refusal.CrowdedOut,
+		"listener "+port+": too many connections have not logged in yet")
+}
+
+// countAtGate counts a request that console.Gate refuses.
+func (n *Node) countAtGate(r *http.Request, status int, reason string) {
+	switch {
+	case r.URL.Path == "/" || r.URL.Path == "": // a port check
+	case status == http.StatusServiceUnavailable: // the broker is starting, and says so itself
+	case status == http.StatusUnauthorized && r.Header.Get("Authorization") != "": // finishLogin has the cause
+	default:
+		n.refusals.TurnedAway(refusal.Caller{Host: remoteHost(r)}, refusal.HTTPError(status), reason)
+	}
+}
+
+// guardHTTP is lobby.Guard, and also counts the TLS handshakes that are refused. It leaves out the
+// peers that speak no TLS, and those that leave, as port checks and distrustful browsers do.
+func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
+	guarded := n.lobby.Guard(server, tcp, hasTLS)
+	next := server.ConnState
+	server.ConnState = func(nc net.Conn, state http.ConnState) {
+		next(nc, state)
+		secure, ok := nc.(*tls.Conn)
+		if !ok || state != http.StateClosed {
+			return
+		}
+		err := secure.Handshake() // repeats the outcome
+		if err == nil || errors.Is(err, io.EOF) || errors.As(err, new(*net.OpError)) ||
+			errors.As(err, new(tls.RecordHeaderError)) {
+			return
+		}
+		from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
+		n.refusals.TurnedAway(refusal.Caller{Host: from.Addr().Unmap()}, refusal.LoginFailed, "HTTPS: "+err.Error())
+	}
+	return guarded
+}

@@ -1,0 +1,277 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// These checks begin from what clients get, so they also find trouble whose cause no check knows.
+// Package protocol/refusal decides which refusals have lasted, and whose fault they are.
+
+// maxTold is how many kinds of refusals, and how many clients of each, one finding names.
+const maxTold = 3
+
+// refused is one kind of refusal, over all brokers.
+type refused struct {
+	private.Refused
+	brokers []int32
+}
+
+func requestsFailing(s *Snapshot) []Finding {
+	out := s.refusalFindings(func(r private.Refused) bool { return r.ByCluster && !r.BeforeLogin })
+	var old []int32
+	for _, m := range s.Members() {
+		if m.Responded && m.Node.Refusals == nil {
+			old = append(old, m.ID)
+		}
+	}
+	if len(old) == 0 {
+		return out
+	}
+	gap := Gap{What: "refusals on " + BrokerList(old), Why: "an earlier release does not count them", Excused: true}
+	return append(out, gap.Finding())
+}
+
+func clientsRefused(s *Snapshot) []Finding {
+	return s.refusalFindings(func(r private.Refused) bool { return !r.ByCluster && !r.BeforeLogin })
+}
+
+func connectionsRefused(s *Snapshot) []Finding {
+	return s.refusalFindings(func(r private.Refused) bool { return r.BeforeLogin })
+}
+
+// refusalFindings returns one finding for each topic, group or other subject of the chosen refusals.
+func (s *Snapshot) refusalFindings(chosen func(private.Refused) bool) (out []Finding) {
+	bySubject := map[string][]refused{}
+	for _, m := range s.Members() {
+		for _, r := range cmp.Or(m.Node.Refusals, &private.Refusals{}).Lasting {
+			if subject := subjectOfRefusal(r).Subject; chosen(r) {
+				bySubject[subject] = mergeRefusal(bySubject[subject], m.ID, r)
+			}
+		}
+	}
+	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
+		out = append(out, refusalFinding(bySubject[subject]))
+	}
+	return out
+}
+
+func subjectOfRefusal(r private.Refused) Finding {
+	switch {
+	case r.BeforeLogin:
+		return Finding{Subject: "new connections"}
+	case r.Various || r.Group == "" && r.Topic == "":
+		return Finding{Subject: r.Request + " requests"}
+	case r.Group != "":
+		return Finding{Subject: "group " + displayName(r.Group), Group: r.Group}
+	}
+	return Finding{Subject: displayName(r.Topic), Topic: r.Topic}
+}
+
+func mergeRefusal(kinds []refused, broker int32, r private.Refused) []refused {
+	i := slices.IndexFunc(kinds, func(k refused) bool {
+		return k.Request == r.Request && k.Error == r.Error && k.Hidden == r.Hidden
+	})
+	if i < 0 {
+		r.Clients = slices.Clone(r.Clients)
+		return append(kinds, refused{r, []int32{broker}})
+	}
+	k := &kinds[i]
+	k.Count, k.ForMs, k.AgoMs = k.Count+r.Count, max(k.ForMs, r.ForMs), min(k.AgoMs, r.AgoMs)
+	k.Current, k.brokers = k.Current || r.Current, slices.Compact(append(k.brokers, broker))
+	for _, c := range r.Clients {
+		if !slices.Contains(k.Clients, c) {
+			k.Clients = append(k.Clients, c)
+		}
+	}
+	return kinds
+}
+
+func refusalFinding(kinds []refused) Finding {
+	f := subjectOfRefusal(kinds[0].Refused)
+	f.Severity, f.ownFix = Warning, true
+	var evidence, fixes []string
+	for i, k := range kinds {
+		f.For = max(f.For, time.Duration(k.ForMs)*time.Millisecond)
+		if k.ByCluster {
+			f.Severity, f.unhealthy = Critical, f.unhealthy || k.Current
+		}
+		if i < maxTold {
+			evidence, fixes = append(evidence, k.sentence(f)), append(fixes, k.fix())
+			f.Names = append(f.Names, k.names()...)
+		}
+	}
+	f.refusals = kinds
+	f.Evidence = strings.Join(evidence, "; ") + andMore(len(kinds)-maxTold+1)
+	f.Fix = strings.Join(slices.Compact(fixes), "; ")
+	return f
+}
+
+func (k refused) names() []Resource {
+	if k.NeedsSettings() && !k.Hidden {
+		return []Resource{clusterResource(true)}
+	}
+	return slices.DeleteFunc([]Resource{
+		{Type: acl.Topic, Name: k.Topic}, {Type: acl.Group, Name: k.Group}, {Type: acl.TransactionalID, Name: k.TxnID},
+	}, func(r Resource) bool { return r.Name == "" })
+}
+
+// sentence says who was refused what and why. It leaves out the name that the finding's subject has.
+func (k refused) sentence(of Finding) string {
+	what := k.Request + " request"
+	if k.BeforeLogin {
+		what = "connection"
+	}
+	text := fmt.Sprintf("%s refused %s in %s with %s", BrokerList(k.brokers), humanize.Count(k.Count, what),
+		millisText(k.ForMs), k.Error)
+	if !k.Current {
+		text += ", the last " + millisText(k.AgoMs) + " ago"
+	}
+	if k.Hidden {
+		return text
+	}
+	var clients, names []string
+	for _, c := range k.Clients[:min(len(k.Clients), maxTold)] {
+		clients = append(clients, clientText(c))
+	}
+	text += " (" + strings.TrimSuffix(k.Reason, ".") + "), most recently from " + strings.Join(clients, ", ")
+	for _, n := range []struct{ kind, name, told string }{
+		{"group ", k.Group, of.Group}, {"topic ", k.Topic, of.Topic}, {"transactional id ", k.TxnID, ""}, {"", k.Name, ""},
+	} {
+		if n.name != n.told {
+			names = append(names, n.kind+displayName(n.name))
+		}
+	}
+	if len(names) > 0 {
+		text += ", for " + strings.Join(names, " and ")
+	}
+	return text
+}
+
+func clientText(c private.Client) string {
+	text := "a client"
+	if c.ClientID != "" {
+		text = "client " + strconv.Quote(c.ClientID)
+	}
+	if c.User != "" {
+		text += " as " + displayName(c.User)
+	}
+	if c.Host != "" {
+		text += " at " + c.Host
+	}
+	return text
+}
+
+func (k refused) fix() string {
+	switch e := k.Error; {
+	case k.Hidden:
+		return "ask a user with Describe on all topics, groups and transactional ids, and DescribeConfigs on the " +
+			"cluster, to run `kctl doctor`"
+	case e == "NO_FILE_DESCRIPTORS":
+		return "close the connections that a client leaks, or raise the broker's limit on open files and restart it"
+	case k.ByCluster:
+		return "remove the cause that the evidence names; the log of " + BrokerList(k.brokers) + " may say more"
+	case e == "CONNECTION_LIMIT" || e == "TOO_MANY_LOGINS":
+		return "let the client keep fewer connections, or raise the limit"
+	case e == "LOGIN_FAILED" || e == "HTTP_401":
+		return "correct the client's credentials and security settings, or close the port to it"
+	case strings.HasSuffix(e, "_AUTHORIZATION_FAILED"):
+		return "grant the user that permission if it should have it (docs/security.md), or stop the client"
+	case k.Group != "" && k.Request != "JoinGroup" && (e == "MESSAGE_TOO_LARGE" || e == "COORDINATOR_NOT_AVAILABLE"):
+		return "the group's state does not fit into one batch: " + raiseBatchLimit(metadata.OffsetsTopic)
+	case e == "MESSAGE_TOO_LARGE" && k.Topic != "":
+		return "let the client send smaller batches, or " + raiseBatchLimit(k.Topic)
+	case e == "UNKNOWN_TOPIC_OR_PARTITION":
+		return "create the topic or the partition, or correct the client"
+	case e == "NOT_LEADER_OR_FOLLOWER" || e == "NOT_COORDINATOR":
+		return "the client keeps asking the wrong broker: check that each advertised address leads to its own broker, " +
+			"or restart the client"
+	}
+	return "correct the client, or the setting that refuses it"
+}
+
+func raiseBatchLimit(topic string) string {
+	return "raise the limit with " + commandOn("`kctl config set topic %s max.message.bytes=BYTES`", topic)
+}
+
+// knownCauses lists the findings that explain an error, the most exact first.
+func knownCauses(name string) []string {
+	switch name {
+	case "KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER": // old clients get the second for the first
+		return []string{
+			"dir-full", "dir-offline", "dir-stalled", "log-damaged", "archive-lost", "readers-stuck", "log-unopened",
+			"replicas-offline", "leader-behind-archive", "background-failing", leaderlessID, "leader-cut-off", noControllerID,
+		}
+	case "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND", "REQUEST_TIMED_OUT", "LEADER_NOT_AVAILABLE",
+		"OFFSET_NOT_AVAILABLE", "COORDINATOR_NOT_AVAILABLE", "COORDINATOR_LOAD_IN_PROGRESS", "NOT_COORDINATOR",
+		"NOT_CONTROLLER", "CONNECTION_CLOSED", "HTTP_500", "HTTP_503", "HTTP_504":
+		return []string{
+			noControllerID, "under-min-isr", leaderlessID, "leader-cut-off", "metadata-stalled", "dir-full", "dir-offline",
+			"dir-stalled", "background-failing", "broker-impaired", "link-impaired",
+		}
+	case "LOGIN_FAILED":
+		return []string{"certificate-expired"}
+	}
+	return nil
+}
+
+// causeAmong returns the index of the finding that explains the refusals, or -1.
+func (k refused) causeAmong(found []Finding, byID map[string][]int) int {
+	if !k.ByCluster && !k.BeforeLogin && !strings.HasPrefix(k.Error, "NOT_") {
+		return -1
+	}
+	for _, id := range knownCauses(k.Error) {
+		for _, i := range byID[id] {
+			f := found[i]
+			broker, ofBroker := f.Broker()
+			switch {
+			case f.Severity != Critical && !f.unhealthy:
+			case ofBroker && !f.root && !slices.Contains(k.brokers, broker):
+			case f.Topic == "" || f.Topic == k.Topic || k.Hidden || k.Topic == "" && strings.HasPrefix(f.Topic, "_"),
+				k.Group != "" && metadata.IsInternal(f.Topic):
+				return i
+			}
+		}
+	}
+	return -1
+}
+
+// belowKnownCauses moves each finding about refusals below the finding that explains them. It stays
+// a cause of its own while any of its refusals is unexplained.
+func belowKnownCauses(found []Finding) []Finding {
+	byID, below := map[string][]int{}, map[int][]Finding{}
+	for i, f := range found {
+		byID[f.ID] = append(byID[f.ID], i)
+	}
+	moved := map[int]bool{}
+	for i, f := range found {
+		if len(f.refusals) == 0 ||
+			slices.ContainsFunc(f.refusals, func(k refused) bool { return k.causeAmong(found, byID) < 0 }) {
+			continue
+		}
+		at := f.refusals[0].causeAmong(found, byID)
+		cause := found[at]
+		f.Cause, f.Fix, f.ownFix = cmp.Or(cause.Cause, cause.ID), "follow the finding "+cause.ID, false
+		if f.brokers = cause.brokers; cause.root {
+			f.Cause = causeText(cause.brokers[:1])
+		}
+		below[at], moved[i] = append(below[at], f), true
+	}
+	var out []Finding
+	for i, f := range found {
+		if !moved[i] {
+			out = append(append(out, f), below[i]...)
+		}
+	}
+	return out
+}

@@ -1,0 +1,89 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Writers says who has written to some topics, by the counts that each broker has kept since it
+// started.
+type Writers struct {
+	// ByTopic has the writers that were last active first. It is nil if no broker has answered.
+	ByTopic map[string][]private.Writer
+	// Missing has a sentence for each reason why writers may be missing.
+	Missing []string
+}
+
+// Writers asks brokers for the writers of topics. Give it all that have a replica, since any of them
+// may have been a leader.
+func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
+	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
+	answers, errs := askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Writers, error) {
+		a, err := private.DescribeWriters.Call(ctx, c.Kafka.Broker(int(id)), private.WritersRequest{Topics: topics})
+		return a, cmp.Or(err, a.Err())
+	})
+	var all []private.Writer
+	for i, id := range brokers {
+		switch err := errs[i]; {
+		case fault.IsDenied(err):
+			return Writers{Missing: []string{"seeing them needs Describe on the cluster"}}
+		case fault.IsUnsupported(err):
+			out.Missing = append(out.Missing, fmt.Sprintf("broker %d does not count them", id))
+		case err != nil:
+			out.Missing = append(out.Missing, fmt.Sprintf("broker %d does not answer", id))
+		case answers[i].Partial:
+			out.Missing = append(out.Missing, fmt.Sprintf("broker %d has more than it can count", id))
+		}
+		all = append(all, answers[i].Writers...)
+	}
+	if slices.Contains(errs, nil) {
+		out.ByTopic = sumWriters(all)
+	}
+	return out
+}
+
+// sumWriters adds up what several brokers report of one client and topic.
+func sumWriters(all []private.Writer) map[string][]private.Writer {
+	type key struct {
+		private.Client
+		topic string
+	}
+	sums := map[key]private.Writer{}
+	for _, w := range all {
+		if old, ok := sums[key{w.Client, w.Topic}]; ok {
+			w.Records, w.Bytes, w.Refusals = w.Records+old.Records, w.Bytes+old.Bytes, w.Refusals+old.Refusals
+			w.RecordRate, w.ByteRate = w.RecordRate+old.RecordRate, w.ByteRate+old.ByteRate
+			w.WroteAgoMs = newerAge(w.WroteAgoMs, old.WroteAgoMs)
+			if newerAge(w.RefusedAgoMs, old.RefusedAgoMs) == old.RefusedAgoMs {
+				w.RefusedAgoMs, w.Error = old.RefusedAgoMs, old.Error
+			}
+		}
+		sums[key{w.Client, w.Topic}] = w
+	}
+	byTopic := map[string][]private.Writer{}
+	for _, w := range sums {
+		byTopic[w.Topic] = append(byTopic[w.Topic], w)
+	}
+	// Whole minutes keep the order of the active writers from changing at each look.
+	idle := func(w private.Writer) int64 { return newerAge(w.WroteAgoMs, w.RefusedAgoMs) / 60_000 }
+	for _, list := range byTopic {
+		slices.SortFunc(list, func(a, b private.Writer) int {
+			return cmp.Or(cmp.Compare(idle(a), idle(b)), cmp.Compare(b.Refusals, a.Refusals), cmp.Compare(b.Bytes, a.Bytes),
+				cmp.Compare(a.ClientID, b.ClientID), cmp.Compare(a.User, b.User), cmp.Compare(a.Host, b.Host))
+		})
+	}
+	return byTopic
+}
+
+// newerAge returns the smaller of two ages, where -1 means never.
+func newerAge(a, b int64) int64 {
+	if a < 0 || b < 0 {
+		return max(a, b)
+	}
+	return min(a, b)
+}

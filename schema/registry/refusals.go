@@ -1,0 +1,42 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/schema/registry/routes"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// countRefusal enters an answer into the broker's ledger of refusals, if it is one.
+func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time.Time) {
+	if a.Status == http.StatusOK || ctx.Err() != nil {
+		return
+	}
+	var e state.Error
+	_ = json.Unmarshal(a.Body, &e) // routes.Refusal has written it
+	r := refusal.Refusal{
+		Caller: u.who.Caller(u.clientID), Request: "Registry", Error: refusal.HTTPError(a.Status),
+		Reason: fmt.Sprintf("error %d: %s", e.Code, e.Message), Name: u.method + " " + u.path, Waited: time.Since(began),
+	}
+	segments := strings.Split(u.path, "/")
+	precedesSubject := func(s string) bool { return s == "subjects" || s == "config" || s == "mode" }
+	if i := slices.IndexFunc(segments, precedesSubject) + 1; i > 0 && i < len(segments) {
+		subject, _ := url.PathUnescape(segments[i]) // a malformed one names no topic
+		r.Topic = state.TopicOf(subject)
+	}
+	switch r.Class = refusal.ClassOf(r.Request, r.Error); {
+	case e.Code == state.CodeNoRoute, e.Code == state.CodeNoMethod, e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode:
+		r.Class = refusal.Step // a port check, or the answer that a subject has no setting of its own
+	case e.Message == state.Busy().Error(): // karst.memory.limit, which one client's calls can reach
+		r.Class = refusal.Client
+	}
+	u.o.Refusals.Add(r)
+}
