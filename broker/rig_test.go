@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster"
@@ -22,6 +23,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/test/logkit"
@@ -88,7 +90,9 @@ func newRig(t testing.TB, o rigOptions) *rig {
 	if o.check > 0 {
 		r.fetch.check = o.check
 	}
+	counts := Refusals{refusal.NewLedger(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
 	r.srv, err = protocol.NewServer(protocol.ServerOptions{
+		Ledger: counts.Ledger, Refused: counts.Count, TopicName: counts.TopicName,
 		APIs: b.APIs(), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}}, NodeID: 1, Poison: !o.disk,
 	})
 	if err != nil {

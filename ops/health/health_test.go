@@ -26,6 +26,7 @@ func sound() *Snapshot {
 		s.Nodes[id] = private.Node{
 			ID: id, Applied: 9, SupportedLevel: 5, ClusterLevel: 5, Background: &private.Background{},
 			Impairments:  &private.Impairments{},
+			Refusals:     &private.Refusals{},
 			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib}},
 			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
 		}
@@ -233,7 +234,7 @@ func TestEveryFaultHasItsFinding(t *testing.T) {
 		t.Errorf("a sound cluster: %q", found)
 	}
 	tried := map[string]bool{}
-	for _, c := range slices.Concat(faults, impairments, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
+	for _, c := range slices.Concat(faults, refusalFaults, impairments, backgroundFaults, mirrorFaults, archiveFaults, weaknesses) {
 		s, later := sound(), sound()
 		c.cause(s)
 		c.cause(later)

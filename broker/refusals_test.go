@@ -1,0 +1,21 @@
+package broker
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/refusal"
+)
+
+// A code that the table of reasons lacks fails `cluster health`, so none may be left out by mistake.
+func TestOnlyTheseCodesBlameTheCluster(t *testing.T) {
+	want := []int16{
+		codeUnknown, codeLeaderNotAvailable, codeRequestTimedOut, codeLoading, codeNoCoordinator, codeNotEnoughReplicas,
+		codeShrunkAfterAppend, codeNotController, codeStorage, codeOffsetNotAvailable,
+	}
+	for _, row := range errorTable {
+		if name := errorName(row.code); refusal.ClassOf("", name).BlamesCluster() != slices.Contains(want, row.code) {
+			t.Errorf("%s has the class %v", name, refusal.ClassOf("", name))
+		}
+	}
+}

@@ -1,0 +1,31 @@
+package advice
+
+import (
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestRefusedRecordsAreTakenAfterTheAdvice(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1)
+	s.kctl("topic create t -c max.message.bytes=1000")
+	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	s.must(err)
+	defer cl.Close()
+	write := func() error {
+		return cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: make([]byte, 2000)}).FirstErr()
+	}
+	testkit.Poll(t, time.Second, 3*time.Minute, func() error {
+		found, _, _ := s.Findings("clients-refused")
+		return testkit.Unless(write() != nil && len(found) > 0, "the refusals are no finding yet")
+	})
+	s.FollowAdviceBy("clients-refused", func(f proc.Finding) {
+		s.RunAdvice(choose(f, "BYTES", "5000"))
+		s.must(write())
+	})
+}
