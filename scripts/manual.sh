@@ -7,12 +7,23 @@ mkdir -p "$1"
 out=$(cd "$1" && pwd)
 cd "$(dirname "$0")/.."
 
+# Comments that begin a line are for tests and generators. A pager would show them, and some have
+# commands that delete a broker's data.
+without_comments() {
+  awk '/^```/ && !comment { code = !code }
+    /^<!--/ && !code { comment = 1 }
+    comment { comment = !/-->/; next }
+    NF || code || !blank { print }
+    { blank = !NF }' "$1"
+}
+
 copy() {
   local link
   [ -f "$1" ] && [ ! -e "$out/$1" ] || return 0
   install -D -m 644 "$1" "$out/$1"
   [[ $1 == *.md ]] || return 0
-  for link in $(grep -oE '\]\([^):# ]+[#)]' "$1" | sed -E 's/^..|.$//g' | sort -u); do
+  without_comments "$1" >"$out/$1"
+  for link in $(grep -oE '\]\([^):# ]+[#)]' "$out/$1" | sed -E 's/^..|.$//g' | sort -u); do
     copy "$(realpath -s --relative-to=. "$(dirname "$1")/$link")"
   done
 }
