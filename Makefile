@@ -50,7 +50,7 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 	@LDFLAGS='$(LDFLAGS)' PLATFORMS='$(PLATFORMS)' DIST='$(DIST)' IMAGE='$(IMAGE)' scripts/dist.sh
 
 # `make lint` vets.
-TALLY = KCTL=$(CURDIR)/bin/kctl go run ./test/tally -vet=off -timeout 30m
+TALLY = KCTL="$(CURDIR)/bin/kctl" go run ./test/tally -vet=off -timeout 30m
 PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 # with-tests-that,REGEXP are the packages that have a test file with a match.
 with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/*_test.go))))))
@@ -130,7 +130,7 @@ powercuts: ## power cuts of a disk in memory, again and again
 	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerCuts ./test/sim -args -slow-partitions=1000
 
 kills: build ## kill -9 under load, again and again
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
 
 REQUIRE ?= full
 TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)
@@ -159,31 +159,31 @@ ROUNDS ?= 3
 CHAOS ?= 40s
 
 chaos: netchaos ## clusters of processes: kills, stops and restarts, ROUNDS times
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -v -timeout 60m ./test/chaos -args -rounds=$(ROUNDS)
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -v -timeout 60m ./test/chaos -args -rounds=$(ROUNDS)
 
 netchaos: build ## cut networks for the duration CHAOS; as root, with nft and ip
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -v -timeout 60m -tags ostest -run TestOS ./test/chaos -args -rounds=$(ROUNDS) -duration=$(CHAOS)
 
 clustertest: build ## clusters of processes under kill -9, SIGSTOP, restarts and moves, in many rounds
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/process -args -rounds=20
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run 'TestOneCluster|TestKillOfEveryRole|TestStoppedBroker|TestRolling|TestClusterScript' ./test/process -args -rounds=20
 
 GROUPS ?= 200
 MEMBERS ?= 5
 STEADY ?= 60s
 
 groupload: build ## GROUPS groups of MEMBERS members on three brokers, each member a client with sockets: nothing moves for STEADY
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -run TestManyGroupsStayStable ./test/process -args -groups=$(GROUPS) -members=$(MEMBERS) -steady=$(STEADY)
 
 memoryload: build ## 1,000 slow and greedy clients, mixed and kind by kind, within 512 MiB and 100 ms; needs a quiet machine
-	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 30m -v -run TestMemoryLimitHolds ./test/process -args -crowd=1000 -crowd-kinds -crowd-latency=100ms
 
 consoleload: build ## pages and idle CPU with 40,000 partitions and 10,000 groups on three brokers; needs a quiet machine
-	KCTL=$(CURDIR)/bin/kctl go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
+	KCTL="$(CURDIR)/bin/kctl" go test -tags consoleload -count=1 -timeout 30m -v -run TestConsoleOfALargeCluster ./test/process
 
 # It fails on a regression against the last release, or against EARLIER=path/to/kctl; EARLIER=none leaves that out.
 # FLAGS go to the tests: FLAGS='-run Release/one/everyday'.
 compare: build ## Karst beside Apache Kafka, into docs/performance.md; needs root, a quiet machine and 35 GB of disk
-	KCTL=$(CURDIR)/bin/kctl scripts/compare.sh -page $(CURDIR)/docs/performance.md \
+	KCTL="$(CURDIR)/bin/kctl" scripts/compare.sh -page $(CURDIR)/docs/performance.md \
 		-earlier '$(if $(filter none,$(EARLIER)),none,$(abspath $(EARLIER)))' $(FLAGS)
 	$(if $(FLAGS),,go test -count=1 -v -run TestCutoverOfAThousandPartitions ./test/mirror -args -timed)
 

@@ -3,8 +3,9 @@
 # what is missing.
 #   scripts/laptop.sh [CHECK...]
 #   newcomer   `make run` and `make test` under the conditions of a Mac: in a copy without history,
-#              without root, with only 127.0.0.1, a soft limit of 256 open files, and a long TMPDIR
-#              behind a symbolic link
+#              without root, with only 127.0.0.1, a soft limit of 256 open files, a long and private
+#              TMPDIR behind a symbolic link, a umask of 077, a space in the checkout's path, and
+#              another time zone and language. The broker of `make run` runs during the tests.
 #   darwin     all code and tests compile and pass vet for macOS
 #   arm64      the tutorial and the quick tests of storage and protocol, under emulation
 set -eu -o pipefail
@@ -15,11 +16,15 @@ trap 'rm -rf "$work"' EXIT
 
 newcomer() {
   need ip iproute2
+  need_packages locales tzdata
   go mod download
   local home=$work/home tmp=folders/zz/zyxvpxvq6csfxvn_n0000000000000/a-temporary-directory-with-a-long-name/T
-  mkdir -p "$home/karst" "$home/private/$tmp" "$work/modules"
+  local checkout="$home/My Projects/karst"
+  mkdir -p "$checkout" "$home/private/$tmp" "$home/locales" "$work/modules"
+  chmod 700 "$home/private/$tmp"
+  localedef -i de_DE -f UTF-8 "$home/locales/de_DE.UTF-8"
   ln -s private "$home/var"
-  git ls-files -zco --exclude-standard | tar -c --null -T - | tar -C "$home/karst" -x
+  git ls-files -zco --exclude-standard | tar -c --null -T - | tar -C "$checkout" -x
   # The copy of the build cache saves compiling, but its test results come from other conditions.
   cp -R "$(go env GOCACHE)" "$home/cache"
   GOCACHE=$home/cache go clean -testcache
@@ -32,9 +37,11 @@ newcomer() {
     ip addr add 127.0.0.1/32 dev lo
     mount --bind -o ro "$1" "$2" # the module cache may lie where only root can reach it
     ulimit -Sn 256
+    umask 077
     exec setpriv --reuid nobody --regid nogroup --clear-groups env -i -C "${@:3}"' \
-    newcomer "$(go env GOMODCACHE)" "$work/modules" "$home/karst" \
+    newcomer "$(go env GOMODCACHE)" "$work/modules" "$checkout" \
     HOME="$home" TMPDIR="$home/var/$tmp/" PATH="$(go env GOROOT)/bin:/usr/bin:/bin" GOFLAGS="$(go env GOFLAGS)" \
+    TZ=Pacific/Chatham LANG=de_DE.UTF-8 LOCPATH="$home/locales" \
     GOCACHE="$home/cache" GOMODCACHE="$work/modules" GOPROXY=off bash -euc '
     make build
     set -m # gives make and the broker a process group of their own
@@ -44,7 +51,8 @@ newcomer() {
     bin/kctl cluster health --wait --timeout 2m
     echo hello | bin/kctl produce greetings
     test "$(bin/kctl consume greetings -s start --exit -o value)" = hello
-    make test'
+    make test
+    test "$(bin/kctl topic list -o name)" = greetings # no test has used this broker'
 }
 
 darwin() {

@@ -114,9 +114,11 @@ func (s site) demandText(got, want string) {
 }
 
 // oddDirectory has a name that a shell would take apart.
-func oddDirectory(t *testing.T) string {
+func oddDirectory(t *testing.T) string { return oddDirectoryIn(t, t.TempDir()) }
+
+func oddDirectoryIn(t *testing.T, parent string) string {
 	t.Helper()
-	dir := filepath.Join(t.TempDir(), `Ann's  "$5" & more`)
+	dir := filepath.Join(parent, `Ann's  "$5" & more`)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

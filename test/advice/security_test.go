@@ -71,7 +71,14 @@ func TestOpenBrokerIsSecured(t *testing.T) {
 
 func TestFilesAreClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
-	dir := oddDirectory(t)
+	// Nobody else can read below a private TMPDIR, whatever the files' own modes are.
+	const public = "/tmp"
+	root, err := os.MkdirTemp(public, "karst")
+	if err != nil {
+		testkit.Unable(t, "this test needs a directory that other users can reach: %v", err)
+	}
+	t.Cleanup(func() { _ = os.RemoveAll(root) })
+	dir := oddDirectoryIn(t, root)
 	key := filepath.Join(dir, "gossip.key")
 	s := newSite(t, 1, "log.dirs="+filepath.Join(dir, "log"), "karst.gossip.key.file="+key)
 	s.must(os.WriteFile(key, []byte(gossipKey), 0o600))
@@ -79,7 +86,7 @@ func TestFilesAreClosedToOtherUsers(t *testing.T) {
 	s.kctl("topic create t")
 	s.write("t", "a")
 	for _, path := range []string{key, s.segments(dir, "t")[0]} {
-		for ; path != filepath.Clean(os.TempDir()); path = filepath.Dir(path) {
+		for ; path != public; path = filepath.Dir(path) {
 			s.must(os.Chmod(path, 0o755))
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -164,7 +165,7 @@ func TestStartIsAnnouncedToMachines(t *testing.T) {
 			t.Errorf("not JSON: %s", line)
 		}
 	}
-	demandText(t, b.Log(), "ready in", proc.Binary(t)+" produce greetings")
+	demandText(t, b.Log(), "ready in", humanize.ShellWord(proc.Binary(t))+" produce greetings")
 }
 
 // The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.
