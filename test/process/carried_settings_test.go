@@ -37,9 +37,12 @@ func (s mirrorSite) awaitRetention(topic string) {
 	}
 }
 
-func TestLastReleaseObeysTheGuardsOfACopy(t *testing.T) {
+func TestReleasesObeyTheGuardsOfACopy(t *testing.T) {
 	testkit.SlowParallel(t)
-	_, released := proc.LastRelease(t)
+	proc.EachReleaseFrom(t, 4, obeyGuardsOfACopy)
+}
+
+func obeyGuardsOfACopy(t *testing.T, released string, level int) {
 	main, standby := mirrorSites(t, 1, 1, proc.Options{Settings: []string{
 		promptRetention, "log.initial.task.delay.ms=0", "mirror.metadata.refresh.interval.ms=100",
 	}})
@@ -68,7 +71,11 @@ func TestLastReleaseObeysTheGuardsOfACopy(t *testing.T) {
 	goBack("pending")
 	demandText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
 	goBack("ended")
-	standby.says("config get topic earlier segment.ms", 0, "dynamic")
+	source := "default"
+	if level == 4 { // its mirror stores the source's defaults as the topic's own settings
+		source = "dynamic"
+	}
+	standby.says("config get topic earlier segment.ms", 0, source)
 	standby.says("config get topic later segment.ms", 0, "default")
 
 	main.whole()
@@ -78,9 +85,12 @@ func TestLastReleaseObeysTheGuardsOfACopy(t *testing.T) {
 	main.says("config get topic earlier segment.ms", 0, "default")
 }
 
-func TestLastReleaseObeysTheRetentionOfARestore(t *testing.T) {
+func TestReleasesObeyTheRetentionOfARestore(t *testing.T) {
 	testkit.SlowParallel(t)
-	_, released := proc.LastRelease(t)
+	proc.EachReleaseFrom(t, 4, obeyRetentionOfARestore)
+}
+
+func obeyRetentionOfARestore(t *testing.T, released string, _ int) {
 	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, promptRetention, "log.initial.task.delay.ms=0",
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
 	s.whole()

@@ -72,9 +72,12 @@ mirror delete m
 broker drain 1 --no-wait
 broker drain 1 --undo`
 
-func TestChangesGiveTheStatusesAndJSONOfTheLastRelease(t *testing.T) {
+func TestChangesGiveTheStatusesAndJSONOfReleases(t *testing.T) {
 	testkit.SlowParallel(t)
-	_, released := proc.LastRelease(t)
+	proc.EachReleaseFrom(t, 4, compareChanges)
+}
+
+func compareChanges(t *testing.T, released string, _ int) {
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]
 	old, current := scriptedKctl(t, released), scriptedKctl(t, proc.Binary(t))
 	for line := range strings.SplitSeq(strings.ReplaceAll(changeScript, "SOURCE", source), "\n") {

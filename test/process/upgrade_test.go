@@ -98,12 +98,13 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	proc.EachReleaseFrom(t, 2, upgradeAndGoBack)
 }
 
-func upgradeAndGoBack(t *testing.T, old string, _ int) {
+func upgradeAndGoBack(t *testing.T, old string, level int) {
 	t.Parallel()
 	u, current := beginUpgrade(t, old), proc.Binary(t)
 	for id := 1; id <= 3; id++ {
 		u.restart(id, current)
 	}
+	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.ledger.check()
 	u.removeTombstones()
 	u.c.Broker(2).Kill()
@@ -111,6 +112,7 @@ func upgradeAndGoBack(t *testing.T, old string, _ int) {
 		u.restart(id, old)
 		u.ledger.check()
 	}
+	awaitKctl(t, u.c, fmt.Sprintf("\ncluster level %d\n", level), "cluster", "status")
 	u.end()
 }
 

@@ -187,7 +187,12 @@ func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestLateReplicaKeepsItsRecordsAsideAlsoUnderTheLastRelease(t *testing.T) {
+func TestLateReplicaKeepsItsRecordsAsideAlsoUnderReleases(t *testing.T) {
+	testkit.SlowParallel(t)
+	proc.EachReleaseFrom(t, 4, keepRecordsAside)
+}
+
+func keepRecordsAside(t *testing.T, released string, _ int) {
 	s := newWorseDisk(t, "3,1")
 	s.write("t", "precious")
 	s.leaveAlone(1)
@@ -204,7 +209,6 @@ func TestLateReplicaKeepsItsRecordsAsideAlsoUnderTheLastRelease(t *testing.T) {
 	demandKept()
 	s.says("cluster decommission 1 --dry-run", 0, "may be the last copy", "this report leaves with broker 1")
 
-	_, released := proc.LastRelease(t)
 	for _, binary := range []string{released, proc.Binary(t)} {
 		s.Broker(1).Stop()
 		s.Broker(1).SetBinary(binary)

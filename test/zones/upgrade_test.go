@@ -12,15 +12,18 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// TestUpgradeOfNineBrokers upgrades under load, uses what the new level brings, goes back, and does
-// the first two again.
+// TestUpgradeOfNineBrokers upgrades under load, loses a zone and a link, goes back, and does the
+// first two again.
 func TestUpgradeOfNineBrokers(t *testing.T) {
 	t.Parallel()
-	_, released := proc.LastRelease(t)
+	proc.EachReleaseFrom(t, 4, upgradeNineBrokers)
+}
+
+func upgradeNineBrokers(t *testing.T, released string, _ int) {
 	s := startKarst(t, layout{size: 9, binary: released})
 	_, releasedLevel := s.levels()
 	upgrade := func() {
-		s.roll(proc.Binary(t), metadata.ZonesLevel)
+		s.roll(proc.Binary(t), metadata.SupportedLevel())
 		s.awaitSpreadVoters()
 		outage(zoneAim, killZone)(s, 1, func(string, string) {})
 		outage(linkAim, dropPort)(s, s.victim(away), func(string, string) {})
