@@ -48,6 +48,7 @@ type reader struct {
 	l       *admin.Client
 	cl      *kgo.Client
 	q       Reading
+	stalls  *stalls
 	pending map[ops.TopicPartition]*Span // not at their end yet; from is the next offset
 	take    recordHandler
 	pause   func() error // called before waiting
@@ -70,9 +71,11 @@ func (w *throttleWatch) throttledRecently() bool {
 }
 
 // Read hands every record of the spans to the function each, in order within a partition. It
-// returns when all spans are read, or when that function wants no more.
+// returns when all spans are read, or when that function wants no more. It fails if the fetches of
+// a span with an end keep failing for the client's timeout.
 func Read(ctx context.Context, l *admin.Client, q Reading, each recordHandler, pause func() error) error {
 	r := &reader{l: l, q: q, pending: map[ops.TopicPartition]*Span{}, take: each, pause: pause, quiet: l.Session.Now()}
+	r.stalls = newStalls(l)
 	offsets := map[string]map[int32]kgo.Offset{}
 	for _, sp := range q.Spans {
 		if sp.From >= sp.End {
@@ -91,6 +94,7 @@ func Read(ctx context.Context, l *admin.Client, q Reading, each recordHandler, p
 		kgo.ConsumePartitions(offsets),
 		kgo.ConsumeResetOffset(kgo.NoResetOffset()), // records lost to retention are an error
 		kgo.FetchIsolationLevel(q.Isolation),
+		kgo.KeepRetryableFetchErrors(),
 		kgo.WithHooks(&r.throttle),
 		kgo.KeepControlRecords(), // they move the position; without them the end after a marker is never seen
 	)
@@ -107,14 +111,15 @@ func (r *reader) run(ctx context.Context) error {
 		if err := r.pause(); err != nil {
 			return err
 		}
-		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
-		fetches := r.cl.PollFetches(wait)
-		cancel()
+		fetches := r.stalls.poll(ctx, r.cl)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
 		more, err := r.deliver(fetches)
 		if err != nil || !more {
+			return errors.Join(err, r.pause())
+		}
+		if err := r.stalls.check(ctx, r.awaitsEnd); err != nil {
 			return errors.Join(err, r.pause())
 		}
 		if !fetches.Empty() {
@@ -129,6 +134,10 @@ func (r *reader) run(ctx context.Context) error {
 		}
 	}
 	return r.pause()
+}
+
+func (r *reader) awaitsEnd(tp ops.TopicPartition) bool {
+	return r.pending[tp] != nil && r.pending[tp].End != NoEnd
 }
 
 func (r *reader) deliver(fetches kgo.Fetches) (more bool, err error) {
@@ -221,17 +230,20 @@ func (r *reader) skipEmpty(ctx context.Context, leaders currentLeaders, tp ops.T
 		return sp.From, err
 	}
 	sp.Log = leader
-	return skipEmptyAtLeader(ctx, r.l, sp, r.q.Isolation)
+	return skipEmptyAtLeader(ctx, r.stalls, sp, r.q.Isolation)
 }
 
 // skipEmptyAtLeader is skipEmpty for a span whose Log names the current leader.
-func skipEmptyAtLeader(ctx context.Context, l *admin.Client, sp Span, isolation kgo.IsolationLevel) (int64, error) {
+func skipEmptyAtLeader(ctx context.Context, w *stalls, sp Span, isolation kgo.IsolationLevel) (int64, error) {
 	committed := isolation == kgo.ReadCommitted()
-	reader := logread.Reader{Send: logread.Retrying(l.Kafka), Committed: committed, MaxBytes: 4 << 20}
+	reader := logread.Reader{Send: logread.Retrying(w.l.Kafka), Committed: committed, MaxBytes: 4 << 20}
 	next := sp.From
 	for next < sp.End {
 		f, err := reader.Fetch(ctx, sp.Log, next)
-		if ops.LostBroker(err) || errors.Is(err, logread.ErrLeftOut) || errors.As(err, new(*kerr.Error)) {
+		if errors.Is(err, logread.ErrLeftOut) {
+			break
+		} else if ops.LostBroker(err) || errors.As(err, new(*kerr.Error)) {
+			w.note(sp.Log.TopicPartition, err)
 			break
 		} else if err != nil {
 			return next, err
@@ -270,7 +282,7 @@ func (r *reader) explainNoRecords(ctx context.Context) error {
 			unread++
 		}
 	}
-	if unread == 0 || !r.hintedUnread {
+	if len(r.stalls.failed) == 0 && (unread == 0 || !r.hintedUnread) { // a stall has its own warning
 		r.hintedEnd, r.hintedUnread = unread == 0, true
 		r.q.Hint(unread)
 	}

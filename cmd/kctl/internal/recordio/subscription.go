@@ -52,6 +52,7 @@ type subscriber struct {
 	l      *admin.Client
 	cl     *kgo.Client
 	take   recordHandler
+	stalls *stalls
 	hinted bool
 	logs   map[ops.TopicPartition]ops.PartitionLog // as they were at the beginning; nil: no end
 	mu     struct {
@@ -69,7 +70,7 @@ type subscriber struct {
 // Read hands every record to the function each, until that wants no more.
 func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHandler) (err error) {
 	r := &subscriber{
-		Subscription: q, s: l.Session, l: l, take: each, quiet: l.Session.Now(),
+		Subscription: q, s: l.Session, l: l, take: each, quiet: l.Session.Now(), stalls: newStalls(l),
 		next: map[ops.TopicPartition]int64{}, skipped: map[ops.TopicPartition]bool{},
 	}
 	r.mu.assigned = map[ops.TopicPartition]bool{}
@@ -104,6 +105,7 @@ func (q Subscription) Read(ctx context.Context, l *admin.Client, each recordHand
 func (r *subscriber) clientOptions() []kgo.Opt {
 	opts := append([]kgo.Opt{
 		kgo.ConsumeStartOffset(r.Start), kgo.FetchIsolationLevel(r.Isolation), kgo.KeepControlRecords(),
+		kgo.KeepRetryableFetchErrors(),
 	}, r.Options...)
 	if r.Group == "" {
 		return opts
@@ -181,9 +183,7 @@ func (r *subscriber) run(ctx context.Context) error {
 		if r.finished() {
 			return r.s.Flush()
 		}
-		wait, cancel := context.WithTimeout(ctx, 250*time.Millisecond)
-		fetches := r.cl.PollFetches(wait)
-		cancel()
+		fetches := r.stalls.poll(ctx, r.cl)
 		more, err := r.deliver(fetches) // also after an interrupt: the final commit covers all that was polled
 		if err = cmp.Or(errors.Join(err, r.s.Flush()), ctx.Err()); err != nil {
 			return err
@@ -199,6 +199,9 @@ func (r *subscriber) run(ctx context.Context) error {
 		if !more {
 			return nil
 		}
+		if err := r.stalls.check(ctx, r.awaitsEnd); err != nil {
+			return err
+		}
 		if !fetches.Empty() {
 			r.quiet = r.s.Now()
 		} else if err := cmp.Or(r.skipEmptyTails(ctx), r.noteSilence()); err != nil {
@@ -206,6 +209,8 @@ func (r *subscriber) run(ctx context.Context) error {
 		}
 	}
 }
+
+func (r *subscriber) awaitsEnd(tp ops.TopicPartition) bool { return r.next[tp] < r.logs[tp].End }
 
 // deliver writes records. At the record limit it rewinds the client to just after the last one.
 func (r *subscriber) deliver(fetches kgo.Fetches) (more bool, err error) {
@@ -261,7 +266,8 @@ func (r *subscriber) skipEmptyTails(ctx context.Context) error {
 			start = g.Start // the next silence asks again
 		}
 		r.noteDeleted(tp, start)
-		next, err := skipEmptyAtLeader(ctx, r.l, Span{Log: leader, From: max(r.next[tp], start), End: g.End}, r.Isolation)
+		rest := Span{Log: leader, From: max(r.next[tp], start), End: g.End}
+		next, err := skipEmptyAtLeader(ctx, r.stalls, rest, r.Isolation)
 		if err != nil {
 			return err
 		}
@@ -324,7 +330,8 @@ func (r *subscriber) noteSilence() error {
 	if r.Idle > 0 && silence >= r.Idle {
 		return ErrIdle
 	}
-	if r.Group != "" && !r.hinted && silence >= 2*Silence { // a new group waits 3 s for more members
+	// A new group waits 3 s for more members, and a stall has its own warning.
+	if r.Group != "" && !r.hinted && silence >= 2*Silence && len(r.stalls.failed) == 0 {
 		r.hinted = true
 		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %[1]s` shows it",
 			r.Group)

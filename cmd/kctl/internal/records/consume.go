@@ -35,7 +35,9 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"there now. It ends at the end, but "+
 			"with --follow it goes on, and with -n it waits for that many records unless --exit is given.\n\n"+
 			"It fails if a trim or retention deletes records before it reaches them. With --group it names those offsets and "+
-			"reads the rest; it then fails only if it has an end, and the records were still there when it began.\n\n"+
+			"reads the rest; it then fails only if it has an end, and the records were still there when it began. "+
+			"It names a partition whose fetches keep failing, and the cause. If it has an end, it gives up after --timeout "+
+			"(status 6).\n\n"+
 			"Positions (-s, -e): "+ops.PositionGrammar+
 			". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
