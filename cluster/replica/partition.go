@@ -113,6 +113,8 @@ type Partition struct {
 	differs  atomic.Pointer[Difference]
 	// ahead is set while this follower refuses to truncate committed records that its leader lacks.
 	ahead atomic.Pointer[Difference]
+	// stuckAt is the offset at which a read last met lost records; see reportLostRead.
+	stuckAt atomic.Int64
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
 	// partition.
 	throttledRead atomic.Pointer[throttledRead]

@@ -67,8 +67,8 @@ type ReadResult struct {
 // waits for the object store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
-// *metadata.UnknownTopicIDError, *RemoteError, and *HighWatermarkBehindError from a follower that
-// is behind.
+// *metadata.UnknownTopicIDError, *RemoteError, *files.CorruptError at a batch that is known to be
+// damaged, and *HighWatermarkBehindError from a follower that is behind.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
 	if err := r.checkCanServe(q.Anywhere); err != nil {
@@ -111,7 +111,13 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 		return res, nil
 	}
-	if err := p.readRecords(&q, before, &res); err != nil {
+	// Some clients verify no checksums, and others fail at a wrong one without the broker's knowledge.
+	intact, err := p.log.IntactBefore(q.From)
+	if err != nil { // the partition stays online for its other records
+		p.reportLostRead(q.From, err)
+		return ReadResult{}, err
+	}
+	if err := p.readRecords(&q, min(before, intact), &res); err != nil {
 		return ReadResult{}, p.handleReadError(err)
 	}
 	return res, nil
@@ -157,9 +163,14 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 		return false, &RemoteError{errNoStore}
 	}
 	got, err := p.env.remote.Read(p.remoteLog(), RemoteRead{
-		ReadOptions: commitlog.ReadOptions{From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst},
-		LocalStart:  localStart, Committed: q.Committed,
+		ReadOptions: commitlog.ReadOptions{
+			From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
+		},
+		LocalStart: localStart, Committed: q.Committed,
 	})
+	if got.Lost || got.Slice.Len() > 0 {
+		p.reportLostRead(q.From, err)
+	}
 	res.Slice, res.Pending = got.Slice, got.Pending
 	if got.Pending == nil && (got.Slice.Len() > 0 || got.End <= q.From) { // loaded, even if none fitted
 		res.Available = commitlog.Plenty

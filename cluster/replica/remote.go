@@ -65,6 +65,8 @@ type RemoteResult struct {
 	// read, Through is at least LocalStart. It is math.MaxInt64 if there can be no others.
 	Aborted []files.AbortedTxn
 	Through int64
+	// Lost comes with an error, and says that the store answers, but an object is missing or damaged.
+	Lost bool
 }
 
 // RemoteRange is the range of offsets [Start, Before) of a partition. The local log has the offsets

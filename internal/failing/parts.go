@@ -13,6 +13,7 @@ const (
 	Registry     Part = "schema-registry"
 	DeadLetters  Part = "dead-letters"
 	Reads        Part = "reads"
+	LostRecords  Part = "lost-records"
 	Replication  Part = "replication"
 	Moves        Part = "moves"
 	Syncs        Part = "syncs"
@@ -41,7 +42,7 @@ const (
 func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
-		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, Backups, Sweep, Mirrors, Audit,
+		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, Sweep, Mirrors, Audit,
 		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs,
 	}
 }

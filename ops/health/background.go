@@ -42,12 +42,20 @@ func ruleOf(part failing.Part) partRule {
 		return stops("the schema registry cannot read its topic")
 	case failing.Reads:
 		return stops("consumers and followers get no records, because a segment cannot be read")
+	case failing.LostRecords:
+		r := stops("consumers are stuck at records that are lost or damaged")
+		r.fix = "bring the records back or give them up, as `kctl doctor` advises under archive-lost or log-damaged; " +
+			"or move the consumers past those offsets, or stop them"
+		return r
 	case failing.Syncs:
 		return stops("logs are not synced, so a power cut may lose their records and karst.durability=fsync waits")
 	case failing.Audit:
 		return partRule{effect: "the audit log cannot be written, and its events are lost", severity: Critical}
 	case failing.ArchiveReads:
-		return partRule{effect: "consumers cannot read archived records", severity: Critical, fix: checkStore}
+		return partRule{
+			effect: "consumers cannot read archived records", severity: Critical, fix: checkStore,
+			toldBy: []string{"readers-stuck"},
+		}
 	case failing.DeadLetters:
 		return warns("dead letters of share groups are not written, and their records stay in flight")
 	case failing.Replication:
@@ -140,6 +148,7 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 		f.brokers = s.cutOffBy(broker) // this work waits for other brokers
 	}
 	switch {
+	case p.Reason == "" && failing.Part(p.Part) == failing.LostRecords: // its fix needs no details
 	case p.Reason == "" && len(s.Logs) == 0:
 		f.Fix = "`kctl doctor` names the cause"
 	case p.Reason == "":
@@ -184,7 +193,7 @@ func withoutRepeats(found []Finding) []Finding {
 // report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
 	out := s.failureFindings(func(part failing.Part) bool {
-		return part != failing.Memory && part != failing.RegistrySpace
+		return part != failing.Memory && part != failing.RegistrySpace && part != failing.LostRecords
 	})
 	var old []int32
 	for _, m := range s.Members() {
@@ -200,6 +209,10 @@ func backgroundFailures(s *Snapshot) []Finding {
 		Excused: true,
 	}
 	return append(out, gap.Finding())
+}
+
+func readersStuck(s *Snapshot) []Finding {
+	return s.failureFindings(func(part failing.Part) bool { return part == failing.LostRecords })
 }
 
 func memoryOverLimit(s *Snapshot) []Finding {

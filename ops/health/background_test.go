@@ -20,6 +20,7 @@ var backgroundFaults = []example{
 	{"background-failing", "o-1: why (and 2 more)", false, partFails(failing.Compaction, "o-1", "why")},
 	{"background-failing", "`kctl doctor` names the cause", true, partFails(failing.Markers, "", "")},
 	{"background-failing", "warning broker 2 of-a-later-release", false, partFails("of-a-later-release", "", "why")},
+	{"readers-stuck", "archive-lost or log-damaged", true, partFails(failing.LostRecords, "", "")},
 	{"memory-over-limit", "mostly groups", false, partFails(failing.Memory, "", "mostly groups")},
 	{"registry-full", "the largest", false, partFails(failing.RegistrySpace, "", "the largest")},
 	{NotChecked, "info coordinators and background work of broker 2", false, onBroker2(func(n *private.Node) {

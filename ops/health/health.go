@@ -96,6 +96,7 @@ func Checks() []Check {
 		{recordsLostID, "losses of records that nobody has dismissed", Logs, recordsLost, nil},
 		{"stray-logs", "logs that are set aside and still take space", Logs, strayLogs, nil},
 		{"log-damaged", "replicas whose bytes are not those that were written", Logs | Topics, logsDamaged, nil},
+		{"readers-stuck", "consumers that keep asking for lost or damaged records", Logs, readersStuck, nil},
 		{"log-unopened", "replicas whose logs cannot be opened", Logs, logsUnopened, nil},
 		{"replicas-differ", "replicas with other records than their leader", Logs | Topics, replicasDiffer, nil},
 		{"replica-ahead", "in-sync replicas with committed records that their leader lacks", Logs, replicasAhead, nil},

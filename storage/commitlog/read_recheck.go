@@ -54,6 +54,32 @@ func (r *reader) verifyBatchesFrom(offset int64) {
 	}
 }
 
+// IntactBefore returns how far a read from offset may go without meeting damaged batches. The error
+// is a *files.CorruptError if the first batch is damaged. It verifies checksums only up to the end
+// of known damage, whose range also has intact batches. Other errors are left to the read.
+func (l *Log) IntactBefore(offset int64) (int64, error) {
+	d := l.Damaged()
+	if d == nil || offset >= d.To || l.Load() != nil {
+		return noLimit, nil
+	}
+	segs := l.segments.all()
+	if offset < segs[0].base {
+		return noLimit, nil
+	}
+	for _, s := range segs[segmentOf(segs, offset):] {
+		from := max(offset, s.base)
+		switch next, err := s.checkFrom(from, l.segments.endOf(s, noLimit)); {
+		case next > from:
+			return next, nil
+		case files.IsCorrupt(err) && !s.file.retired():
+			return offset, err
+		case err != nil:
+			return noLimit, nil
+		}
+	}
+	return noLimit, nil
+}
+
 // checkFrom verifies some batches of a segment that ends at offset end. It returns the offset at which it stopped.
 func (s *segment) checkFrom(offset, end int64) (int64, error) {
 	size := s.size.Load()

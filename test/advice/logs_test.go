@@ -15,8 +15,9 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func (s site) client() *kgo.Client {
-	cl, err := kgo.NewClient(kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+func (s site) client(more ...kgo.Opt) *kgo.Client {
+	more = append(more, kgo.SeedBrokers(s.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl, err := kgo.NewClient(more...)
 	s.must(err)
 	s.t.Cleanup(cl.Close)
 	return cl

@@ -43,8 +43,9 @@ var cases = map[failing.Part][]func(*site){
 
 // testedElsewhere has the parts that cannot be made to fail here.
 var testedElsewhere = map[failing.Part]string{
-	failing.Memory:     "TestMemoryOverTheLimit needs a process of its own",
-	failing.Controller: "package cluster gives the controller a command that the metadata log refuses",
+	failing.LostRecords: "package advice loses the records, and follows the fix",
+	failing.Memory:      "TestMemoryOverTheLimit needs a process of its own",
+	failing.Controller:  "package cluster gives the controller a command that the metadata log refuses",
 }
 
 func TestEveryPartHasACase(t *testing.T) {

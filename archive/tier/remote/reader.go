@@ -115,7 +115,7 @@ func (r *Reader) SetRate(bytesPerSecond int64) { r.rate.SetRate(float64(bytesPer
 func (r *Reader) Read(id replica.RemoteLog, q replica.RemoteRead) (replica.RemoteResult, error) {
 	s, pending, err := r.findOrLoadSpan(id, q)
 	if s == nil {
-		return replica.RemoteResult{Pending: pending}, err
+		return replica.RemoteResult{Pending: pending, Lost: err != nil && stored.Gone(err)}, err
 	}
 	lowMemory := r.o.Memory.Clients.Responses.Full() && (q.WholeFirst || q.MaxBytes > smallBytes)
 	if lowMemory {
@@ -156,6 +156,10 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 		r.dropLocked(s)
 		s = nil
 	}
+	if s != nil && s.told != nil && (s.told[q.Reader] || time.Since(s.toldAt) > errorInterval) {
+		r.dropLocked(s)
+		s = nil
+	}
 	if s == nil {
 		if s = r.startLoadLocked(&span{id: id, from: q.From, localStart: q.LocalStart}); s == nil {
 			return nil, r.retryDelayLocked(), nil
@@ -164,9 +168,12 @@ func (r *Reader) findOrLoadSpan(id replica.RemoteLog, q replica.RemoteRead) (*sp
 	s.wanted, s.used = true, time.Now()
 	switch {
 	case s.err != nil:
-		// The next read starts a new load, so a reader gets at most one error in each
-		// errorInterval.
-		r.dropLocked(s)
+		// Each waiting reader gets the error once. Its next read starts a new load, so it gets at most
+		// one error in each errorInterval.
+		if s.told == nil {
+			s.told, s.toldAt = map[uint64]bool{}, time.Now()
+		}
+		s.told[q.Reader] = true
 		return nil, nil, s.err
 	case s.batches == nil:
 		r.metrics.misses.Inc()

@@ -344,6 +344,29 @@ func TestAFailedReadIsAnErrorOnceASecondAndNeverASkip(t *testing.T) {
 	}
 }
 
+func TestEachWaitingReaderLearnsOfALostObject(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)
+		q := p.request(2, 1<<20)
+		p.faults.SetFault(objectstest.Fault{Err: objectstest.ErrAway})
+		if res, err := p.await(q); err == nil || res.Lost {
+			t.Errorf("an outage gives %+v, %v", res, err)
+		}
+		p.faults.SetFaults(nil)
+		p.faults.SetRaw(p.key(p.catalog.Pieces[1]), nil)
+		_, _ = p.await(q)
+		for q.Reader = 1; q.Reader < 4; q.Reader++ {
+			if res, err := p.Read(p.log(), q); err == nil || !res.Lost {
+				t.Errorf("reader %d gets %+v, %v", q.Reader, res, err)
+			}
+		}
+		time.Sleep(2 * errorInterval)
+		if _, err := p.Read(p.log(), q); err != nil {
+			t.Errorf("a later reader gets the old error: %v", err)
+		}
+	})
+}
+
 func TestLogOfAFailedReadHasTheTopicsIDAsText(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newRig(t, 1<<20).part(0, 0).fill(3, 2, 10)

@@ -25,8 +25,8 @@ const (
 // A read cannot wait for the catalog and the index, which say where blocks begin. So a span starts
 // out covering only the one offset that was asked for, and its load widens it with setRange once
 // the blocks are known. A partition's spans never overlap, so readers at nearby offsets share one
-// load. The load ends by setting either batches or err. After that only the embedded entry and
-// wanted change, so readers use the batches without a lock.
+// load. The load ends by setting either batches or err. The batches never change after that, so
+// readers use them without a lock.
 type span struct {
 	entry
 	id           replica.RemoteLog
@@ -36,6 +36,9 @@ type span struct {
 	localStart int64 // the first local offset of the log when the load was started
 	window     int64 // bytes to read ahead, including this span; 0 unless it is a read-ahead
 	wanted     bool  // a reader has asked for this span
+
+	told   map[uint64]bool // the readers that have got the error of a failed load
+	toldAt time.Time       // when the first did
 
 	batches *[]byte // may include offsets outside [from, end); empty if compaction left no batch
 	aborted []files.AbortedTxn

@@ -110,6 +110,9 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 		}
 		if v.healthy {
 			fmt.Fprintln(s.Out, "HEALTHY")
+			if err := s.Flush(); err != nil { // or it would be the last line, below the findings
+				return v, err
+			}
 			return v, printFindings(s.Stderr, ui.ReportWidth(s), v.findings) // scripts compare the standard output
 		}
 		if !c.Bool("wait") {

@@ -107,7 +107,7 @@ groups:
         annotations: {summary: "{{ $labels.instance }} saw an unclean election, or lost or truncated committed records; read its log"}
       - alert: KarstClientsBlocked
         expr: >-
-          karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|reads|syncs"}
+          karst_background_failing_seconds{part=~"(group|share|transaction)-coordinator|transaction-markers|schema-registry|reads|lost-records|syncs"}
           > 30
         labels: {severity: critical}
         annotations: {summary: "Clients wait because the part {{ $labels.part }} of {{ $labels.instance }} fails; run kctl doctor"}

@@ -1,0 +1,35 @@
+package replica
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/internal/failing"
+)
+
+// Records that are lost or damaged are a fact of the past, which must not hold up a rolling restart.
+// They make the cluster unhealthy only while a consumer keeps asking for them. That ends at once
+// when the records are served again or deleted, and otherwise soon after the consumer has moved on.
+
+// stuckExpiry is longer than the 5 s for which clients pause at most after a failed fetch.
+const stuckExpiry = 10 * time.Second
+
+// stuckReaders is the failing.Owner of a partition's reads of lost records.
+type stuckReaders struct{ p *Partition }
+
+func (s stuckReaders) Ended() bool { return s.p.Gone() || s.p.log.Start() > s.p.stuckAt.Load() }
+
+// reportLostRead records that a read at an offset has met lost records. With a nil error, the
+// offset is readable again.
+func (p *Partition) reportLostRead(offset int64, err error) {
+	if err != nil {
+		p.stuckAt.Store(offset)
+		err = fmt.Errorf("offset %d: %w", offset, err)
+	} else if p.stuckAt.Load() != offset {
+		return
+	}
+	p.env.failures.Report(failing.Work{
+		Part: failing.LostRecords, Topic: p.Topic(), Partition: p.index, Owner: stuckReaders{p},
+		Grace: failing.Failover, Expiry: stuckExpiry,
+	}, err)
+}

@@ -1,0 +1,114 @@
+package advice
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// keepReading starts a consumer of the topic t that retries after every error.
+func (s site) keepReading() (stop func()) {
+	cl, done := s.client(kgo.ConsumeTopics("t")), make(chan struct{})
+	go func() {
+		defer close(done)
+		for !cl.PollFetches(s.t.Context()).IsClientClosed() && s.t.Context().Err() == nil {
+		}
+	}()
+	s.t.Cleanup(func() { <-done })
+	return cl.Close
+}
+
+// demandStuck demands that health fails, and that a read ends with the records before the loss and
+// with its cause.
+func (s site) demandStuck(records, cause string, flags ...string) {
+	s.t.Helper()
+	s.AwaitFinding("readers-stuck")
+	for _, command := range []string{"cluster health", "cluster health --wait --timeout 2s"} {
+		out, said, status := s.Kctl(strings.Fields(command)...)
+		if status == 0 || !strings.Contains(out, "readers-stuck") || !strings.Contains(out, "move the consumers") {
+			s.t.Fatalf("kctl %s: status %d\n%s%s", command, status, out, said)
+		}
+	}
+	out, said, status := s.Kctl(append([]string{"consume", "t", "--exit", "--timeout", "4s"}, flags...)...)
+	if status != 6 || out != records || strings.Contains(said, "a quota") {
+		s.t.Fatalf("the read ends with status %d\n%s%s", status, out, said)
+	}
+	s.demandText(strings.Join(strings.Fields(said), " "), "(--timeout): t-0 cannot be read")
+	s.demandText(said, cause)
+}
+
+func startWithLostObjects(t *testing.T) (s site, mend func()) {
+	testkit.SlowParallel(t)
+	store := t.TempDir()
+	s = startSite(t, 1, append(storeSettings(store), "log.retention.check.interval.ms=100")...)
+	s.await("topic create t -c remote.storage.enable=true -c local.retention.ms=1", "")
+	s.write("t", "a b")
+	s.await("store status -o go=<{{.topic}}{{.local_bytes}}>", "<t0>")
+	mend = s.hide(store, ".piece")
+	s.keepReading()
+	return s, mend
+}
+
+func TestReadersAreStuckUntilLostObjectsAreGivenUp(t *testing.T) {
+	s, _ := startWithLostObjects(t)
+	s.demandStuck("", ".piece")
+	s.RunAdvice(s.AwaitFinding("archive-lost"))
+	s.kctl("cluster health")
+}
+
+func TestReadersAreStuckUntilLostObjectsAreBack(t *testing.T) {
+	s, mend := startWithLostObjects(t)
+	s.demandStuck("", ".piece", "--group", "g")
+	mend()
+	s.awaitRecords("t", "a b")
+	s.AwaitHealth()
+}
+
+func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1)
+	b := s.Broker(1)
+	s.kctl("topic create t")
+	s.write("t", "a rotten c")
+	segment := s.segments(b.Data, "t")[0]
+	whole, err := os.ReadFile(segment)
+	s.must(err)
+	s.must(os.WriteFile(segment, bytes.Replace(whole, []byte("rotten"), []byte("ROTTEN"), 1), 0o600))
+	stop := s.keepReading()
+	s.demandStuck("a\n", ".log")
+	if got := s.kctl("consume t -s 2 --exit"); got != "c\n" {
+		t.Errorf("the records after the damage are %q", got)
+	}
+
+	stop()
+	s.AwaitHealth()
+	said := s.MustShell("kctl cluster health 2>&1")
+	if !strings.Contains(said, "log-damaged") || strings.HasSuffix(said, "\nHEALTHY\n") {
+		t.Errorf("a loss without readers is told as:\n%s", said)
+	}
+	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
+		b.Stop()
+		s.RunAdvice(f)
+		b.Start()
+	})
+	s.awaitRecords("t", "a c")
+}
+
+func TestReadEndsWhenItsPartitionStaysWithoutALeader(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 3)
+	s.kctl("kafka-topics --create --topic t --replica-assignment 3 --bootstrap-server " + s.Broker(1).Addr)
+	s.write("t", "a")
+	said := s.MustShell(fmt.Sprintf(`{ kctl consume t -s start -e 5 --timeout 6s 2>&1 || echo "status $?"; } |
+		{ read -r first; kill -9 %d; cat; }`, s.Broker(3).PID()))
+	for _, text := range []string{"t-0 cannot be read", "LEADER_NOT_AVAILABLE", "status 6"} {
+		s.demandText(said, text)
+	}
+}
