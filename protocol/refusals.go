@@ -28,11 +28,10 @@ type Refusal struct {
 	Partition                 int32
 }
 
-// callNotes holds what few calls need, so that the others stay small.
+// callNotes holds the reasons of a call's errors. A call that succeeds has none.
 type callNotes struct {
-	mu       sync.Mutex
-	reasons  map[reasonKey]error
-	onAnswer []func([]Refusal)
+	mu      sync.Mutex
+	reasons map[reasonKey]error
 }
 
 type reasonKey struct {
@@ -63,26 +62,19 @@ func (c *Call) Explain(topic string, code int16, reason error) int16 {
 	return code
 }
 
-// OnAnswer has f called with the errors of the response, just before that is sent. A call that
-// ends with Fail has one error without names.
-func (c *Call) OnAnswer(f func(refused []Refusal)) {
-	n := c.lockedNotes()
-	defer n.mu.Unlock()
-	n.onAnswer = append(n.onAnswer, f)
-}
-
 // Caller is the client, as the refusal.Ledger knows it.
 func (c *Call) Caller() refusal.Caller { return c.Identity().Caller(c.clientID) }
 
 // Wrote counts a write that has succeeded.
 func (c *Call) Wrote(w refusal.Write) { c.conn.srv.opts.Ledger.Wrote(&c.conn.writer, c.Caller(), w) }
 
-// report completes the errors of a response, and hands them to whoever has asked for them.
+// report completes the errors of a response, and hands them to ServerOptions.Refused.
 func (c *Call) report(found []Refusal) {
-	if len(found) == 0 && c.notes.Load() == nil {
+	o := &c.conn.srv.opts
+	if len(found) == 0 || o.Refused == nil {
 		return
 	}
-	o, n := &c.conn.srv.opts, c.lockedNotes()
+	n := c.lockedNotes()
 	for i := range found {
 		r := &found[i]
 		if r.Topic == "" && !r.TopicID.IsZero() && o.TopicName != nil {
@@ -96,14 +88,8 @@ func (c *Call) report(found []Refusal) {
 			r.Reason = r.Err.Error()
 		}
 	}
-	waiting := n.onAnswer
 	n.mu.Unlock()
-	for _, f := range waiting {
-		f(found)
-	}
-	if len(found) > 0 && o.Refused != nil {
-		o.Refused(c, found)
-	}
+	o.Refused(c, found)
 }
 
 func (n *callNotes) reasonFor(r *Refusal) error {

@@ -115,7 +115,8 @@ func withoutRepeat(found []Refusal, from int) []Refusal {
 		return found
 	}
 	r, before := found[last], found[last-1]
-	if r.Partition, r.Reason = before.Partition, before.Reason; r == before {
+	r.Partition, r.Reason = before.Partition, before.Reason
+	if r == before {
 		return found[:last]
 	}
 	return found
@@ -162,7 +163,8 @@ func textOf(v reflect.Value) string {
 func addNamesOfRequest(request any, r *Refusal) {
 	switch req := request.(type) {
 	case *kmsg.FindCoordinatorRequest:
-		switch r.Name = cmp.Or(r.Name, req.CoordinatorKey); req.CoordinatorType {
+		r.Name = cmp.Or(r.Name, req.CoordinatorKey)
+		switch req.CoordinatorType {
 		case 0:
 			r.Group, r.Name = r.Name, ""
 		case 1:

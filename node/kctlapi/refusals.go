@@ -11,7 +11,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// describeRefusals lists all lasting refusals, but with details only where the caller may see them.
+// describeRefusals lists all the streaks, but with details only where the caller may see them.
 func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refused) {
 	for _, s := range streaks {
 		bare := private.Refused{

@@ -18,6 +18,9 @@ import (
 // These checks begin from what clients get, so they also find trouble whose cause no check knows.
 // Package protocol/refusal decides which refusals have lasted, and whose fault they are.
 
+const requestsFailingID, clientsRefusedID, connectionsRefusedID = "requests-failing", "clients-refused",
+	"connections-refused"
+
 // maxTold is how many kinds of refusals, and how many clients of each, one finding names.
 const maxTold = 3
 
@@ -28,7 +31,7 @@ type refused struct {
 }
 
 func requestsFailing(s *Snapshot) []Finding {
-	out := s.refusalFindings(func(r private.Refused) bool { return r.ByCluster && !r.BeforeLogin })
+	out := s.refusalFindings(requestsFailingID)
 	var old []int32
 	for _, m := range s.Members() {
 		if m.Responded && m.Node.Refusals == nil {
@@ -42,21 +45,17 @@ func requestsFailing(s *Snapshot) []Finding {
 	return append(out, gap.Finding())
 }
 
-func clientsRefused(s *Snapshot) []Finding {
-	return s.refusalFindings(func(r private.Refused) bool { return !r.ByCluster && !r.BeforeLogin })
-}
+func clientsRefused(s *Snapshot) []Finding { return s.refusalFindings(clientsRefusedID) }
 
-func connectionsRefused(s *Snapshot) []Finding {
-	return s.refusalFindings(func(r private.Refused) bool { return r.BeforeLogin })
-}
+func connectionsRefused(s *Snapshot) []Finding { return s.refusalFindings(connectionsRefusedID) }
 
-// refusalFindings returns one finding for each topic, group or other subject of the chosen refusals.
-func (s *Snapshot) refusalFindings(chosen func(private.Refused) bool) (out []Finding) {
+// refusalFindings returns the findings with an id: one for each topic, group or other subject.
+func (s *Snapshot) refusalFindings(id string) (out []Finding) {
 	bySubject := map[string][]refused{}
 	for _, m := range s.Members() {
 		for _, r := range cmp.Or(m.Node.Refusals, &private.Refusals{}).Lasting {
-			if subject := subjectOfRefusal(r).Subject; chosen(r) {
-				bySubject[subject] = mergeRefusal(bySubject[subject], m.ID, r)
+			if f := subjectOfRefusal(r); f.ID == id {
+				bySubject[f.Subject] = mergeRefusal(bySubject[f.Subject], m.ID, r)
 			}
 		}
 	}
@@ -66,16 +65,32 @@ func (s *Snapshot) refusalFindings(chosen func(private.Refused) bool) (out []Fin
 	return out
 }
 
+// begunRefusals returns the keys of the findings that refusals will become if they go on.
+func (s *Snapshot) begunRefusals() map[string]bool {
+	keys := map[string]bool{}
+	for _, n := range s.Nodes {
+		for _, r := range cmp.Or(n.Refusals, &private.Refusals{}).Begun {
+			keys[subjectOfRefusal(r).Key()] = true
+		}
+	}
+	return keys
+}
+
+// subjectOfRefusal returns the finding to which refusals belong, without its texts.
 func subjectOfRefusal(r private.Refused) Finding {
+	id := clientsRefusedID
+	if r.ByCluster {
+		id = requestsFailingID
+	}
 	switch {
 	case r.BeforeLogin:
-		return Finding{Subject: "new connections"}
+		return Finding{ID: connectionsRefusedID, Subject: "new connections"}
 	case r.Various || r.Group == "" && r.Topic == "":
-		return Finding{Subject: r.Request + " requests"}
+		return Finding{ID: id, Subject: r.Request + " requests"}
 	case r.Group != "":
-		return Finding{Subject: "group " + displayName(r.Group), Group: r.Group}
+		return Finding{ID: id, Subject: "group " + displayName(r.Group), Group: r.Group}
 	}
-	return Finding{Subject: displayName(r.Topic), Topic: r.Topic}
+	return Finding{ID: id, Subject: displayName(r.Topic), Topic: r.Topic}
 }
 
 func mergeRefusal(kinds []refused, broker int32, r private.Refused) []refused {
@@ -107,7 +122,7 @@ func refusalFinding(kinds []refused) Finding {
 			f.Severity, f.unhealthy = Critical, f.unhealthy || k.Current
 		}
 		if i < maxTold {
-			evidence, fixes = append(evidence, k.sentence(f)), append(fixes, k.fix())
+			evidence, fixes = append(evidence, k.sentence(f)), append(fixes, refusalAdvice(k))
 			f.Names = append(f.Names, k.names()...)
 		}
 	}
@@ -172,7 +187,7 @@ func clientText(c private.Client) string {
 	return text
 }
 
-func (k refused) fix() string {
+func refusalAdvice(k refused) string {
 	switch e := k.Error; {
 	case k.Hidden:
 		return "ask a user with Describe on all topics, groups and transactional ids, and DescribeConfigs on the " +
@@ -262,7 +277,8 @@ func belowKnownCauses(found []Finding) []Finding {
 		at := f.refusals[0].causeAmong(found, byID)
 		cause := found[at]
 		f.Cause, f.Fix, f.ownFix = cmp.Or(cause.Cause, cause.ID), "follow the finding "+cause.ID, false
-		if f.brokers = cause.brokers; cause.root {
+		f.brokers = cause.brokers
+		if cause.root {
 			f.Cause = causeText(cause.brokers[:1])
 		}
 		below[at], moved[i] = append(below[at], f), true

@@ -75,3 +75,16 @@ func TestRefusalsStandBelowOnlyTheCauseThatExplainsThem(t *testing.T) {
 		}
 	}
 }
+
+func TestRefusalsThatMoveToAnotherBrokerHaveNotEnded(t *testing.T) {
+	before, after := sound(), sound()
+	refusing(failedWrites("ERROR_999"))(before)
+	f := ResultOf(before).Findings[0]
+	if !ResultOf(after).Checked(f) {
+		t.Error("refusals that have stopped do not end")
+	}
+	after.Nodes[1].Refusals.Begun = []private.Refused{failedWrites("ERROR_999")}
+	if r := ResultOf(after); len(r.Findings) > 0 || r.Checked(f) {
+		t.Errorf("findings: %v, checked: %t", r.Findings, r.Checked(f))
+	}
+}

@@ -18,6 +18,7 @@ type Result struct {
 	Controller int32 // as the brokers reported it; -1 if they know none
 
 	blind      map[string]bool // ids of the checks that lacked some of their input
+	begun      map[string]bool // see begunRefusals
 	unheard    []int32         // registered brokers whose reports are missing
 	unfenced   bool            // one of those may still serve clients
 	leaderless map[string]bool // topics with a partition that no leader reports on
@@ -27,6 +28,7 @@ type Result struct {
 func ResultOf(s *Snapshot) Result {
 	r := Result{Began: s.Taken, Controller: s.Controller, leaderless: map[string]bool{}}
 	r.Findings, r.blind = s.examine(Checks(), s.ungathered(Checks()))
+	r.begun = s.begunRefusals()
 	for _, m := range s.Members() {
 		if _, silent := s.Silent[m.ID]; silent || !m.Responded {
 			r.unheard, r.unfenced = append(r.unheard, m.ID), r.unfenced || m.Broker.State != "fenced"
@@ -57,7 +59,7 @@ func (r Result) Checked(f Finding) bool {
 		return false
 	case f.ID == noControllerID || f.ID == brokerDown || f.ID == NotChecked: // the survey alone shows these
 		return true
-	case r.Controller < 0 || r.blind[f.ID] || r.leaderless[f.Topic]:
+	case r.Controller < 0 || r.blind[f.ID] || r.begun[f.Key()] || r.leaderless[f.Topic]:
 		return false
 	}
 	if id, ok := f.Broker(); ok {

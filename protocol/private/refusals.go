@@ -14,9 +14,11 @@ type Client struct {
 // Refusals is a broker's report on the errors that its clients get.
 type Refusals struct {
 	Lasting []Refused `json:"lasting,omitempty"`
+	// Begun has those that have not lasted yet. Only the brokers' own examination gets them.
+	Begun []Refused `json:"begun,omitempty"`
 }
 
-// Refused describes equal refusals that have gone on for a minute; see refusal.Streak.
+// Refused describes a run of equal refusals; see refusal.Streak.
 type Refused struct {
 	Request     string `json:"request"`
 	Error       string `json:"error"`

@@ -158,7 +158,8 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 		if s.Count > 0 && s.over(now) {
 			*s = streak{owner: s.owner}
 		}
-		if before := s.lasting; s.Count == 0 || s.isAbout(r) {
+		before := s.lasting
+		if s.Count == 0 || s.isAbout(r) {
 			s.add(now, r)
 			began = began || s.lasting && !before
 		}
@@ -203,7 +204,17 @@ func (l *Ledger) sweepLocked(now time.Time) {
 }
 
 // Lasting lists the refusals that go on: the cluster's first, and then the oldest.
-func (l *Ledger) Lasting() (all []Streak) {
+func (l *Ledger) Lasting() []Streak {
+	return l.list(func(s *streak, _ time.Duration) bool { return s.lasting })
+}
+
+// Begun lists the refusals that may yet last. After a restart or a change of leaders, they show
+// that the trouble which another ledger has reported is not over.
+func (l *Ledger) Begun() []Streak {
+	return l.list(func(s *streak, ago time.Duration) bool { return !s.lasting && ago <= max(Lasting/2, 2*s.pause) })
+}
+
+func (l *Ledger) list(chosen func(s *streak, ago time.Duration) bool) (all []Streak) {
 	if l == nil {
 		return nil
 	}
@@ -212,7 +223,7 @@ func (l *Ledger) Lasting() (all []Streak) {
 	l.sweepLocked(now)
 	for _, streaks := range []map[streakKey]*streak{l.named, l.unnamed} {
 		for _, s := range streaks {
-			if s.lasting {
+			if chosen(s, now.Sub(s.last)) {
 				all = append(all, s.report(now))
 			}
 		}

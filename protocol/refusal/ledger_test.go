@@ -157,7 +157,8 @@ func TestWritersHaveRatesAndAWriteShowsACure(t *testing.T) {
 	if !r.Lasting()[0].Current {
 		t.Error("a write to another partition counts as the cure")
 	}
-	if write(0); r.Lasting()[0].Current {
+	write(0)
+	if r.Lasting()[0].Current {
 		t.Error("a write to the refused partition does not")
 	}
 	twoTopics := func() { write(0); r.Wrote(cache, alice, Write{At: r.at, Topic: uuid.UUID{2}}) }

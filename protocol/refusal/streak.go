@@ -26,7 +26,7 @@ const (
 	maxClients = 3
 )
 
-// Streak describes equal refusals that have gone on for at least Lasting.
+// Streak describes a run of equal refusals.
 type Streak struct {
 	Refusal          // the last one
 	Clients []Caller // the last few, the newest first

@@ -32,7 +32,8 @@ func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time
 		subject, _ := url.PathUnescape(segments[i]) // a malformed one names no topic
 		r.Topic = state.TopicOf(subject)
 	}
-	switch r.Class = refusal.ClassOf(r.Request, r.Error); {
+	r.Class = refusal.ClassOf(r.Request, r.Error)
+	switch {
 	case e.Code == state.CodeNoRoute, e.Code == state.CodeNoMethod, e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode:
 		r.Class = refusal.Step // a port check, or the answer that a subject has no setting of its own
 	case e.Message == state.Busy().Error(): // karst.memory.limit, which one client's calls can reach

@@ -67,15 +67,15 @@ var noCommand = map[string]string{
 	"clock-skew":                   "run a time service",
 	"file-system":                  "move the data, or mount it otherwise",
 	"slow-sync":                    "use another disk",
-	"requests-failing":             "remove the cause that the evidence names",
-	"connections-refused":          "correct the client, or choose a higher limit",
 	"check-yourself":               "go through the checklist; the finding stays",
 }
 
 // notTried has the findings whose rule has a command that no test runs for them, with the reason.
 var notTried = map[string]string{
-	"dir-offline": "the user repairs the disk; the commands in its rule are those of dir-full",
-	"dir-stalled": "the user repairs the disk; the commands in its rule are those of dir-full",
+	"requests-failing":    "the user removes the cause; the command in its rule is that of clients-refused",
+	"connections-refused": "the user corrects the client; the command in its rule is that of clients-refused",
+	"dir-offline":         "the user repairs the disk; the commands in its rule are those of dir-full",
+	"dir-stalled":         "the user repairs the disk; the commands in its rule are those of dir-full",
 	"mirror-filter-unresolved": "only an earlier release stores such a filter; the command is that of " +
 		"mirror-topic-uncopied",
 	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",

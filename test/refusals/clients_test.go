@@ -1,0 +1,192 @@
+package refusals
+
+import (
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol"
+)
+
+func write(t *testing.T, cl *kgo.Client, topic, value string) error {
+	return cl.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: []byte(value)}).FirstErr()
+}
+
+func TestATopicThatRefusesWritesNamesItsWriter(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create orders -c max.message.bytes=1000")
+	cl := r.client()
+	r.must(write(t, cl, "orders", "small"))
+	r.forAMinute(func() { _ = write(t, cl, "orders", strings.Repeat("x", 2000)) })
+	r.must(has(r.doctor(), "clients-refused", "orders", victim, "MESSAGE_TOO_LARGE", "exceeds the limit of 1000"))
+	r.must(has(r.mustKctl("cluster health"), "MESSAGE_TOO_LARGE"))
+	r.must(has(r.mustKctl("topic describe orders"), `writer "victim" at 127.0.0.1`, "last write", "8 refusals"))
+	r.must(has(r.mustKctl("topic describe orders -o json"), `"records": 1,`, `"refusals": 8,`))
+	r.must(has(r.get("/topic/producers?name=orders"), victim, "MESSAGE_TOO_LARGE"))
+	r.pass(time.Minute)
+	r.must(has(r.doctor(), "[]"))
+}
+
+func TestAProducerWithoutAcksIsNamedToo(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create orders -c cleanup.policy=compact")
+	testkit.Await(t, func() error {
+		r.forAMinute(func() {
+			r.must(write(t, r.client(kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()), "orders", "no key"))
+		})
+		return has(r.doctor(), "clients-refused", "orders", "INVALID_RECORD")
+	})
+}
+
+func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	cl, member := r.client(), ""
+	assign := func() int16 {
+		join := &kmsg.JoinGroupRequest{
+			Group: "sink", SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 1000, ProtocolType: "consumer",
+			InstanceID: new("only"), MemberID: member, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
+		}
+		joined, err := join.RequestWith(t.Context(), cl)
+		r.must(err)
+		member = joined.MemberID
+		return r.send(cl, &kmsg.SyncGroupRequest{
+			Group: "sink", Generation: joined.Generation, MemberID: member, InstanceID: join.InstanceID,
+			ProtocolType: joined.ProtocolType, Protocol: joined.Protocol,
+			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member, MemberAssignment: make([]byte, 2<<20)}},
+		}).(*kmsg.SyncGroupResponse).ErrorCode
+	}
+	r.forAMinute(func() { assign() })
+	const raise = "config set topic __consumer_offsets max.message.bytes="
+	r.must(has(r.doctor(), "group sink", "SyncGroup", "exceeds the limit", raise))
+	r.mustKctl(raise + "5000000")
+	testkit.Eventually(t, "the group gets its partitions", func() bool { return assign() == 0 })
+}
+
+// The metadata refuses an id beyond its limit with a code that usually blames the client.
+func TestTheLimitOnTransactionalIDsFailsHealth(t *testing.T) {
+	t.Parallel()
+	r := start(t, func(api protocol.API) protocol.API {
+		if api.Key != kmsg.InitProducerID.Int16() {
+			return api
+		}
+		return protocol.Route(api.Min, api.Max, func(c *protocol.Call, _ *kmsg.InitProducerIDRequest) {
+			c.Reply(&kmsg.InitProducerIDResponse{ErrorCode: c.Explain("", 42, &metadata.PreconditionError{Reason: "the limit"})})
+		})
+	})
+	id := "flink-"
+	r.forAMinute(func() { id += "1"; r.send(r.client(), &kmsg.InitProducerIDRequest{TransactionalID: &id}) })
+	out, status := r.kctl("cluster health")
+	r.must(has(out, "InitProducerId", "the limit", id))
+	r.must(testkit.Unless(status != 0, "cluster health passes"))
+	r.pass(25 * time.Second)
+	r.mustKctl("cluster health")
+}
+
+func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create t")
+	cl := r.client()
+	r.forAMinute(func() {
+		r.send(cl, &kmsg.MetadataRequest{Topics: make([]kmsg.MetadataRequestTopic, 1)})
+		r.send(cl, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t",
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "retention.ms", Op: 9, Value: new("1")}},
+		}}})
+		for _, api := range protocol.Facts() {
+			if api.Intent == "serve" && api.Key != kmsg.Produce.Int16() {
+				_, _ = cl.SeedBrokers()[0].Request(t.Context(), kmsg.RequestForKey(api.Key)) // some end the connection
+			}
+		}
+	})
+	r.must(has(r.doctor(), "UNKNOWN_SERVER_ERROR", "!requests-failing"))
+	r.mustKctl("cluster health")
+}
+
+func TestPortChecksAreNoFinding(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.forAMinute(func() {
+		for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n"} {
+			conn, err := net.Dial("tcp", r.addr)
+			r.must(err)
+			_, err = io.WriteString(conn, text)
+			r.must(err)
+			r.must(conn.Close())
+		}
+		for _, path := range []string{"/v1/", "/registry/health", "/registry/config/t-value", "/nothing"} {
+			r.get(path)
+		}
+	})
+	r.must(has(r.doctor(), "[]"))
+}
+
+func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create cards -c karst.schema.validation=payload -c confluent.value.schema.validation=true")
+	r.must(has(r.call(http.MethodPost, "/registry/subjects/cards-value/versions",
+		`{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"additionalProperties\": false}"}`), `"id":1`))
+	cl, record := r.client(), `{"4111-1111": 1}`
+	r.forAMinute(func() {
+		r.must(has(r.call(http.MethodPost, "/v1/topics/cards/records?value_schema=1", record), "4111"))
+		_ = write(t, cl, "cards", "\x00\x00\x00\x00\x01"+record)
+		r.call(http.MethodPost, "/registry/subjects/pay-value/versions", `{"schema": "nonsense"}`)
+		r.get("/v1/topics/missing/records")
+	})
+	r.must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
+}
+
+func TestALimitOnConnectionsIsSeenFromInside(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil, "max.connections=3")
+	dial := func() net.Conn {
+		conn, err := net.Dial("tcp", r.addr)
+		if err == nil { // the reset may be faster
+			t.Cleanup(func() { _ = conn.Close() })
+		}
+		return conn
+	}
+	testkit.AwaitCostly(t, func() error {
+		r.forAMinute(func() { dial() })
+		return has(r.get("/"), "connections-refused", "max.connections allows 3 connections, and 127.0.0.1 has most")
+	})
+}
+
+func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil, "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:root",
+		"listener.name.plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required "+
+			`user_root="pw" user_app="pw" user_watch="pw";`)
+	as := func(user string) {
+		r.login = strings.Fields("-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.password=pw " +
+			"-X sasl.username=" + user)
+	}
+	as("root")
+	r.mustKctl("acl create --allow watch --op describe --cluster")
+	app := r.client(kgo.SASL(plain.Auth{User: "app", Pass: "pw"}.AsMechanism()))
+	guess := r.client(kgo.SASL(plain.Auth{User: "mallory", Pass: "hunter2"}.AsMechanism()))
+	r.forAMinute(func() {
+		r.send(app, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("salaries")}}})
+		_ = guess.Ping(t.Context())
+		r.get("/registry/subjects")
+	})
+	all := r.doctor()
+	r.must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
+	r.must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
+	as("watch")
+	r.must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
+}
