@@ -123,6 +123,8 @@ type Group struct {
 	writes writesInFlight    // decided but not yet applied
 	pend   pendingTxnOffsets // offsets of open transactions
 	kind   membershipRunner  // the members, if the group is not classic
+	active attendance        // up to date
+	logged attendance        // according to the committed records
 }
 
 // storedMembership is the group's membership according to the committed records.
@@ -169,12 +171,20 @@ func (g *Group) Apply(r Record) {
 	default:
 		g.stored.apply(r)
 	}
+	g.logged.replay(r)
+	if g.commit.count == 0 && !g.stored.exists && g.stored.records.Len() == 0 { // the group is deleted
+		g.logged = attendance{}
+	}
 }
 
 // Resume makes this broker the group's coordinator. Call it after applying all records that were in
 // the log when the broker became the leader. The sessions of the stored members start now, so the
 // time of the failover does not make them expire.
-func (g *Group) Resume(now Now) { g.kind.load(now, &g.stored) }
+func (g *Group) Resume(now Now) {
+	g.kind.load(now, &g.stored)
+	g.active = attendance{Activity: g.logged.Activity, present: g.logged.Joined}
+	g.attend(now)
+}
 
 // resumeClassic starts the classic protocol at a stored generation.
 func (g *Group) resumeClassic(now Now, m *Metadata) {
@@ -196,6 +206,8 @@ func (g *Group) resumeClassic(now Now, m *Metadata) {
 // Decide handles a request. The Decision holds the records to write and the answer, unless the
 // request has to wait.
 func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
+	g.attend(now)
+	defer g.attend(now)
 	s := &step{now: now, ticket: t}
 	if g.kind.decide(s, r) {
 		return s.out
@@ -218,6 +230,8 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 		err = g.deleteOffsets(s, r)
 	case *DropOffsets:
 		err = g.dropOffsets(s, r)
+	case *DismissLosses:
+		err = g.dismissLosses(s, r)
 	case *Delete:
 		err = g.delete(s)
 	}

@@ -4,13 +4,16 @@ import (
 	"iter"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // offsets holds a group's committed offsets, by topic and partition.
 type offsets struct {
-	count   int
-	commits int64
-	byTopic SmallMap[string, *topicOffsets]
+	count    int
+	commits  int64
+	lastMs   int64 // the newest commit time
+	missedMs int64 // the newest time of a loss
+	byTopic  SmallMap[string, *topicOffsets]
 }
 
 type topicOffsets struct {
@@ -31,10 +34,12 @@ type offsetDetails struct {
 	expireTime int64
 	topicID    uuid.UUID
 	copied     bool
+	missed     private.Missed
 }
 
 func (t *topicOffsets) pack(o *Offset) packedOffset {
-	if details := (offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied}); t.usual == nil || *t.usual != details {
+	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Missed}
+	if t.usual == nil || *t.usual != details {
 		t.usual = new(details)
 	}
 	return packedOffset{o.Offset, o.CommitTime, o.LeaderEpoch, o.UnseenEpoch, t.usual}
@@ -43,7 +48,7 @@ func (t *topicOffsets) pack(o *Offset) packedOffset {
 func (p packedOffset) unpack() Offset {
 	return Offset{
 		Offset: p.offset, LeaderEpoch: p.leaderEpoch, Metadata: p.metadata, CommitTime: p.commitTime,
-		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied,
+		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied, Missed: p.missed,
 	}
 }
 
@@ -58,6 +63,7 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 	if v != nil {
 		t.byPartition.Set(tp.Partition, t.pack(v))
 		o.commits++
+		o.lastMs, o.missedMs = max(o.lastMs, v.CommitTime), max(o.missedMs, v.Missed.LastMs)
 	} else {
 		t.byPartition.Delete(tp.Partition)
 		if t.byPartition.Len() == 0 {

@@ -2,12 +2,13 @@ package group
 
 import (
 	"cmp"
+	"iter"
 	"maps"
 	"slices"
-	"time"
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Offset is a committed offset.
@@ -24,6 +25,8 @@ type Offset struct {
 	// Copied says that a mirror, not a client of this cluster, wrote the offset. It needs a
 	// TopicID. Kafka has no such field.
 	Copied bool
+	// Missed is what the group has lost of the partition. It is stored only with a TopicID.
+	Missed private.Missed
 }
 
 // CommittedOffset is an Offset with its partition.
@@ -44,6 +47,20 @@ func (g *Group) Progress(visit func(CommittedOffset)) (commits int64) {
 		visit(CommittedOffset{tp, o.unpack()})
 	}
 	return g.commit.commits
+}
+
+// Commits is the number that Progress returns.
+func (g *Group) Commits() int64 { return g.commit.commits }
+
+// CommittedTopics yields the topics in which the group has an offset, in no order.
+func (g *Group) CommittedTopics() iter.Seq[string] {
+	return func(yield func(string) bool) {
+		for topic := range g.commit.byTopic.All() {
+			if !yield(topic) {
+				return
+			}
+		}
+	}
 }
 
 // Offsets are all committed offsets, by topic and partition.
@@ -68,7 +85,7 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	if err := g.mayCommit(s, r); err != nil {
 		return err
 	}
-	f, rs := g.commitRecords(s, r.Offsets, r.Retention)
+	f, rs := g.commitRecords(s, r)
 	if len(rs) == 0 {
 		s.out.Replies = append(s.out.Replies, f.held...)
 		return nil
@@ -79,7 +96,8 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 
 // commitRecords makes the records of a commit, and the pending write that holds its answer until they are committed. Offsets
 // whose metadata is too large are left out, and refused one by one.
-func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Duration) (*pendingWrite, []Record) {
+func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
+	offsets, retention := r.Offsets, r.Retention
 	a := &CommitAnswer{Errs: make([]error, len(offsets))}
 	f := &pendingWrite{}
 	if s.ticket != 0 {
@@ -95,6 +113,7 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 		v := &Offset{
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, ExpireTime: -1, TopicID: o.TopicID,
 			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
+			Missed: g.missedAfter(o, s.now.Wall),
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send
@@ -103,6 +122,17 @@ func (g *Group) commitRecords(s *step, offsets []CommitOffset, retention time.Du
 		}
 		f.offsets = append(f.offsets, TopicPartition{o.Topic, o.Partition})
 		rs = append(rs, &OffsetRecord{Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: v})
+	}
+	if len(rs) == 0 {
+		return f, nil
+	}
+	if offsets[0].Copied { // the consumers are in another cluster
+		g.active = attendance{}
+	} else if !r.Reset && !g.active.present {
+		g.active.commit(s.now.Wall)
+	}
+	if first := rs[0].(*OffsetRecord); !first.Offset.TopicID.IsZero() {
+		first.Activity = g.active.toStore()
 	}
 	return f, rs
 }

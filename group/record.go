@@ -4,7 +4,9 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Types of the records in __consumer_offsets, which are the versions of their keys. See recordTypes for the others.
@@ -17,10 +19,12 @@ const (
 // Tagged fields of an offset. Kafka and older releases skip all but the first. They need
 // version 4 of the value. tagUnseenEpoch is an int32: one more than the leader epoch of the record
 // before the offset. tagCopied is empty, and marks an offset that a mirror has written.
+// tagMissed is two int64: the number of lost records, and a time. See also TagActivity.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
 	tagCopied      = 101
+	tagMissed      = 103
 )
 
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
@@ -34,7 +38,8 @@ type OffsetRecord struct {
 	Group     string
 	Topic     string
 	Partition int32
-	Offset    *Offset // nil: a tombstone
+	Offset    *Offset          // nil: a tombstone
+	Activity  private.Activity // of the group; it is stored only with a TopicID
 }
 
 // MetadataRecord is the membership of a classic group (type 2).
@@ -51,6 +56,7 @@ type Metadata struct {
 	Leader       string // empty: null
 	StateTime    int64  // when the state began, milliseconds since 1970; -1: not known
 	Members      []MemberRecord
+	Activity     private.Activity // stored only without Members
 }
 
 // MemberRecord is a member in Metadata.
@@ -105,7 +111,7 @@ func AppendValue(dst []byte, r Record) []byte {
 	}
 	switch r := r.(type) {
 	case *OffsetRecord:
-		return appendOffset(dst, r.Offset)
+		return appendOffset(dst, r.Offset, r.Activity)
 	case *MetadataRecord:
 		return appendMetadata(dst, r.Metadata)
 	case *KindRecord:
@@ -116,7 +122,7 @@ func AppendValue(dst []byte, r Record) []byte {
 
 // appendOffset picks the version by content: 1 with an expiry time, 4 with a topic id, otherwise 3. Version 1 has no leader
 // epoch, but clients that set an expiry send none.
-func appendOffset(dst []byte, o *Offset) []byte {
+func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 	if o.ExpireTime >= 0 {
 		dst = appendInt16(dst, 1)
 		dst = appendInt64(dst, o.Offset)
@@ -137,25 +143,34 @@ func appendOffset(dst []byte, o *Offset) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(o.Metadata))+1)
 	dst = append(dst, o.Metadata...)
 	dst = appendInt64(dst, o.CommitTime)
-	tags := byte(1)
+	tags := len(dst) // where their number is
+	dst = append(append(dst, 1, tagTopicID, uint8(len(o.TopicID))), o.TopicID[:]...)
 	if o.UnseenEpoch != 0 {
-		tags++
-	}
-	if o.Copied {
-		tags++
-	}
-	dst = append(append(dst, tags, tagTopicID, uint8(len(o.TopicID))), o.TopicID[:]...)
-	if o.UnseenEpoch != 0 {
+		dst[tags]++
 		dst = appendInt32(append(dst, tagUnseenEpoch, 4), o.UnseenEpoch)
 	}
 	if o.Copied {
+		dst[tags]++
 		dst = append(dst, tagCopied, 0)
+	}
+	if a != (private.Activity{}) {
+		dst[tags]++
+		dst = appendActivity(append(dst, TagActivity, activitySize), a)
+	}
+	if o.Missed != (private.Missed{}) {
+		dst[tags]++
+		dst = appendInt64(appendInt64(append(dst, tagMissed, 16), o.Missed.Records), o.Missed.LastMs)
 	}
 	return dst
 }
 
-// appendMetadata writes version 3, as Kafka 4.4 does.
+// appendMetadata writes version 3, as Kafka 4.4 does. An Activity needs the tags of version 4.
 func appendMetadata(dst []byte, m *Metadata) []byte {
+	if len(m.Members) == 0 && m.Activity != (private.Activity{}) {
+		w := codec.Writer(dst).Int16(4).String(m.ProtocolType).Int32(m.Generation)
+		w = w.Nullable(m.Protocol).Nullable(m.Leader).Int64(m.StateTime).Count(0)
+		return appendActivity(append(w, 1, TagActivity, activitySize), m.Activity)
+	}
 	dst = appendInt16(dst, 3)
 	dst = appendString(dst, m.ProtocolType)
 	dst = appendInt32(dst, m.Generation)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // DecodeRecord reads a record of __consumer_offsets; value nil is a tombstone. It copies what it keeps. Errors:
@@ -23,7 +24,7 @@ func DecodeRecord(key, value []byte) (Record, error) {
 			return r, nil
 		}
 		var err error
-		r.Offset, err = decodeOffset(t, value)
+		r.Offset, err = decodeOffset(t, value, &r.Activity)
 		return orNil(r, err)
 	case t == typeGroup:
 		r := &MetadataRecord{Group: k.String()}
@@ -49,7 +50,7 @@ func orNil(r Record, err error) (Record, error) {
 }
 
 // decodeOffset reads versions 0 to 4 of an offset.
-func decodeOffset(typ int16, value []byte) (*Offset, error) {
+func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset, error) {
 	v := codec.Reader{Rest: value}
 	version := v.Int16()
 	if v.Err == nil && (version < 0 || version > 4) {
@@ -75,6 +76,11 @@ func decodeOffset(typ int16, value []byte) (*Offset, error) {
 			o.UnseenEpoch = int32(binary.BigEndian.Uint32(data))
 		case tag == tagCopied && !o.TopicID.IsZero():
 			o.Copied = true
+		case tag == TagActivity && !o.TopicID.IsZero():
+			*activity = decodeActivity(data)
+		case tag == tagMissed && !o.TopicID.IsZero():
+			fields := codec.ReadTag(data)
+			o.Missed = private.Missed{Records: fields.Int64(), LastMs: fields.Int64()}
 		}
 	})
 	if v.Err != nil {
@@ -114,7 +120,11 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 		}
 		m.Members = append(m.Members, r)
 	}
-	v.Tags(nil)
+	v.Tags(func(tag uint64, data []byte) {
+		if tag == TagActivity && n == 0 {
+			m.Activity = decodeActivity(data)
+		}
+	})
 	if v.Err != nil {
 		return nil, &CorruptError{"value", v.Err.Error()}
 	}

@@ -82,22 +82,24 @@ func vectors(t testing.TB) []vector {
 			name: "kafka: a commit",
 			key:  "0001000c676f6c64656e2d67726f757000017400000000", value: "0004000000000000002affffffff01000001a22890657a0100104357c97fa71849f383ae06df46f62d81",
 			want: &OffsetRecord{
-				"golden-group", "t", 0, &Offset{Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530, ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ")},
+				Group: "golden-group", Topic: "t", Partition: 0,
+				Offset: &Offset{Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530, ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ")},
 			},
 		},
 		{
 			name: "kafka: a commit with a retention of its own",
 			key:  "00010010676f6c64656e2d726574656e74696f6e00017400000000", value: "0001000000000000004d00076e6f746520c3a9000001a228906311000001a228c75191",
 			want: &OffsetRecord{
-				"golden-retention", "t", 0, &Offset{Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913, ExpireTime: 1795980480913},
+				Group: "golden-retention", Topic: "t", Partition: 0,
+				Offset: &Offset{Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913, ExpireTime: 1795980480913},
 			},
 		},
 		{
 			name: "kafka: a commit by the Java client", // its topic id stands for itself
 			key:  "0001000a672d636f6e73756d657200036a747800000000", value: "000400000000000000060000000001000001a227b97fb5010010000102030405060708090a0b0c0d0e0f",
 			want: &OffsetRecord{
-				"g-consumer", "jtx", 0,
-				&Offset{Offset: 6, CommitTime: 0x1a227b97fb5, ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}},
+				Group: "g-consumer", Topic: "jtx", Partition: 0,
+				Offset: &Offset{Offset: 6, CommitTime: 0x1a227b97fb5, ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}},
 			},
 		},
 		{
@@ -111,36 +113,48 @@ func vectors(t testing.TB) []vector {
 		{
 			name: "offset v0 under a key of type 0", rewritten: true,
 			key: "0000000167000174ffffffff", value: "0000000000000000000500016d0000000000000007",
-			want: &OffsetRecord{"g", "t", -1, &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
+			want: &OffsetRecord{
+				Group: "g", Topic: "t", Partition: -1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
 		},
 		{
 			name: "offset v2", rewritten: true,
 			key: "000100016700017400000001", value: "0002000000000000000500016d0000000000000007",
-			want: &OffsetRecord{"g", "t", 1, &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
+			want: &OffsetRecord{
+				Group: "g", Topic: "t", Partition: 1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1},
+			},
 		},
 		{
 			name: "offset v3",
 			key:  "000100016700017400000001", value: "000300000000000000050000000900016d0000000000000007",
-			want: &OffsetRecord{"g", "t", 1, &Offset{Offset: 5, LeaderEpoch: 9, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
+			want: &OffsetRecord{
+				Group: "g", Topic: "t", Partition: 1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: 9, Metadata: "m", CommitTime: 7, ExpireTime: -1},
+			},
 		},
 		{
 			name: "offset v4 without a topic id, with a tag from the future", rewritten: true,
 			key: "000100016700017400000001", value: "0004000000000000000500000009026d000000000000000701070201ff",
-			want: &OffsetRecord{"g", "t", 1, &Offset{Offset: 5, LeaderEpoch: 9, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
+			want: &OffsetRecord{
+				Group: "g", Topic: "t", Partition: 1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: 9, Metadata: "m", CommitTime: 7, ExpireTime: -1},
+			},
 		},
 		{
 			name: "offset v4 with the unseen epoch", key: "000100016700017400000001",
 			value: "00040000000000000005ffffffff010000000000000007" + "02" + "001001000000000000000000000000000000" + "640400000003",
 			want: &OffsetRecord{
-				"g", "t", 1, &Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, UnseenEpoch: 3},
+				Group: "g", Topic: "t", Partition: 1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, UnseenEpoch: 3},
 			},
 		},
 		{
 			name: "offset v4 that a mirror wrote", key: "000100016700017400000001",
 			value: "00040000000000000005ffffffff010000000000000007" + "02" + "001001000000000000000000000000000000" + "6500",
 			want: &OffsetRecord{
-				"g", "t", 1,
-				&Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true},
+				Group: "g", Topic: "t", Partition: 1,
+				Offset: &Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true},
 			},
 		},
 		{
@@ -271,7 +285,10 @@ func TestRecordsSurviveTheirBytes(t *testing.T) {
 		if o.ExpireTime >= 0 {
 			o.LeaderEpoch, o.TopicID = -1, uuid.UUID{}
 		}
-		throughBytes(t, &OffsetRecord{name.Draw(rt, "group"), name.Draw(rt, "topic"), rapid.Int32().Draw(rt, "partition"), o})
+		throughBytes(t, &OffsetRecord{
+			Group: name.Draw(rt, "group"), Topic: name.Draw(rt, "topic"),
+			Partition: rapid.Int32().Draw(rt, "partition"), Offset: o,
+		})
 		m := &Metadata{
 			ProtocolType: name.Draw(rt, "type"), Generation: rapid.Int32().Draw(rt, "generation"), Protocol: name.Draw(rt, "protocol"),
 			Leader: name.Draw(rt, "leader"), StateTime: rapid.Int64().Draw(rt, "since"),

@@ -81,6 +81,7 @@ type Commit struct {
 	KnowsEpochs bool          // version 9 and up: Generation may be a member epoch
 	Retention   time.Duration // versions 2 to 4; negative: the broker's
 	Offsets     []CommitOffset
+	Reset       bool // it is known to come from a tool, and not from a consumer
 }
 
 // CommitOffset is the offset to commit for one partition.
@@ -94,6 +95,8 @@ type CommitOffset struct {
 	Copied      bool  // see Offset
 	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
+	// The coordinator sets these if the commit may pass deleted records; see private.Distance.
+	LogStart, RefusedBelow int64
 }
 
 // TopicPartition names a partition.

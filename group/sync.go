@@ -75,6 +75,9 @@ func (g *Group) metadataRecord(data map[string][]byte, now Now) *MetadataRecord 
 	meta := &Metadata{
 		ProtocolType: c.protocolType, Generation: c.generation, Protocol: c.protocol, Leader: c.leader, StateTime: now.Wall,
 	}
+	if len(c.members) == 0 {
+		meta.Activity = g.active.Activity
+	}
 	for _, m := range c.sortedMembers() {
 		assignment := m.assignment
 		if data != nil {

@@ -17,6 +17,7 @@ func (g *Group) NextDeadline() (time.Duration, bool) {
 // Tick handles expired deadlines: of member ids handed to new members, of sessions, and of the sync
 // and join phases.
 func (g *Group) Tick(now Now) Decision {
+	g.attend(now)
 	s := &step{now: now}
 	if m := g.kind.members; m != nil {
 		g.kind.runStep(s, func(s *Step) error { m.Tick(s); return nil })

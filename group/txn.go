@@ -78,7 +78,7 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	if err := g.mayCommitInTxn(s, r); err != nil {
 		return err
 	}
-	f, rs := g.commitRecords(s, r.Offsets, -1)
+	f, rs := g.commitRecords(s, &Commit{Offsets: r.Offsets, Retention: -1})
 	if len(rs) == 0 {
 		s.out.Replies = append(s.out.Replies, f.held...)
 		return nil
@@ -113,6 +113,7 @@ func (g *Group) mayCommitInTxn(s *step, r *TxnCommit) error {
 // ApplyTxn applies a replicated record of an open transaction. The offset stays pending until EndTxn.
 func (g *Group) ApplyTxn(producer int64, r Record) {
 	if o, ok := r.(*OffsetRecord); ok {
+		g.logged.replay(r)
 		g.pend.initMaps()
 		g.pend.seq++
 		g.pend.byProducer[producer] = append(g.pend.byProducer[producer], pendingRecord{o, g.pend.seq})

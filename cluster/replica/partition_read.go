@@ -209,6 +209,9 @@ func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
 		return r.unconfirmedError()
 	}
+	for old := p.refusedBelow.Load(); old <= q.From && q.From < p.log.Start(); old = p.refusedBelow.Load() {
+		p.refusedBelow.CompareAndSwap(old, q.From+1)
+	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }
 

@@ -73,6 +73,20 @@ func LeaderStats(s *Set, meta *metadata.Topic) (logs []LogStats) {
 	return logs
 }
 
+// LogStart returns the log start of this broker's replica, if it has one. It takes no lock.
+func LogStart(s *Set, topic uuid.UUID, partition int32) (int64, bool) {
+	if t, ok := s.byID.get(topic); ok {
+		if p := t.partition(partition); p != nil && p.log != nil {
+			return p.log.Start(), true
+		}
+	}
+	return 0, false
+}
+
+// RefusedBelow returns one past the highest deleted offset that a consumer has asked this replica
+// for since the broker started, or 0.
+func RefusedBelow(p *Partition) int64 { return p.refusedBelow.Load() }
+
 func appendStats(logs []LogStats, p *Partition) []LogStats {
 	if p == nil || p.log == nil {
 		return logs

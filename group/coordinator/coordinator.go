@@ -191,10 +191,13 @@ type Done func(a group.Answer, err error)
 
 // Call passes a request to a group. Done may be called before Call returns, or much later.
 func (c *Coordinator) Call(id string, r group.Request, done Done) {
-	if commit, ok := r.(*group.Commit); ok {
-		c.fillUnseenEpochs(commit.Offsets)
-	}
 	s, err := c.shardOf(id)
+	if commit, ok := r.(*group.Commit); ok && err == nil {
+		c.fillUnseenEpochs(commit.Offsets)
+		if !commit.Reset {
+			s.fillLogStarts(id, commit.Offsets)
+		}
+	}
 	if err == nil {
 		err = s.call(id, r, nil, done)
 	}

@@ -40,6 +40,8 @@ type Distance struct {
 	Next      *int64
 	Back      *int64
 	Waits     *private.Waits
+
+	RefusedBelow int64
 }
 
 // From returns the position of a group at the offset that was measured. d must be Known.
@@ -159,7 +161,7 @@ func (c *Coordinator) Measure(p Place) Distance {
 	searchLog(part, &at, ends.Stable)
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Marker: at.Next.Offset > from, Waits: waits,
+		Marker: at.Next.Offset > from, Waits: waits, RefusedBelow: replica.RefusedBelow(part),
 	}
 	if at.Committed < p.Offset {
 		d.Back = &at.Committed

@@ -102,7 +102,7 @@ func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err e
 		for _, r := range w.records {
 			rec := batch.Record{Timestamp: now, Key: group.AppendKey(nil, r)}
 			if !r.Tombstone() {
-				rec.Value = group.AppendValue([]byte{}, r)
+				rec.Value = group.AppendValue(make([]byte, 0, 128), r)
 			}
 			if err = build.Append(rec); err != nil {
 				build.Drop()
@@ -126,14 +126,14 @@ func sizeOf(rs []group.Record) int {
 		const frame = 40 // lengths, deltas, types and fixed fields
 		switch r := r.(type) {
 		case *group.OffsetRecord:
-			n += frame + 64 + len(r.Group) + len(r.Topic)
+			n += frame + 128 + len(r.Group) + len(r.Topic)
 			if r.Offset != nil {
 				n += len(r.Offset.Metadata)
 			}
 		case *group.KindRecord:
 			n += frame + len(r.Group) + len(r.Name) + len(r.Value)
 		case *group.MetadataRecord:
-			n += frame + 64 + len(r.Group)
+			n += frame + 128 + len(r.Group)
 			if r.Metadata == nil {
 				continue
 			}

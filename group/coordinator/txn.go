@@ -91,6 +91,7 @@ func (c *Coordinator) CallInTxn(id string, r *group.TxnCommit, guard producer.Tx
 	c.fillUnseenEpochs(r.Offsets)
 	s, err := c.shardOf(id)
 	if err == nil {
+		s.fillLogStarts(id, r.Offsets)
 		err = s.call(id, r, &guard, done)
 	}
 	if err != nil {

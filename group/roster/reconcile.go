@@ -1,6 +1,7 @@
 package roster
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -74,12 +75,19 @@ func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K
 	}
 }
 
-func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) {
-	var stamp codec.Writer
-	if r.targetTime != 0 {
-		stamp = stamp.Int64(r.targetTime)
+func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) { r.putTargetEpoch(s, r.targetTime) }
+
+// SaveActivity writes the record that holds the group's activity again.
+func (r *Roster[K, D]) SaveActivity(s *group.Step) {
+	r.putTargetEpoch(s, cmp.Or(r.targetTime, r.emptySince))
+}
+
+func (r *Roster[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
+	tags := [...]codec.Writer{group.TagActivity: s.Activity()}
+	if atMs != 0 {
+		tags[0] = codec.Writer{}.Int64(atMs)
 	}
-	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(stamp))
+	s.Put(r.schema.TargetEpochType, "", codec.Value().Int32(r.TargetEpoch).Tags(tags[:]...))
 }
 
 // Reconcile moves a member toward its target assignment. The member first revokes the partitions

@@ -221,16 +221,21 @@ func (p *Partition) Skip(first, last int64) {
 }
 
 // Trim drops the offsets below the start of the log. Those that no member works on count as given
-// up if they have failed before, or if the group's settings may have held them back.
+// up if they have failed before, or if the group's settings may have held them back. The others
+// are unread, but a single offset is no loss: it is mostly a transaction marker.
 func (p *Partition) Trim(logStart int64) {
 	if logStart <= p.start {
 		return
 	}
 	p.extendInFlight(logStart)
 	p.eachRun(p.start, logStart-1, func(r *offsetRun) {
-		if !r.Status.complete() && r.Status != Acquired && (r.Deliveries > 0 || HasWaits(p.Config)) {
+		switch {
+		case r.Status.complete() || r.Status == Acquired:
+		case r.Deliveries > 0 || HasWaits(p.Config):
 			p.archiveRecords(r)
 			p.extend(&p.owner.GivenUp.Deleted, r.Batch)
+		case r.Len() > 1:
+			p.extend(&p.owner.GivenUp.Unread, r.Batch)
 		}
 		r.setStatus(Archived)
 	})

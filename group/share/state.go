@@ -218,6 +218,10 @@ func (s *State) merged(update *State) *State {
 	if update.GivenUp.Records > s.GivenUp.Records {
 		next.GivenUp = update.GivenUp
 	}
+	next.GivenUp.Unread = s.GivenUp.Unread
+	if update.GivenUp.Unread.Records > 0 && update.Start > s.Start { // such a loss moves the start offset
+		next.GivenUp.Unread = update.GivenUp.Unread
+	}
 	var complete int64
 	for _, b := range next.Batches {
 		if b.Status.complete() {

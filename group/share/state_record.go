@@ -56,7 +56,7 @@ func (r StateRecord) EncodeValue() []byte {
 	if s.UnseenEpoch != 0 {
 		tags[tagUnseenEpoch] = codec.Writer{}.Int32(s.UnseenEpoch)
 	}
-	if s.GivenUp.Records != 0 {
+	if s.GivenUp != (private.GivenUp{}) {
 		for _, n := range storedFields(&s.GivenUp) {
 			tags[tagGivenUp] = tags[tagGivenUp].Int64(*n)
 		}
@@ -68,6 +68,7 @@ func storedFields(g *private.GivenUp) []*int64 {
 	return []*int64{
 		&g.Records, &g.Dropped.Records, &g.Dropped.From, &g.Dropped.LastMs,
 		&g.Deleted.Records, &g.Deleted.From, &g.Deleted.LastMs,
+		&g.Unread.Records, &g.Unread.From, &g.Unread.LastMs, // zero if an older release wrote the field
 	}
 }
 

@@ -8,7 +8,15 @@ var (
 	// each other on the cluster port only. Its body stays JSON because released brokers use it; new
 	// calls between brokers go in cluster/wire.
 	Measure = Method[MeasureRequest, Measured]{10021}
+	// DismissGroupLosses is answered by the group's coordinator, from level 6 on.
+	DismissGroupLosses = Method[DismissGroupRequest, Done]{10085}
 )
+
+// DismissGroupRequest dismisses the losses of a group that were noticed up to a time.
+type DismissGroupRequest struct {
+	Group     string `json:"group"`
+	ThroughMs int64  `json:"through_ms"`
+}
 
 // GroupsRequest names groups.
 type GroupsRequest struct {
@@ -105,4 +113,6 @@ type Distance struct {
 	Back *int64 `json:"back,omitempty"`
 	// Waits is set for a share group, from level 5 on. Next then leaves out its Retries.
 	Waits *Waits `json:"waits,omitempty"`
+	// RefusedBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
+	RefusedBelow int64 `json:"refused_below,omitempty"`
 }

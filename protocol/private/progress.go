@@ -11,6 +11,51 @@ type GroupProgress struct {
 	Topics     []TopicProgress `json:"topics,omitempty"`
 	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
 	Hidden     bool            `json:"hidden,omitempty"`     // topics are left out for lack of permissions
+
+	Activity Activity `json:"activity,omitzero"`
+	// Replaced says that the group's application has gone on under a newly generated group id.
+	Replaced bool `json:"replaced,omitempty"`
+	// LeftOut says that the budget for measuring lag did not reach the group. AtMs is then 0.
+	LeftOut bool `json:"left_out,omitempty"`
+	// Unsure says that the group may have a warning which this measurement could not show.
+	Unsure bool `json:"unsure,omitempty"`
+}
+
+// Activity is what a coordinator stores about the coming and going of a group's consumers.
+type Activity struct {
+	// FirstMs and LastMs are when the group first and last had a consumer; 0: never, or not known.
+	FirstMs int64 `json:"first_ms"`
+	LastMs  int64 `json:"last_ms"`
+	// RanMs is how long its consumers have run, less their pauses.
+	RanMs int64 `json:"ran_ms"`
+	// PauseMs is the longest pause of consumers that are away for longer than they run, or 0.
+	PauseMs int64 `json:"pause_ms,omitempty"`
+	// DismissedMs is the time up to which a user has dismissed the group's losses.
+	DismissedMs int64 `json:"dismissed_ms,omitempty"`
+	// Joined says that the last consumer was a member. Others show only by their commits.
+	Joined bool `json:"joined,omitempty"`
+}
+
+// CommitGapMs is how long after its last commit a consumer that is no member counts as running.
+const CommitGapMs = 6 * 60_000
+
+// RanLong reports whether the consumers have run for longer than an experiment does: ten minutes.
+func (a Activity) RanLong() bool { return a.RanMs >= 10*60_000 }
+
+// Established reports whether the consumers have run for long, or have come back over half a day.
+func (a Activity) Established() bool { return a.RanLong() || a.LastMs-a.FirstMs >= 12*3_600_000 }
+
+// Missed counts records that were deleted before a group read them, and that it has gone past.
+type Missed struct {
+	Records int64 `json:"records"`
+	LastMs  int64 `json:"last_ms"` // when that was last noticed, since 1970
+}
+
+// Add counts another loss, unless it is dismissed.
+func (m *Missed) Add(other Missed, dismissedMs int64) {
+	if other.LastMs > dismissedMs {
+		m.Records, m.LastMs = m.Records+other.Records, max(m.LastMs, other.LastMs)
+	}
 }
 
 // TopicProgress describes how well a consumer group keeps up with one topic.
@@ -52,6 +97,12 @@ type TopicProgress struct {
 	// Ahead counts the partitions whose lag is unknown because the committed offset is above the high
 	// watermark: those in Beyond, and those whose records are still being copied.
 	Ahead int `json:"ahead,omitempty"`
+
+	Missed Missed `json:"missed,omitzero"`
+	// These are set if the group's consumers have gone. A record has arrived at ArrivalMs or later,
+	// and the coordinator has seen unread records for UnreadMs, whatever their timestamps say.
+	ArrivalMs int64 `json:"arrival_ms,omitempty"`
+	UnreadMs  int64 `json:"unread_ms,omitempty"`
 
 	Queue QueueProgress `json:"queue,omitzero"`
 }

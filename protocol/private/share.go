@@ -22,6 +22,8 @@ type GivenUp struct {
 	// was refused. Deleted are the latest that left the log while they waited.
 	Dropped Streak `json:"dropped,omitzero"`
 	Deleted Streak `json:"deleted,omitzero"`
+	// Unread are the latest that left the log before their turn. Records does not count them.
+	Unread Streak `json:"unread,omitzero"`
 }
 
 // Streak counts records that were given up with less than StreakMs between one and the next.

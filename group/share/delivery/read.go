@@ -59,8 +59,8 @@ func (q *queue) readNext(from int64, maxBytes int) (res replica.ReadResult, at i
 	}
 	var open, committed bool
 	q.update(func(p *share.Partition) {
-		p.Trim(ends.Start)
 		p.Observe(q.s.clocks(), ends.HighWatermark)
+		p.Trim(ends.Start)
 		at, open = p.Next(from)
 		committed = p.Config.ReadCommitted
 	})

@@ -1,0 +1,155 @@
+package group
+
+import (
+	"cmp"
+	"time"
+
+	"github.com/karstlog/karst/group/codec"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A group without members may be a service that has died, a job between two runs, or a finished
+// experiment. Its private.Activity tells them apart. That has no record of its own, but is a tagged
+// field of records that are written anyway: the first offset of each commit, the record of a
+// classic group that has become empty, and the assignment epoch of the other types. The last one in
+// the log counts.
+
+// TagActivity is the tag of that field. Kafka and older releases skip it.
+const TagActivity = 102
+
+// longestJob is the longest run that may still be one of a periodic job.
+const longestJob = 12 * time.Hour
+
+// attendance keeps an Activity up to date.
+type attendance struct {
+	private.Activity
+	present  bool  // the group had members at the last look
+	joinedMs int64 // when it last got its first member
+}
+
+// observe notes whether the group has members.
+func (a *attendance) observe(nowMs int64, members bool) {
+	if members && !a.present {
+		a.resume(nowMs)
+		a.Joined, a.joinedMs = true, nowMs
+	} else if members {
+		a.extend(nowMs)
+	}
+	a.present = members
+}
+
+// commit notes a commit in a group without members.
+func (a *attendance) commit(nowMs int64) {
+	if a.Joined || a.LastMs == 0 || nowMs-a.LastMs > private.CommitGapMs {
+		a.resume(nowMs)
+	} else {
+		a.extend(nowMs)
+	}
+	a.Joined = false
+}
+
+func (a *attendance) extend(nowMs int64) {
+	a.RanMs, a.LastMs = max(0, a.RanMs+nowMs-a.LastMs), nowMs
+	if a.RanMs >= min(a.PauseMs, longestJob.Milliseconds()) {
+		a.PauseMs = 0
+	}
+}
+
+// resume ends a pause, and takes its length off the time that the consumers have run. So a service
+// is still a service after a deployment, while the short runs of a job never add up.
+func (a *attendance) resume(nowMs int64) {
+	if pause := nowMs - a.LastMs; a.LastMs != 0 && pause > 0 {
+		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - pause
+		if a.RanMs < 0 {
+			a.RanMs, a.PauseMs = 0, max(a.PauseMs, pause)
+		}
+	}
+	a.FirstMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs
+}
+
+// toStore returns the Activity for a record, or nothing while it is a single moment.
+func (a *attendance) toStore() private.Activity {
+	if a.FirstMs == a.LastMs && a.DismissedMs == 0 {
+		return private.Activity{}
+	}
+	return a.Activity
+}
+
+// replay takes the Activity from a committed record.
+func (a *attendance) replay(r Record) {
+	var stored private.Activity
+	switch r := r.(type) {
+	case *OffsetRecord:
+		stored = r.Activity
+		if r.Offset != nil && r.Offset.Copied {
+			*a = attendance{}
+		}
+	case *MetadataRecord:
+		if m := r.Metadata; m != nil && m.StateTime >= 0 {
+			a.observe(m.StateTime, len(m.Members) > 0)
+			stored = m.Activity
+		}
+	case *KindRecord:
+		if recordTypes[r.Type].rank == rankAssignmentEpoch && r.Value != nil {
+			stored = activityOfAssignment(r.Value)
+		}
+	}
+	if stored != (private.Activity{}) {
+		a.Activity = stored
+	}
+}
+
+// attend brings the Activity up to date. It runs before and after whatever can change the members.
+func (g *Group) attend(now Now) { g.active.observe(now.Wall, g.Members() > 0) }
+
+// Activity says how the group's consumers have come and gone.
+func (g *Group) Activity() private.Activity { return g.active.Activity }
+
+// LastUsedMs is when the group last had a member or a commit, also one of a tool or a mirror.
+func (g *Group) LastUsedMs() int64 { return max(g.active.LastMs, g.commit.lastMs) }
+
+// Activity returns the field that a Membership stores with its assignment epoch, under TagActivity.
+func (s *Step) Activity() codec.Writer {
+	g := s.kind.g
+	g.attend(s.Now)
+	if a := g.active.toStore(); a != (private.Activity{}) {
+		return appendActivity(nil, a)
+	}
+	return nil
+}
+
+const activitySize = 5*8 + 1
+
+func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
+	var joined int8
+	if a.Joined {
+		joined = 1
+	}
+	return w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(joined)
+}
+
+func decodeActivity(data []byte) private.Activity {
+	r := codec.ReadTag(data)
+	return private.Activity{
+		FirstMs: r.Int64(), LastMs: r.Int64(), RanMs: r.Int64(), PauseMs: r.Int64(),
+		DismissedMs: r.Int64(), Joined: r.Int8() != 0,
+	}
+}
+
+// activityOfAssignment reads the record of an assignment epoch. Without an Activity, its time shows
+// a moment at which the group had a member.
+func activityOfAssignment(value []byte) (a private.Activity) {
+	const tagTime = 0
+	v := codec.ReadValue(value)
+	v.Int32()
+	v.Tags(func(tag uint64, data []byte) {
+		switch tag {
+		case tagTime:
+			atMs := codec.ReadTag(data).Int64()
+			a = private.Activity{FirstMs: atMs, LastMs: atMs, Joined: true}
+		case TagActivity:
+			a = decodeActivity(data)
+		}
+	})
+	return a
+}
