@@ -54,6 +54,10 @@ func noteMissingGroups(v *visit) {
 
 func groupsPage(v *visit) error {
 	noteMissingGroups(v)
+	if v.view.GroupsLeftOut > 0 {
+		v.Note(page.Info, "There are so many groups that the lag of some is not measured, and is in no total. "+
+			"Open a group to measure it.")
+	}
 	state := v.param("state")
 	v.Tab, v.Tabs = cmp.Or(state, "All"), []page.Link{link("All", "/groups")}
 	var rows [][]any
@@ -67,8 +71,12 @@ func groupsPage(v *visit) error {
 			g, whole := v.withVisibleTopics(g)
 			partly[g.ID] = !whole
 			why := health.Explain(v.visibleProgress(g))[0]
+			var topics any = len(g.Topics)
+			if g.Progress.LeftOut {
+				topics = readmodel.Unknown
+			}
 			rows = append(rows, []any{
-				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, len(g.Topics), g.Lag, page.Millis(g.TimeLagMs),
+				groupLink(g.ID), stateBadge(g.State), g.Type, g.Members, topics, g.Lag, page.Millis(g.TimeLagMs),
 				badge(sentenceTone(why), string(why.Reason)), why.Text,
 			})
 		}

@@ -133,6 +133,9 @@ func (v *visit) firstLeaderlessPartition() (name string) {
 func showAsExcerpt(t *page.Table, all, empty string) { t.Half, t.All, t.Empty = true, all, empty }
 
 func unlessGroupsMissing(v *visit, sentence string) string {
+	if v.view.GroupsComplete && v.view.GroupsLeftOut > 0 {
+		return sentence + " There are so many groups that some are not measured."
+	}
 	if v.view.GroupsComplete {
 		return sentence
 	}
@@ -163,6 +166,9 @@ func slowestGroups(v *visit) {
 		if g := &v.view.Groups[i]; g.Lag != 0 && v.may(acl.Describe, acl.Group, g.ID) {
 			if part, whole := v.withVisibleTopics(*g); !whole {
 				g = new(part)
+			}
+			if g.Progress.LeftOut && g.Members == 0 {
+				continue
 			}
 			if g.Lag != 0 && (g.TimeLagMs != 0 || !health.CaughtUp(v.visibleProgress(*g))) {
 				groups = append(groups, g)

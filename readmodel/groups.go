@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/group/roster"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/streams"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Group asks a group's coordinator for the group's current state and lag. It fails with
@@ -53,25 +54,79 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 	return d, nil
 }
 
+// measureOwn measures those of some groups that this broker coordinates, a few at a time. It returns
+// them without their Positions, and the ids of the others.
+func (m *Model) measureOwn(ctx context.Context, ids []string) (own []*Group, others []string) {
+	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
+		var batch []*groupState
+		for cost := 0; len(ids) > 0 && cost < idleShare; ids = ids[1:] {
+			err := m.o.Groups.View(ids[0], func(g *group.Group) {
+				if g.State() != group.Dead {
+					batch, cost = append(batch, m.readGroup(g, im, members(g, im))), cost+claimOf(g, im, 0).cost
+				}
+			})
+			if err != nil {
+				others = append(others, ids[0])
+			}
+		}
+		m.measureLag(ctx, im, batch, nil)
+		for _, g := range batch {
+			g.dropPositions()
+			own = append(own, new(g.Group))
+		}
+	}
+	return own, append(others, ids...)
+}
+
+func (g *Group) dropPositions() {
+	for i := range g.Topics {
+		g.Topics[i].Positions = nil
+	}
+}
+
 // groupState is a copy of a group's state, from which its lag is computed.
 type groupState struct {
 	Group
 	metadata   []*metadata.Topic // the metadata of each entry of Topics
 	probes     [][]*probe        // for each entry of Topics, by partition
 	subscribed []string
-	earlier    []group.CommittedOffset // committed under an earlier leader, whose log may have been longer
+	missed     map[string]private.Missed // by topic
+	earlier    []group.CommittedOffset   // committed under an earlier leader, whose log may have been longer
 
 	shared     []share.Position                         // of a share group, whose offsets are stored elsewhere
 	starts     map[group.TopicPartition]coordinator.Lag // its stored states
 	unreadable bool                                     // the share state could not be read
 }
 
+// unmeasuredGroup describes a group without its topics.
+func (m *Model) unmeasuredGroup(g *group.Group) Group {
+	return Group{
+		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(),
+		Assignor: assignor(g), Coordinator: int32(m.o.ID), Members: g.Members(), Commits: g.Commits(),
+		Lag: Unknown, TimeLagMs: Unknown, Progress: private.GroupProgress{Activity: g.Activity(), LeftOut: true},
+	}
+}
+
+// addMissed counts a loss in a topic, unless it is dismissed.
+func (s *groupState) addMissed(topic string, loss private.Missed) {
+	if loss.Records == 0 {
+		return
+	}
+	if s.missed == nil {
+		s.missed = map[string]private.Missed{}
+	}
+	sum := s.missed[topic]
+	sum.Add(loss, s.Progress.Activity.DismissedMs)
+	s.missed[topic] = sum
+}
+
+// absent reports whether the group has had consumers, and has no members now.
+func (s *groupState) absent() bool { return s.Members == 0 && s.Progress.Activity.LastMs != 0 }
+
 // readGroup copies a group under its coordinator's lock. It leaves out deleted topics.
 func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
-	s := &groupState{shared: coordinator.SharePartitions(g), Group: Group{
-		ID: g.ID(), Type: g.Type().String(), State: g.State().String(), ProtocolType: g.ProtocolType(), Assignor: assignor(g),
-		Coordinator: int32(m.o.ID), Members: len(members),
-	}}
+	s := &groupState{shared: coordinator.SharePartitions(g), Group: m.unmeasuredGroup(g)}
+	s.Lag, s.TimeLagMs, s.Progress.LeftOut = 0, 0, false
 	topics := map[string]*TopicLag{}
 	var last *TopicLag // cached, because the offsets arrive grouped by topic
 	topic := func(name string) *TopicLag {
@@ -94,8 +149,9 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
-	s.Commits = g.Progress(func(o group.CommittedOffset) {
+	g.Progress(func(o group.CommittedOffset) {
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
+		s.addMissed(o.Topic, o.Missed)
 		unseen := coordinator.Unseen(&o.Offset)
 		if unseen == 0 {
 			return

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/readmodel/history"
 )
@@ -39,7 +40,11 @@ func (m *Model) Record(minute time.Time, v *View) {
 	m.history.mu.Lock()
 	defer m.history.mu.Unlock()
 	m.history.store.Record(minuteOf(minute), historyValues(int32(m.o.ID), m.history.last, v))
-	m.history.last = v
+	// The next minute needs only the counters of traffic.
+	m.history.last = &View{At: v.At, reports: map[metadata.BrokerID]*report{}}
+	for id, r := range v.reports {
+		m.history.last.reports[id] = &report{Topics: r.Topics}
+	}
 }
 
 // historyValues returns the history values that a broker records for the minute between two views.
@@ -62,7 +67,7 @@ func historyValues(self int32, before, v *View) map[history.Key]int64 {
 	}
 	put("", true, total)
 	for _, g := range v.Groups {
-		if g.Coordinator == self {
+		if g.Coordinator == self && !g.Progress.LeftOut {
 			values[Series{Of: Lag, Name: g.ID}.key()] = int64(g.Lag)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 const (
@@ -119,6 +120,10 @@ type probe struct {
 
 type probes map[place]*probe
 
+func anyUnanswered(all []*probe) bool {
+	return slices.ContainsFunc(all, func(p *probe) bool { return p != nil && !p.answered })
+}
+
 // holds reports whether the answer is still right for a log. It may not be if records have arrived
 // where there were none, if the record's transaction has ended, or after a compaction. What waits
 // in a share group changes with time alone.
@@ -141,6 +146,7 @@ type lagMeasurement struct {
 	now         int64
 	ends        map[metadata.BrokerID]leaderLogStats
 	logs        map[*metadata.Topic][]*replica.LogStats // filled on demand
+	tails       map[*metadata.Topic][]*probe            // see queueTailProbes
 	failed      failures
 	known, used probes                      // of the last measurement, and of this one
 	limits      map[string]config.Retention // by a topic's own settings; filled on demand
@@ -160,8 +166,8 @@ func (m *Model) measureLag(ctx context.Context, im *metadata.Image, groups []*gr
 	}
 	s := lagMeasurement{
 		im: im, now: m.o.Wall().UnixMilli(), known: known, used: make(probes, len(known)),
-		limits: map[string]config.Retention{},
-		logs:   make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
+		limits: map[string]config.Retention{}, tails: map[*metadata.Topic][]*probe{},
+		logs: make(map[*metadata.Topic][]*replica.LogStats, len(topics)),
 	}
 	if len(topics) > 0 {
 		s.ends, s.failed = endsCall.askAll(ctx, m, im, slices.Collect(maps.Keys(topics)))
@@ -188,6 +194,9 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 		g.unreadable, g.starts = err != nil, map[group.TopicPartition]coordinator.Lag{}
 		for _, l := range lags {
 			g.setCommitted(l.Topic, l.Partition, l.Offset)
+			for _, s := range []private.Streak{l.GivenUp.Deleted, l.GivenUp.Unread} {
+				g.addMissed(l.Topic, private.Missed{Records: s.Records, LastMs: s.LastMs})
+			}
 			g.starts[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 		}
 	}
@@ -213,6 +222,9 @@ func (m *Model) resumeOffsets(s *lagMeasurement, g *groupState) map[group.TopicP
 func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartition]int32) {
 	g.probes = make([][]*probe, len(g.metadata))
 	for j, t := range g.metadata {
+		if g.absent() {
+			s.queueTailProbes(t)
+		}
 		g.probes[j] = make([]*probe, len(t.Partitions))
 		for i, log := range s.leaderLogs(t) {
 			tp := group.TopicPartition{Topic: t.Name, Partition: int32(i)}

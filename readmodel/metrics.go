@@ -30,6 +30,9 @@ var (
 	timeLagDesc = desc("karst_group_time_lag_seconds",
 		"Age of a group's oldest unread record in a topic; 0 if there is none. The pauses and the delay of a "+
 			"share group do not count.", "group", "topic")
+	leftOutDesc = desc("karst_group_groups_left_out",
+		"Groups of this coordinator whose lag is not exported, or only in part, because there are too many. "+
+			"Groups with members are left out last.")
 	isrDesc = desc("karst_replica_isr_changes_total",
 		"ISR changes of partitions led by this broker, by direction: shrink, expand.", "direction")
 	leaderlessDesc = desc("karst_cluster_partitions_leaderless",
@@ -54,7 +57,7 @@ type collector struct{ *Model }
 // Describe implements prometheus.Collector.
 func (collector) Describe(out chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
-		lagDesc, timeLagDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc, impairedDesc, linksDesc,
+		lagDesc, timeLagDesc, leftOutDesc, isrDesc, leaderlessDesc, brokersDesc, historyDesc, impairedDesc, linksDesc,
 	} {
 		out <- d
 	}
@@ -113,7 +116,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	seen := map[[2]string]bool{} // a duplicate would fail the whole scrape
-	for _, g := range r.Groups {
+	leftOut := len(r.Groups) - len(r.measured)
+	for _, g := range r.measured {
+		leftOut += oneIf(len(seen)+len(g.Topics) > maxLagSeries)
 		for _, t := range g.Topics {
 			if labels := [2]string{Label(g.ID), t.Topic}; len(seen) < maxLagSeries && !seen[labels] {
 				seen[labels] = true
@@ -122,4 +127,5 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			}
 		}
 	}
+	gauge(leftOutDesc, float64(leftOut))
 }

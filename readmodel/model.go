@@ -162,6 +162,13 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
 	for _, g := range groups {
+		if g.Progress.Unsure {
+			a.Unsure = append(a.Unsure, g.ID)
+		}
+		if g.Progress.LeftOut {
+			a.LeftOut, a.LiveLeftOut = a.LeftOut+1, a.LiveLeftOut+oneIf(g.Members > 0)
+			continue
+		}
 		var total private.TotalLag
 		for _, t := range g.Topics {
 			if t.Offsets+t.Assigned > 0 && seesTopic(t.Topic) {
@@ -186,21 +193,14 @@ const fewGroups = 3
 // time.
 const manyPartitions = 10_000
 
-// freshGroups measures the lag of the groups that the request names, or of all groups if it names
-// none.
-func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]Group, bool) {
-	var all []Group
-	ids := q.Groups
-	if len(ids) > 0 && len(ids) <= fewGroups {
-		for _, id := range ids {
-			if !sees(id) {
-				continue
-			}
-			if d, err := m.Group(ctx, id); err == nil {
-				all = append(all, d.Group)
-			}
-		}
-		return all, len(all) == len(ids)
+// freshGroups measures the lag of the groups that the request names. If it names none, it returns
+// all groups, of which some may be left out.
+func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees func(string) bool) ([]*Group, bool) {
+	if len(q.Groups) > 0 {
+		ids := slices.Compact(slices.Sorted(slices.Values(q.Groups)))
+		named := len(ids)
+		all := m.namedGroups(ctx, slices.DeleteFunc(ids, func(id string) bool { return !sees(id) }))
+		return all, len(all) == named
 	}
 	read := m.Fresh
 	if q.Trouble && m.lastViewIfLarge() != nil {
@@ -210,14 +210,37 @@ func (m *Model) freshGroups(ctx context.Context, q private.LagsRequest, sees fun
 	if err != nil {
 		return nil, false
 	}
-	if len(ids) == 0 {
-		all = make([]Group, 0, len(v.Groups))
-	}
-	slices.Sort(ids)
-	for _, g := range v.Groups {
-		if _, named := slices.BinarySearch(ids, g.ID); (named || len(ids) == 0) && sees(g.ID) {
-			all = append(all, g)
+	all := make([]*Group, 0, len(v.Groups))
+	for i := range v.Groups {
+		if sees(v.Groups[i].ID) {
+			all = append(all, &v.Groups[i])
 		}
 	}
 	return all, v.GroupsComplete
+}
+
+// namedGroups measures groups whether or not the budget reaches them.
+func (m *Model) namedGroups(ctx context.Context, ids []string) []*Group {
+	all, others := m.measureOwn(ctx, ids)
+	var v *View
+	if len(others) > fewGroups {
+		var err error
+		if v, err = m.Fresh(ctx); err != nil {
+			return all
+		}
+	}
+	for _, id := range others {
+		g := v.group(id)
+		if v == nil || g != nil && g.Progress.LeftOut {
+			d, err := m.Group(ctx, id)
+			if err != nil {
+				continue
+			}
+			g = &d.Group
+		}
+		if g != nil {
+			all = append(all, g)
+		}
+	}
+	return all
 }

@@ -17,7 +17,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// A group's progress comes from comparing measurements. It adds no timer: the history measures all
+// A group's progress comes from comparing measurements. It adds no timer: the history measures the
 // groups once a minute, and each request measures again. A new coordinator starts without samples.
 
 const (
@@ -48,6 +48,7 @@ type progressHistory struct {
 	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
 	since   int64                   // time of the first measurement, in ms
 	used    bool                    // measured since the last call of dropUnmeasured
+	absence absence
 }
 
 // sample is one measurement of a group's offsets in a topic.
@@ -99,6 +100,9 @@ func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
 	t.stalled = o.waiting
 	if o.Unmeasured+o.Ahead == 0 {
 		t.deriveProgress(o, time.UnixMilli(nowMs))
+		if o.leftMs != 0 {
+			t.absence.observe(o, nowMs)
+		}
 	}
 }
 
@@ -135,11 +139,15 @@ type observation struct {
 	private.TopicProgress
 	sample  sample
 	waiting map[int32]stalledOffset
+	leftMs  int64 // when the group last had a consumer, if it is absent
 }
 
 // fillProgress fills in the positions and the progress of a group whose probes have been sent.
 func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
+	if seen := m.view.last().group(g.ID); seen != nil { // only a view shows the group's successor
+		g.Progress.Replaced = seen.Progress.Replaced && seen.Progress.Activity == g.Progress.Activity
+	}
 	var waits time.Duration
 	if len(g.shared) > 0 {
 		waits = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
@@ -150,6 +158,13 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 			Topic: t.Name, Subscribed: read.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
 		}}
 		s.observe(&o, g, i)
+		o.Missed = g.missed[t.Name]
+		o.Queue.Deleted = min(o.Queue.Deleted, o.Missed.Records) // without what is dismissed
+		g.Progress.Unsure = g.Progress.Unsure || o.Unmeasured > 0 || anyUnanswered(g.probes[i]) ||
+			g.absent() && anyUnanswered(s.tails[t])
+		if g.absent() {
+			o.leftMs, o.ArrivalMs = g.Progress.Activity.LastMs, s.lastArrivalMs(t)
+		}
 		o.findSlowest(read.Positions)
 		if o.Lag > o.Uncommitted || waits > 0 {
 			o.setRetentionRisk(m.retentionOf(s, t.Name), waits)

@@ -23,10 +23,6 @@ const (
 	// maxPositions is the most positions (a group's progress in one partition) that a report
 	// includes. With more, it includes none.
 	maxPositions = 100_000
-	// batchPositions bounds how many positions (a group's progress in one partition) are in memory
-	// at a time. A group has a position for every partition of its topics, even without a committed
-	// offset.
-	batchPositions = 500_000
 	// maxClients bounds the clients that a report lists. All further clients are summed up in one
 	// row.
 	maxClients = 10_000
@@ -45,6 +41,8 @@ type report struct {
 	Telemetry []telemetry.Push
 	Requests  []Requests
 	Security  Security
+
+	measured []*Group // in the order of the budget; other brokers do not get it
 }
 
 type topicReport struct {
@@ -78,6 +76,7 @@ type reporter struct {
 	traffic   window[map[uuid.UUID]replica.Traffic]
 	latencies window[map[string]*dto.Histogram]
 	probes    probes
+	listed    int // groups in the last report
 }
 
 func newReporter(m *Model) *reporter {
@@ -92,53 +91,42 @@ func (r *reporter) report(ctx context.Context, _ time.Time) (*report, time.Time)
 		Node: r.o.Node(), Topics: r.topics(now), Clients: r.clients(), Telemetry: r.o.Telemetry.Pushes(now), Requests: r.requests(now),
 		Security: r.o.Security(),
 	}
-	out.Groups, out.Loading = r.groups(ctx)
+	r.groups(ctx, out)
 	return out, now
 }
 
-// groups measures this broker's groups, in as few batches as memory allows.
-func (r *reporter) groups(ctx context.Context) (all []Group, loading bool) {
-	im := r.o.Set.Image()
-	var used probes
-	var batch []*groupState
-	var later []string
-	var positions int // in the batch
-	read := func(g *group.Group) {
-		if positions >= batchPositions {
-			later = append(later, g.ID())
-		} else if g.State() != group.Dead {
+// groups lists this broker's groups, and measures as many as the budget allows.
+func (r *reporter) groups(ctx context.Context, out *report) {
+	im, nowMs := r.o.Set.Image(), r.o.Wall().UnixMilli()
+	claims := make([]claim, 0, r.listed)
+	out.Groups = make([]Group, 0, r.listed)
+	out.Loading = r.o.Groups.Each(func(g *group.Group) {
+		c := claimOf(g, im, nowMs)
+		c.index = len(claims)
+		claims, out.Groups = append(claims, c), append(out.Groups, r.unmeasuredGroup(g))
+		out.Groups[c.index].Progress.Unsure = c.live || c.notable // until it is measured
+	}) != nil
+	r.listed = len(claims)
+	var states []*groupState
+	positions := 0
+	for _, c := range spend(claims, lagBudget, idleShare) {
+		err := r.o.Groups.View(c.id, func(g *group.Group) {
 			s := r.readGroup(g, im, members(g, im))
-			batch = append(batch, s)
+			states, out.measured = append(states, s), append(out.measured, &out.Groups[c.index])
 			for _, t := range s.Topics {
 				positions += len(t.Positions)
 			}
-		}
+		})
+		out.Loading = out.Loading || err != nil
 	}
-	loading = r.o.Groups.Each(read) != nil
-	detailed := im.PartitionCount() <= MaxDetailed && positions <= maxPositions
-	for len(batch) > 0 {
-		more := r.measureLag(ctx, im, batch, r.probes)
-		if len(used) == 0 {
-			used = more
-		} else {
-			maps.Copy(used, more)
-		}
-		all = slices.Grow(all, len(batch))
-		for _, g := range batch {
-			if !detailed {
-				for i := range g.Topics {
-					g.Topics[i].Positions = nil
-				}
-			}
-			all = append(all, g.Group)
-		}
-		for batch, positions = nil, 0; len(later) > 0 && positions < batchPositions; later = later[1:] {
-			loading = r.o.Groups.View(later[0], read) != nil || loading
-		}
-	}
-	r.probes = used
+	r.probes = r.measureLag(ctx, im, states, r.probes)
 	r.tracks.dropUnmeasured()
-	return all, loading
+	for i, s := range states {
+		if im.PartitionCount() > MaxDetailed || positions > maxPositions {
+			s.dropPositions()
+		}
+		*out.measured[i] = s.Group
+	}
 }
 
 func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {

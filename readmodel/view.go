@@ -139,6 +139,10 @@ func (v *View) joinGroups() {
 	v.Groups = slices.Grow(v.Groups, len(groups))
 	for _, g := range groups {
 		v.Groups = append(v.Groups, *g)
+		if g.Progress.LeftOut {
+			v.GroupsLeftOut++
+			continue
+		}
 		v.Lag = v.Lag.Plus(g.Lag)
 		for _, lag := range g.Topics {
 			if t, ok := v.Topic(lag.Topic); ok {
@@ -147,6 +151,7 @@ func (v *View) joinGroups() {
 			}
 		}
 	}
+	markReplaced(v.Groups)
 	for _, t := range v.Topics {
 		slices.SortFunc(t.Groups, func(a, b TopicLag) int { return cmp.Or(cmp.Compare(b.Lag, a.Lag), cmp.Compare(a.Group, b.Group)) })
 	}
@@ -159,6 +164,16 @@ func (v *View) Topic(name string) (*Topic, bool) {
 		return nil, false
 	}
 	return &v.Topics[i], true
+}
+
+// group finds a group, or returns nil. The view may be nil.
+func (v *View) group(id string) *Group {
+	if v != nil {
+		if i, ok := sort.Find(len(v.Groups), func(i int) int { return strings.Compare(id, v.Groups[i].ID) }); ok {
+			return &v.Groups[i]
+		}
+	}
+	return nil
 }
 
 // Partitions lists a topic's partitions.

@@ -2,6 +2,7 @@ package groupops
 
 import (
 	"context"
+	"maps"
 	"math"
 	"slices"
 	"strings"
@@ -23,6 +24,9 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	if len(groups) > manyGroups {
 		coordinator := c.Kafka.Broker(int(groups[0].Coordinator))
 		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
+		if lags.LeftOut > 0 {
+			addLeftOut(ctx, c, &lags, groups)
+		}
 		explainFromLags(lags, groups)
 	}
 	var rest []ConsumerGroup
@@ -51,6 +55,28 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 		groups[i] = rest[j]
 	}
 	return err
+}
+
+// addLeftOut asks the coordinators by name for the groups that their budget has not reached.
+func addLeftOut(ctx context.Context, c ops.Client, lags *private.Lags, groups []ConsumerGroup) {
+	const perRequest = 500
+	byCoordinator := map[int32][]string{}
+	for _, g := range groups {
+		if _, measured := lags.Groups[g.ID]; !measured {
+			byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+		}
+	}
+	for id, names := range byCoordinator {
+		for some := range slices.Chunk(names, perRequest) {
+			q := private.LagsRequest{Progress: true, Groups: some}
+			more, err := private.GroupLags.Call(ctx, c.Kafka.Broker(int(id)), q)
+			if err != nil {
+				break // the caller measures them through Kafka's protocol
+			}
+			maps.Copy(lags.Groups, more.Groups)
+			lags.Progress = append(lags.Progress, more.Progress...)
+		}
+	}
 }
 
 // total combines a figure of the group's partitions. It leaves out the offsets of deleted topics.

@@ -19,6 +19,12 @@ type Lags struct {
 	// Progress also has the groups that were measured in part.
 	Progress []GroupProgress `json:"progress,omitempty"`
 	Partial  bool            `json:"partial,omitempty"` // a coordinator is loading or did not answer
+	// LeftOut counts the groups that the budget for measuring lag did not reach, and LiveLeftOut
+	// those of them that have members. A group that the request names is always measured.
+	LeftOut     int `json:"left_out,omitempty"`
+	LiveLeftOut int `json:"live_left_out,omitempty"`
+	// Unsure lists the groups whose GroupProgress says so.
+	Unsure []string `json:"unsure,omitempty"`
 }
 
 // TotalLag is a group's lag over the topics in which it has an offset or an assignment.
