@@ -389,7 +389,8 @@ func gatherGroups(ctx context.Context, c Client, s *health.Snapshot) {
 	if lags.Partial && tick.Sleep(ctx.Done(), health.Settle) { // a coordinator that loads for a moment is no finding
 		lags, err = private.GroupLags.Call(ctx, c.preferController(s), q)
 	}
-	s.Groups = lags.Progress
+	s.Groups, s.UnsureGroups = lags.Progress, lags.Unsure
+	s.GroupsLeftOut, s.LiveGroupsLeftOut = lags.LeftOut, lags.LiveLeftOut
 	switch {
 	case err != nil:
 		gap := GapOf("groups", err)

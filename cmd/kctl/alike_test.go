@@ -110,6 +110,7 @@ var recordUses = []use{
 		line: "group delete-offsets copy --topic orders", missing: missing("nope --topic orders", "copy --topic nope"),
 		sees: "!copy,3",
 	},
+	{line: "group dismiss-loss billing", missing: missing("nope"), idle: "no record is lost"},
 	{line: "group delete billing", missing: missing("nope"), sees: "!billing,"},
 	{
 		line: "share-group reset jobs --to end --topic orders --allow-new-topics", missing: missing("nope --to end"),

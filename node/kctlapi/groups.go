@@ -2,10 +2,12 @@ package kctlapi
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -59,6 +61,21 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 		a.Groups = append(a.Groups, g)
 	}
 	return a
+}
+
+func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupRequest) private.Done {
+	err := h.o.Guard.Caller(c).Require(acl.Read, acl.Group, q.Group)
+	if err == nil {
+		done := make(chan error, 1) // the coordinator answers within offsets.commit.timeout.ms
+		h.o.Groups.Call(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs}, func(_ group.Answer, err error) {
+			done <- err
+		})
+		err = <-done
+	}
+	if errors.Is(err, group.ErrDismissalPending) {
+		err = coordinator.ErrNotAvailable
+	}
+	return private.Done{Failure: broker.PrivateFailure(err)}
 }
 
 // GroupLags returns the route that answers with the lags which measure finds. It is separate from

@@ -80,6 +80,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drainBroker),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
+		private.DismissGroupLosses.QueueCall(w, private.Done{Failure: busy}, h.dismissGroupLosses),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.DescribeWriters.QueueCall(w, private.Writers{Failure: busy}, h.describeWriters),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),

@@ -73,17 +73,35 @@ type Sentence struct {
 
 	weight float64 // of the sentences with one reason, the heaviest is shown
 	skips  bool    // the group's offset is beyond the end of a log
+	check  string  // the id of its finding, if it has one of its own
 }
 
 // Explain says how a group progresses and why, the most urgent sentence first. There is at least
 // one sentence, and at most one for each reason. It states only what p shows.
 func Explain(p private.GroupProgress) []Sentence {
+	told := map[Reason]bool{}
+	all := slices.DeleteFunc(allSentences(p), func(s Sentence) bool {
+		repeated := told[s.Reason]
+		told[s.Reason] = true
+		return repeated
+	})
+	if len(all) == 0 {
+		all = append(all, healthySentence(p))
+	}
+	return all
+}
+
+// allSentences returns what there is to say about each of a group's topics, the most urgent first.
+func allSentences(p private.GroupProgress) []Sentence {
+	if p.LeftOut {
+		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Is measured only when you ask for it by name."}}
+	}
 	if p.AtMs == 0 {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
 	}
 	all := slices.Concat(rebalancing(p), gaveUp(p), waiting(p))
 	for _, t := range p.Topics {
-		x := topicProgress{t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1}
+		x := topicProgress{t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1, p.Activity, p.Replaced}
 		for _, s := range x.sentences() {
 			s.Topic = t.Topic
 			all = append(all, s)
@@ -93,15 +111,6 @@ func Explain(p private.GroupProgress) []Sentence {
 		return cmp.Or(cmp.Compare(oneIf(b.Severity == Warning), oneIf(a.Severity == Warning)),
 			slices.Index(reasonOrder[:], a.Reason)-slices.Index(reasonOrder[:], b.Reason), cmp.Compare(b.weight, a.weight))
 	})
-	told := map[Reason]bool{}
-	all = slices.DeleteFunc(all, func(s Sentence) bool {
-		repeated := told[s.Reason]
-		told[s.Reason] = true
-		return repeated
-	})
-	if len(all) == 0 {
-		all = append(all, healthySentence(p))
-	}
 	return all
 }
 
@@ -155,10 +164,12 @@ func followsArrivals(t private.TopicProgress) bool {
 // built.
 type topicProgress struct {
 	private.TopicProgress
-	group   string
-	members int
-	now     time.Time
-	several bool // the group has other topics, so sentences name this one
+	group    string
+	members  int
+	now      time.Time
+	several  bool // the group has other topics, so sentences name this one
+	activity private.Activity
+	replaced bool
 }
 
 // topicPhrase returns the preposition and the topic's name, for a sentence about a group with
@@ -185,8 +196,9 @@ func (t topicProgress) sentences() (all []Sentence) {
 	abandoned := t.members > 0 && !t.Subscribed
 	if !abandoned {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
-			t.throttled(), t.deletedWhileWaiting(), t.waitsTooLong(), t.windowFull())
+			t.throttled(), t.waitsTooLong(), t.windowFull())
 	}
+	all = append(all, t.missed()...)
 	if t.Ahead > 0 && (abandoned || len(t.Beyond) == 0) {
 		all = append(all, Sentence{
 			Reason: NotKnown, Severity: Info,
@@ -197,7 +209,11 @@ func (t topicProgress) sentences() (all []Sentence) {
 	if t.Lag == 0 {
 		return all
 	}
-	if !t.Subscribed && t.Read == 0 {
+	if s, ok := t.stopped(); ok {
+		return append(all, s)
+	}
+	// After the last member has left, the rate of reading is that of the past, or of a reset.
+	if !t.Subscribed && t.Read == 0 || t.members == 0 && t.activity.Joined {
 		return append(all, t.unreadTopicSentence())
 	}
 	explained := slices.ContainsFunc(all, func(s Sentence) bool {
@@ -420,6 +436,8 @@ func (t topicProgress) hasOutlier() bool {
 // partition.
 func (t topicProgress) speedUpAdvice() string {
 	switch {
+	case t.members == 0:
+		return "start its consumers; if they run and assign partitions to themselves, make them faster"
 	case t.Read == 0:
 		return "it has committed nothing lately; read the logs of its members"
 	case t.WatchedMs < private.StuckAfterMs:

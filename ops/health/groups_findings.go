@@ -8,13 +8,19 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// maxGroupFindings keeps the findings about groups from burying the others.
-const maxGroupFindings = 20
+// The findings that each stand for one kind of Sentence, so that no other trouble of a group hides them.
+const (
+	groupStoppedID = "group-stopped"
+	groupLostID    = "group-lost-records"
+	givenUpID      = "records-given-up"
+)
+
+func hasOwnFinding(s Sentence) bool { return s.check != "" }
 
 // Trouble returns what `kctl doctor` reports about a group: its most urgent warning, and whether it
-// is throttled. Records that were given up have a finding of their own.
+// is throttled. It leaves out what has a finding of its own.
 func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
-	all := slices.DeleteFunc(Explain(p), func(s Sentence) bool { return s.Reason == GaveUp })
+	all := slices.DeleteFunc(allSentences(p), hasOwnFinding)
 	if len(all) == 0 {
 		return s, false
 	}
@@ -32,41 +38,68 @@ func Trouble(p private.GroupProgress) (s Sentence, ok bool) {
 // HasFinding reports whether any check has something to say about a group.
 func HasFinding(p private.GroupProgress) bool {
 	_, inTrouble := Trouble(p)
-	return inTrouble || len(gaveUp(p)) > 0
+	return inTrouble || slices.ContainsFunc(allSentences(p), hasOwnFinding)
 }
 
 // groupsInTrouble makes a finding of each group with a problem. For a group without members its
 // severity is only Info, because every experiment with a consumer leaves such a group. The same
 // holds for a group that is throttled and has no other problem. No experiment leaves an offset
-// beyond the end, so that is always a warning.
+// beyond the end, so that is always a warning. So is a loss of a service or a periodic job.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := Trouble(p)
 		if !ok {
 			continue
 		}
-		f := Finding{
-			Severity: Warning, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: first.Topic,
-			Evidence: first.Text,
-			Fix:      cmp.Or(first.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
-		}
-		if p.Members == 0 && !first.skips || first.Severity != Warning {
+		f := groupFinding(p, first)
+		matters := p.Members > 0 || first.skips || f.Loss && p.Activity.Established() && !p.Replaced
+		if !matters || first.Severity != Warning {
 			f.Severity = Info
 		}
 		out = append(out, f)
 	}
-	return mostUrgentGroups(out)
+	return out
 }
 
-func mostUrgentGroups(out []Finding) []Finding {
-	Sort(out)
-	if len(out) > maxGroupFindings {
-		out = append(out[:maxGroupFindings], Finding{
-			Severity: out[maxGroupFindings].Severity, Subject: theCluster, Fix: "`kctl group list -o wide` shows all",
-			Evidence: "trouble in " + humanize.Count(len(out)-maxGroupFindings, "more group"),
-		})
+// groupsWith returns the rule of a finding that stands for one kind of Sentence.
+func groupsWith(id string) func(*Snapshot) []Finding {
+	return func(s *Snapshot) (out []Finding) {
+		for _, p := range s.Groups {
+			all := allSentences(p)
+			if i := slices.IndexFunc(all, func(s Sentence) bool { return s.check == id }); i >= 0 {
+				out = append(out, groupFinding(p, all[i]))
+			}
+		}
+		return out
 	}
-	return out
+}
+
+func groupFinding(p private.GroupProgress, s Sentence) Finding {
+	return Finding{
+		Severity: s.Severity, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: s.Topic,
+		Evidence: s.Text, Loss: s.Reason == Lost,
+		Fix: cmp.Or(s.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
+	}
+}
+
+// groupsLeftOut tells of the groups that the budget for measuring lag did not reach. That is no Gap,
+// since it lasts for as long as applications leave groups behind, and the other groups are checked.
+func groupsLeftOut(s *Snapshot) []Finding {
+	if s.GroupsLeftOut == 0 {
+		return nil
+	}
+	f := Finding{
+		Severity: Info, Subject: theCluster,
+		Evidence: "the lag of " + humanize.Count(s.GroupsLeftOut, "group") + " is not watched, because there are too many; ",
+		Fix:      "`kctl group list` measures all groups; unused ones expire after offsets.retention.minutes",
+	}
+	if s.LiveGroupsLeftOut == 0 {
+		f.Evidence += "none of them has members"
+	} else {
+		f.Evidence += "that includes " + humanize.Count(s.LiveGroupsLeftOut, "group") + " with members"
+		f.Severity, f.Fix = Warning, "add brokers, or let the groups subscribe to fewer topics"
+	}
+	return []Finding{f}
 }
 
 // WithoutGroups leaves out the checks that measure all groups, which is costly in a large cluster.

@@ -219,12 +219,13 @@ func TestSentencesNameNothingHidden(t *testing.T) {
 
 func TestManyGroupsInTroubleAreSummedUp(t *testing.T) {
 	s := sound()
-	for range maxGroupFindings + 5 {
-		s.Groups = append(s.Groups, reading(late(240, 480)))
+	for i := range 25 {
+		p := reading(late(240, 480))
+		p.Group = fmt.Sprint("g", i)
+		s.Groups = append(s.Groups, p)
 	}
-	found := texts(s, "")
-	if len(found) != maxGroupFindings+1 || !strings.Contains(found[maxGroupFindings], "trouble in 5 more groups") {
-		t.Errorf("%q", found)
+	if found := Examine(s, Checks()); len(found) != 25 || len(Fold(found)) != 1 {
+		t.Errorf("%+v", found)
 	}
 }
 

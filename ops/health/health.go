@@ -43,6 +43,8 @@ type Finding struct {
 	Cause string
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
+	// Loss says that a group has lost records, which a summary must mention even if it is only Info.
+	Loss bool
 	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
 	For time.Duration
 
@@ -126,7 +128,10 @@ func Checks() []Check {
 		{"no-slack", "topics where losing one broker stops writers", Topics, minISRAtReplicaCount, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
-		{"records-given-up", "records that share groups gave up without a dead letter", Groups, recordsGivenUp, nil},
+		{groupStoppedID, "groups whose consumers have gone while records arrive", Groups, groupsWith(groupStoppedID), nil},
+		{groupLostID, "groups that have gone past deleted records", Groups, groupsWith(groupLostID), nil},
+		{givenUpID, "records that share groups gave up without a dead letter", Groups, groupsWith(givenUpID), nil},
+		{"groups-left-out", "groups whose lag is not watched, because there are too many", Groups, groupsLeftOut, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{"not-checked", "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},
 	})

@@ -210,6 +210,19 @@ var faults = []example{
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, reading(late(1, 9)))
 	}},
+	{"group-stopped", "warning group g: Has no members", false, func(s *Snapshot) {
+		s.Groups = append(s.Groups, goneFor(time.Hour))
+	}},
+	{"group-trouble", "warning group g: Has lost 5", false, func(s *Snapshot) {
+		p := goneFor(0)
+		p.Topics[0].Lost = 5
+		s.Groups = append(s.Groups, p)
+	}},
+	{"group-lost-records", "warning group g: Has lost 5", false, func(s *Snapshot) {
+		s.Groups = append(s.Groups, reading(topic{Missed: private.Missed{Records: 5}}))
+	}},
+	{"groups-left-out", "info the cluster", false, func(s *Snapshot) { s.GroupsLeftOut = 9 }},
+	{"groups-left-out", "warning the cluster", false, func(s *Snapshot) { s.GroupsLeftOut, s.LiveGroupsLeftOut = 9, 1 }},
 	{"records-given-up", "warning group g: Has given up 20 records", false, func(s *Snapshot) {
 		dropped := map[int32]private.Streak{0: {Records: 20}}
 		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Dropped: dropped}}))

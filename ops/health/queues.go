@@ -16,7 +16,8 @@ import (
 // maxResets is the most partitions for which one advice has a command.
 const maxResets = 6
 
-// gaveUp tells of the records that were lately given up without a dead letter.
+// gaveUp tells of the records that were lately given up without a dead letter. That is a warning
+// even for a group without members, whom the records may have crashed.
 func gaveUp(p private.GroupProgress) []Sentence {
 	var records, lastMs int64
 	var topic string
@@ -40,25 +41,12 @@ func gaveUp(p private.GroupProgress) []Sentence {
 		again = "stop its members, then " + again
 	}
 	return []Sentence{{
-		Reason: GaveUp, Severity: Warning, Topic: topic,
+		Reason: GaveUp, Severity: Warning, Topic: topic, check: givenUpID,
 		Text: fmt.Sprintf("Has given up %s without a dead letter, the last at %s.", humanize.Count(records, "record"),
 			clockTime(time.UnixMilli(lastMs), time.UnixMilli(p.AtMs))),
 		Advice: "give the group pauses and a usable dead-letter topic (docs/groups.md); to deliver these records " +
 			"again, and with them all later ones: " + again,
 	}}
-}
-
-// recordsGivenUp is a warning even for a group without members, whom the records may have crashed.
-func recordsGivenUp(s *Snapshot) (out []Finding) {
-	for _, p := range s.Groups {
-		for _, said := range gaveUp(p) {
-			out = append(out, Finding{
-				Severity: Warning, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: said.Topic,
-				Evidence: said.Text, Fix: said.Advice,
-			})
-		}
-	}
-	return mostUrgentGroups(out)
 }
 
 func waiting(p private.GroupProgress) []Sentence {
@@ -97,18 +85,6 @@ func (t topicProgress) windowFull() []Sentence {
 		s.Severity = Warning
 	}
 	return []Sentence{s}
-}
-
-func (t topicProgress) deletedWhileWaiting() []Sentence {
-	if t.Queue.Deleted == 0 {
-		return nil
-	}
-	return []Sentence{{
-		Reason: Lost, Severity: Warning, weight: float64(t.Queue.Deleted),
-		Text: fmt.Sprintf("Has lost %s%s, which were deleted while they waited.",
-			humanize.Count(t.Queue.Deleted, "record"), t.topicPhrase("of")),
-		Advice: "unless the topic was trimmed on purpose, raise its retention; this ends an hour after the last loss",
-	}}
 }
 
 func (t topicProgress) waitsTooLong() []Sentence {

@@ -22,11 +22,12 @@ type Result struct {
 	unheard    []int32         // registered brokers whose reports are missing
 	unfenced   bool            // one of those may still serve clients
 	leaderless map[string]bool // topics with a partition that no leader reports on
+	unsure     []string        // groups that were not measured completely
 }
 
 // ResultOf examines a snapshot with all Checks.
 func ResultOf(s *Snapshot) Result {
-	r := Result{Began: s.Taken, Controller: s.Controller, leaderless: map[string]bool{}}
+	r := Result{Began: s.Taken, Controller: s.Controller, leaderless: map[string]bool{}, unsure: s.UnsureGroups}
 	r.Findings, r.blind = s.examine(Checks(), s.ungathered(Checks()))
 	r.begun = s.begunRefusals()
 	for _, m := range s.Members() {
@@ -59,7 +60,8 @@ func (r Result) Checked(f Finding) bool {
 		return false
 	case f.ID == noControllerID || f.ID == brokerDown || f.ID == NotChecked: // the survey alone shows these
 		return true
-	case r.Controller < 0 || r.blind[f.ID] || r.begun[f.Key()] || r.leaderless[f.Topic]:
+	case r.Controller < 0 || r.blind[f.ID] || r.begun[f.Key()] || r.leaderless[f.Topic],
+		f.Group != "" && slices.Contains(r.unsure, f.Group):
 		return false
 	}
 	if id, ok := f.Broker(); ok {

@@ -47,6 +47,9 @@ type Snapshot struct {
 	// Gathered are the parts that were asked for. Gaps says what of them is missing.
 	Gathered Parts
 
+	GroupsLeftOut, LiveGroupsLeftOut int // see private.Lags
+	UnsureGroups                     []string
+
 	MirrorStatus []private.Mirror
 	Archive      Archive
 	Balance      private.Balance

@@ -28,6 +28,7 @@ import (
 var intended = []string{
 	"mirror-deletion-pending", "KarstMirrorDeletionPending", "KarstMirrorTrimPending",
 	"mirror-missed-records", "KarstMirrorMissedRecords", "group-trouble", "retention-held",
+	"group-lost-records",
 }
 
 // lowMinISR is intended for the notes.

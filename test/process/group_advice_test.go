@@ -56,6 +56,16 @@ func TestAdviceForGroupsThatLoseRecords(t *testing.T) {
 		t.Errorf("the reset has skipped records:\n%s", said)
 	}
 
+	c.MustKctl("topic", "trim", "t", "--before-offset", "5", "--yes")
+	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t"}).FirstErr())
+	c.MustKctl("consume", "t", "-g", "it's idle", "-s", "start", "-n", "1")
+	if f := c.FollowAdvice("group-lost-records"); !strings.Contains(f.Evidence, "Has lost 2 records") {
+		t.Errorf("%+v", f)
+	}
+	if said := c.MustKctl("group", "describe", "it's idle"); !strings.Contains(said, "nothing to read") {
+		t.Errorf("the dismissal has moved the offset:\n%s", said)
+	}
+
 	c.MustKctl("topic", "create", "short", "-p", "1")
 	noError(t, cl.ProduceSync(t.Context(), &kgo.Record{Topic: "short"}).FirstErr())
 	var beyond kadm.Offsets // as after the loss of the log

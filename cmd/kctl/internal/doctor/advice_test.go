@@ -48,6 +48,7 @@ var noCommand = map[string]string{
 	"foreign-cluster":              "move data directories; TestThreeClustersThatWereMeantToBeOne does",
 	"listener-loopback":            "choose an address and restart",
 	"not-checked":                  "remove the cause that the evidence names",
+	"groups-left-out":              "wait until unused groups expire, or add brokers",
 	"balance-paused":               "wait",
 	"mirror-stalled":               "remove the cause at the source",
 	"mirror-behind":                "wait, or choose a higher limit",
@@ -78,6 +79,7 @@ var notTried = map[string]string{
 	"dir-stalled":         "the user repairs the disk; the commands in its rule are those of dir-full",
 	"mirror-filter-unresolved": "only an earlier release stores such a filter; the command is that of " +
 		"mirror-topic-uncopied",
+	"group-stopped":    "it takes minutes; TestDeadConsumersOfEveryKindAreFoundAfterRestarts deletes such groups",
 	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",
 	"map-count":        "sysctl would change the machine that runs the tests",
 	"swap":             "sysctl would change the machine that runs the tests",

@@ -28,6 +28,7 @@ func Command(s *ui.Session) *cli.Command {
 			groupResetCommand(s),
 			groupExportCommand(s),
 			groupImportCommand(s),
+			groupDismissLossCommand(s),
 			groupDeleteCommand(s),
 			groupDeleteOffsetsCommand(s),
 		},

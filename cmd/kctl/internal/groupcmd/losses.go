@@ -1,0 +1,69 @@
+package groupcmd
+
+import (
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops/groupops"
+)
+
+type lossRow struct {
+	groupops.Loss
+	status string
+}
+
+func lossColumns() []output.Column[lossRow] {
+	return []output.Column[lossRow]{
+		{Key: "group", Doc: "the group", Value: func(l lossRow) any { return l.Group }},
+		{Key: "topic", Doc: "the topic", Value: func(l lossRow) any { return l.Topic }},
+		{Key: "records", Right: true, Doc: "how many it has lost", Value: func(l lossRow) any { return l.Records }},
+		{Key: "noticed", Doc: "when it last went past lost records", Value: func(l lossRow) any {
+			return time.UnixMilli(l.LastMs).UTC().Format(time.RFC3339)
+		}},
+		{Key: "status", Doc: "done; planned with --dry-run; failed", Value: func(l lossRow) any { return l.status }},
+	}
+}
+
+func groupDismissLossCommand(s *ui.Session) *cli.Command {
+	return cmdline.Asks.Command(&cli.Command{
+		Name:      "dismiss-loss",
+		Usage:     "end the finding about records that were deleted before a group read them",
+		ArgsUsage: "GROUP",
+		Description: cmdline.Describe("The brokers tell of such a loss until you dismiss it. "+
+			"This changes no offset, and the group may have members.",
+			"kctl group dismiss-loss billing --dry-run",
+			"kctl group dismiss-loss billing --yes"),
+		Flags:  cmdline.FlagSet(output.Flags(), admin.Flags()),
+		Action: output.Listing(s, lossColumns(), groupDismissLoss),
+	})
+}
+
+func groupDismissLoss(s *ui.Session, c *cli.Context) (rows []lossRow, _ error) {
+	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
+		return nil, err
+	}
+	l, ctx, closeClient, err := open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	group := c.Args().First()
+	losses, err := groupops.Losses(ctx, l.Ops(), group)
+	if err != nil {
+		return nil, err
+	}
+	if len(losses) == 0 {
+		s.Say("the group has no loss to dismiss")
+		return nil, nil
+	}
+	status, err := l.Run(c, groupops.Dismissal(l.Ops(), group, losses))
+	for _, loss := range losses {
+		rows = append(rows, lossRow{loss, status})
+	}
+	return rows, err
+}

@@ -1,0 +1,68 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Loss is what a group has lost of one topic, and has gone past.
+type Loss struct {
+	Group, Topic string
+	private.Missed
+}
+
+// Losses lists a group's losses that nobody has dismissed.
+func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
+	groups, err := DescribeGroups(ctx, c, []string{group})
+	if err != nil {
+		return nil, err
+	}
+	q := private.LagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
+	if err != nil || len(lags.Progress) == 0 {
+		return nil, fault.About("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
+	}
+	if lags.Progress[0].Hidden { // a dismissal covers all topics
+		return nil, fault.About("a topic of group "+group, kerr.TopicAuthorizationFailed)
+	}
+	for _, t := range lags.Progress[0].Topics {
+		if t.Missed.Records > 0 {
+			losses = append(losses, Loss{group, t.Topic, t.Missed})
+		}
+		if t.Lost > 0 {
+			c.Warn("group %s still stands before %s of %s; that is told until it reads on or is reset",
+				group, humanize.Count(t.Lost, "deleted record"), t.Topic)
+		}
+	}
+	return losses, nil
+}
+
+// Dismissal ends the telling of a group's losses. One that was noticed after them stays.
+func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
+	var all private.Missed
+	for _, l := range losses {
+		all.Add(l.Missed, 0)
+	}
+	dismiss := func(ctx context.Context) error {
+		groups, err := DescribeGroups(ctx, c, []string{group})
+		if err != nil {
+			return err
+		}
+		q := private.DismissGroupRequest{Group: group, ThroughMs: all.LastMs}
+		done, err := private.DismissGroupLosses.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
+		return fault.About("group "+group, cmp.Or(err, done.Err()))
+	}
+	return ops.Change{
+		Word: group, Losses: ops.Loses("the report of " + humanize.Count(all.Records, "lost record")),
+		Apply: func(ctx context.Context) error {
+			return retryCoordinator(ctx, func() error { return dismiss(ctx) })
+		},
+	}
+}

@@ -1,0 +1,64 @@
+package health
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The sentences about consumers that have gone, and about what they have missed.
+
+// deploymentTime is how long a group may be without members, while records wait, without a warning.
+const deploymentTime = 3 * time.Minute
+
+// stopped tells of consumers that have gone while records still arrive. That is a warning if they
+// had run for long, unless they have come back from such a pause before, or go on under a new id.
+func (t topicProgress) stopped() (s Sentence, ok bool) {
+	a := t.activity
+	last := time.UnixMilli(a.LastMs)
+	away := t.now.Sub(last)
+	waited := min(away, time.Duration(max(t.TimeLagMs, t.UnreadMs))*time.Millisecond)
+	quiet, what := troubleFrom, "Its last member left"
+	if !a.Joined {
+		quiet, what = private.CommitGapMs*time.Millisecond, "It last committed"
+	}
+	// A single commit without a member is that of a tool.
+	if t.members > 0 || t.replaced || !a.Joined && a.RanMs == 0 ||
+		t.Lag == t.Uncommitted || t.ArrivalMs < a.LastMs || waited < quiet {
+		return s, false
+	}
+	s = t.unreadTopicSentence()
+	s.check = groupStoppedID
+	s.Text += fmt.Sprintf(" %s at %s, and records have arrived since.", what, clockTime(last, t.now))
+	s.Advice = "start its consumers, and read their logs; if the group is no longer needed: " +
+		commandOn("`kctl group delete %s --yes`", groupArgument(t.group))
+	// The producers of a test may end a little after its consumers.
+	grows := t.ArrivalMs-a.LastMs >= troubleFrom.Milliseconds()
+	if away.Milliseconds() <= 2*a.PauseMs {
+		s.Text += fmt.Sprintf(" It has paused for %s before.", roundedDuration(float64(a.PauseMs)/1000))
+	} else if a.RanLong() && grows && waited >= deploymentTime {
+		s.Severity = Warning
+	}
+	return s, true
+}
+
+// missed tells of deleted records that the group has gone past.
+func (t topicProgress) missed() []Sentence {
+	records := max(t.Missed.Records, t.Queue.Deleted)
+	if records == 0 {
+		return nil
+	}
+	when := "while they waited"
+	if records > t.Queue.Deleted {
+		when = "before it read them; it went on at " + clockTime(time.UnixMilli(t.Missed.LastMs), t.now)
+	}
+	return []Sentence{{
+		Reason: Lost, Severity: Warning, weight: float64(records), check: groupLostID,
+		Text: fmt.Sprintf("Has lost %s%s, which were deleted %s.",
+			humanize.Count(records, "record"), t.topicPhrase("of"), when),
+		Advice: "unless the topic was trimmed on purpose, raise its retention; a backup may still have the records. " +
+			commandOn("Then `kctl group dismiss-loss %s --yes` ends this", groupArgument(t.group)),
+	}}
+}
