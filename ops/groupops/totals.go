@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -51,6 +52,11 @@ func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error
 	for j, i := range at {
 		if rest[j].Kind == Share || slices.ContainsFunc(rest[j].Partitions, unfinished) {
 			askCoordinators(ctx, c, rest[j:j+1])
+		}
+		if err != nil && rest[j].Why == nil { // or it would seem to have nothing to read
+			rest[j].Why = []health.Sentence{
+				{Reason: health.NotKnown, Severity: health.Info, Text: "Its lag could not be measured."},
+			}
 		}
 		groups[i] = rest[j]
 	}
