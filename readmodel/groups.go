@@ -54,8 +54,8 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 	return d, nil
 }
 
-// measureOwn measures those of some groups that this broker coordinates, a few at a time. It returns
-// them without their Positions, and the ids of the others.
+// measureOwn measures those of some groups that this broker coordinates, a few at a time. It
+// returns them without their Positions, and the ids of the others.
 func (m *Model) measureOwn(ctx context.Context, ids []string) (own []*Group, others []string) {
 	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
 		var batch []*groupState
@@ -159,6 +159,9 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		t, ok := im.Topic(o.Topic)
 		if ok && uint(o.Partition) < uint(len(t.Partitions)) &&
 			int32(t.Partitions[o.Partition].LeaderEpoch) >= unseen {
+			if s.earlier == nil { // after a restart, that is true of all offsets of an idle group
+				s.earlier = make([]group.CommittedOffset, 0, len(t.Partitions))
+			}
 			s.earlier = append(s.earlier, o)
 		}
 	})
@@ -198,6 +201,9 @@ func assignor(g *group.Group) string {
 		return kind.Assignor()
 	case *share.Group:
 		return share.Assignor
+	}
+	if g.State() != group.Stable {
+		return ""
 	}
 	return g.Describe().Protocol
 }

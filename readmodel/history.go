@@ -27,10 +27,17 @@ func (s Series) key() history.Key {
 
 func minuteOf(t time.Time) int32 { return int32(t.Unix() / 60) }
 
+// largeHistoryAge lets the history of a large cluster use the view of the last examination.
+const largeHistoryAge = 35 * time.Second
+
 func (m *Model) recordHistory(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), tick.Until(time.Now(), time.Minute)) {
-		if v, err := m.view.computedAfter(ctx, time.Now().Add(-maxReportAge)); err == nil {
-			m.Record(v.At.Round(time.Minute), v)
+		now, age := time.Now(), maxReportAge
+		if m.lastViewIfLarge() != nil {
+			age = largeHistoryAge
+		}
+		if v, err := m.view.computedAfter(ctx, now.Add(-age)); err == nil {
+			m.Record(now.Round(time.Minute), v)
 		}
 	}
 }
