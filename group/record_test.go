@@ -83,7 +83,10 @@ func vectors(t testing.TB) []vector {
 			key:  "0001000c676f6c64656e2d67726f757000017400000000", value: "0004000000000000002affffffff01000001a22890657a0100104357c97fa71849f383ae06df46f62d81",
 			want: &OffsetRecord{
 				Group: "golden-group", Topic: "t", Partition: 0,
-				Offset: &Offset{Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530, ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ")},
+				Offset: &Offset{
+					Offset: 42, LeaderEpoch: -1, CommitTime: 1795976881530,
+					ExpireTime: -1, TopicID: topicID(t, "Q1fJf6cYSfODrgbfRvYtgQ"),
+				},
 			},
 		},
 		{
@@ -91,7 +94,10 @@ func vectors(t testing.TB) []vector {
 			key:  "00010010676f6c64656e2d726574656e74696f6e00017400000000", value: "0001000000000000004d00076e6f746520c3a9000001a228906311000001a228c75191",
 			want: &OffsetRecord{
 				Group: "golden-retention", Topic: "t", Partition: 0,
-				Offset: &Offset{Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913, ExpireTime: 1795980480913},
+				Offset: &Offset{
+					Offset: 77, LeaderEpoch: -1, Metadata: "note é", CommitTime: 1795976880913,
+					ExpireTime: 1795980480913,
+				},
 			},
 		},
 		{
@@ -99,7 +105,10 @@ func vectors(t testing.TB) []vector {
 			key:  "0001000a672d636f6e73756d657200036a747800000000", value: "000400000000000000060000000001000001a227b97fb5010010000102030405060708090a0b0c0d0e0f",
 			want: &OffsetRecord{
 				Group: "g-consumer", Topic: "jtx", Partition: 0,
-				Offset: &Offset{Offset: 6, CommitTime: 0x1a227b97fb5, ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}},
+				Offset: &Offset{
+					Offset: 6, CommitTime: 0x1a227b97fb5,
+					ExpireTime: -1, TopicID: uuid.UUID{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15},
+				},
 			},
 		},
 		{
@@ -146,7 +155,10 @@ func vectors(t testing.TB) []vector {
 			value: "00040000000000000005ffffffff010000000000000007" + "02" + "001001000000000000000000000000000000" + "640400000003",
 			want: &OffsetRecord{
 				Group: "g", Topic: "t", Partition: 1,
-				Offset: &Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, UnseenEpoch: 3},
+				Offset: &Offset{
+					Offset: 5, LeaderEpoch: -1, CommitTime: 7,
+					ExpireTime: -1, TopicID: uuid.UUID{1}, UnseenEpoch: 3,
+				},
 			},
 		},
 		{
@@ -154,7 +166,10 @@ func vectors(t testing.TB) []vector {
 			value: "00040000000000000005ffffffff010000000000000007" + "02" + "001001000000000000000000000000000000" + "6500",
 			want: &OffsetRecord{
 				Group: "g", Topic: "t", Partition: 1,
-				Offset: &Offset{Offset: 5, LeaderEpoch: -1, CommitTime: 7, ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true},
+				Offset: &Offset{
+					Offset: 5, LeaderEpoch: -1, CommitTime: 7,
+					ExpireTime: -1, TopicID: uuid.UUID{1}, Copied: true,
+				},
 			},
 		},
 		{

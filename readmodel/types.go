@@ -61,7 +61,8 @@ type View struct {
 	Silent []int32
 	// GroupsComplete reports whether every coordinator has listed its groups.
 	GroupsComplete bool
-	// GroupsLeftOut counts the Groups that were not measured. They have no Topics, and are no part of Lag.
+	// GroupsLeftOut counts the Groups that were not measured. They have no Topics, and are no
+	// part of Lag.
 	GroupsLeftOut int
 	Health
 	Rates

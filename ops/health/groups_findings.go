@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// The findings that each stand for one kind of Sentence, so that no other trouble of a group hides them.
+// The findings that each stand for one kind of Sentence, so that no other trouble hides them.
 const (
 	groupStoppedID = "group-stopped"
 	groupLostID    = "group-lost-records"
@@ -82,16 +82,17 @@ func groupFinding(p private.GroupProgress, s Sentence) Finding {
 	}
 }
 
-// groupsLeftOut tells of the groups that the budget for measuring lag did not reach. That is no Gap,
-// since it lasts for as long as applications leave groups behind, and the other groups are checked.
+// groupsLeftOut tells of the groups that the budget for measuring lag did not reach. That is no
+// Gap, since it lasts while applications leave groups behind, and the other groups are checked.
 func groupsLeftOut(s *Snapshot) []Finding {
 	if s.GroupsLeftOut == 0 {
 		return nil
 	}
 	f := Finding{
 		Severity: Info, Subject: theCluster,
-		Evidence: "the lag of " + humanize.Count(s.GroupsLeftOut, "group") + " is not watched, because there are too many; ",
-		Fix:      "`kctl group list` measures all groups; unused ones expire after offsets.retention.minutes",
+		Evidence: "the lag of " + humanize.Count(s.GroupsLeftOut, "group") +
+			" is not watched, because there are too many; ",
+		Fix: "`kctl group list` measures all groups; unused ones expire after offsets.retention.minutes",
 	}
 	if s.LiveGroupsLeftOut == 0 {
 		f.Evidence += "none of them has members"

@@ -128,7 +128,10 @@ func Checks() []Check {
 		{"no-slack", "topics where losing one broker stops writers", Topics, minISRAtReplicaCount, nil},
 		{"unclean-elections", "topics that may lose acknowledged records", Topics, uncleanElections, nil},
 		{"group-trouble", "groups that are held or stuck, fall behind or lose records", Groups, groupsInTrouble, nil},
-		{groupStoppedID, "groups whose consumers have gone while records arrive", Groups, groupsWith(groupStoppedID), nil},
+		{
+			groupStoppedID, "groups whose consumers have gone while records arrive",
+			Groups, groupsWith(groupStoppedID), nil,
+		},
 		{groupLostID, "groups that have gone past deleted records", Groups, groupsWith(groupLostID), nil},
 		{givenUpID, "records that share groups gave up without a dead letter", Groups, groupsWith(givenUpID), nil},
 		{"groups-left-out", "groups whose lag is not watched, because there are too many", Groups, groupsLeftOut, nil},

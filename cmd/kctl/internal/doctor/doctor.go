@@ -284,7 +284,8 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Loss }):
-		s.Say("%s: the cluster works, but a group without members has lost records", humanize.Count(chosen.count(), "check"))
+		s.Say("%s: the cluster works, but a group without members has lost records",
+			humanize.Count(chosen.count(), "check"))
 	case slices.ContainsFunc(found, isUnchecked):
 		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(chosen.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
