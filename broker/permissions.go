@@ -152,6 +152,7 @@ var permissions = map[int16]apiPermissions{
 	10095: {"KarstDescribeWriters", permissionSet{acl.Cluster: acl.Describe}},
 	// The registry checks permissions on the topics of the subjects.
 	10080: {"KarstSchemas", nil},
+	10081: {"KarstNotifyTest", permissionSet{acl.Cluster: acl.Alter}},
 }
 
 // mustHavePermissions returns the permissions of an API that is being registered. It panics if the

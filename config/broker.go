@@ -57,6 +57,7 @@ type Broker struct {
 	Transactions Transactions
 	Process      Process
 	Metrics      Metrics
+	Notify       Notify
 	Cluster      Cluster
 
 	Authorization Authorization

@@ -45,6 +45,7 @@ func ResolveBroker(l Layers) (*Broker, []Warning, error) {
 		Transactions: p.transactions(),
 		Process:      p.process(),
 		Metrics:      p.parser.metrics(),
+		Notify:       p.notify(),
 	}
 	p.warnOfGroupDefaults()
 	p.warnOfZeros()

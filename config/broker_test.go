@@ -19,6 +19,7 @@ func TestParseBrokerDefaults(t *testing.T) {
 		NodeID: -1, ClusterName: "karst",
 		Listeners: []Listener{local}, Advertised: []Listener{local},
 		HTTPAddr:      "127.0.0.1:9644",
+		Notify:        Notify{After: time.Minute},
 		RegistryTopic: "_schemas", Console: true, Metrics: Metrics{HistoryBytes: 64 << 20, TelemetryMaxBytes: 1 << 20, FindingsInterval: 10 * time.Second},
 		Data: "./karst-data", LogDirs: []string{"./karst-data/log"},
 		Network: Network{

@@ -50,6 +50,7 @@ var others = map[string]string{
 
 	"karst.store": "s3://acme", "karst.store.endpoint": "http://127.0.0.1:1", "karst.store.credentials": "role",
 	"karst.store.sse": "AES256", "local.retention.bytes": "5", "log.local.retention.bytes": "5",
+	NotifyURL: "https://chat.test/hook", HeartbeatURL: "https://watch.test/ping",
 	"local.retention.ms": "5", "log.local.retention.ms": "5", "remote.copy.lag.bytes": "5",
 	"log.remote.copy.lag.bytes": "5", "remote.copy.lag.ms": "5", "log.remote.copy.lag.ms": "5",
 }

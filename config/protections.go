@@ -72,6 +72,8 @@ var protections = map[string]protection{
 		"every authority that the system trusts may vouch for the issuer", (*Broker).acceptsTokens,
 	},
 	"karst.backup":            {"no backups are made", hasStore},
+	NotifyURL:                 {"nobody is told of findings", func(*Broker) bool { return true }},
+	HeartbeatURL:              {"no sign of life is sent", func(*Broker) bool { return true }},
 	"param.allowed.paths":     providerAllowList,
 	"param.allowlist.pattern": providerAllowList,
 }

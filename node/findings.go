@@ -36,8 +36,9 @@ func (n *Node) startFindings(parts *stages) {
 		r.Err, failed = err, err != nil
 		return r
 	}
-	timed := n.o.Examine || n.o.Config.Metrics.FindingsTimed
-	if timed {
+	if n.examinesOnTimer() {
+		o.Observe = n.notify.Observe
+		parts.start("notifications", n.notify.Run, nil)
 		o.OnDuty = func() bool {
 			_, hasController := n.quorum.Leader()
 			return n.phase.Load() == nil && (!hasController || n.quorum.IsLeader())
@@ -50,6 +51,10 @@ func (n *Node) startFindings(parts *stages) {
 	}
 	n.registry.MustRegister(n.findings.For(clearance))
 	parts.start("findings", n.findings.Run, nil)
+}
+
+func (n *Node) examinesOnTimer() bool {
+	return n.o.Examine || n.o.Config.Metrics.FindingsTimed || n.o.Config.Notify.HasAddress()
 }
 
 // examine sends the requests of `kctl doctor` through the console's relay. It does not send them as

@@ -140,6 +140,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 		apis = append(apis, n.archive.backups.API())
 	}
 	apis = append(apis, peers.APIs()...)
+	apis = append(apis, n.notify.PeerAPI())
 	apis = append(apis, n.events.PeerAPI())
 	apis = append(apis, n.schemas.PeerAPIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)

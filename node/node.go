@@ -33,6 +33,7 @@ import (
 	"github.com/karstlog/karst/node/kctlapi"
 	"github.com/karstlog/karst/node/login"
 	"github.com/karstlog/karst/node/member"
+	"github.com/karstlog/karst/node/notify"
 	"github.com/karstlog/karst/node/peerapi"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -114,6 +115,7 @@ type Node struct {
 	https       *login.Port // nil: no HTTP port has TLS
 	relay       *relay.Relay
 	findings    *findings.Examiner
+	notify      *notify.Service
 	api         httpAPI
 	phase       atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }
@@ -317,6 +319,8 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.registry.MustRegister(n.archiveGauges(kctl))
 	n.model = n.newReadModel(kctl, pushes)
 	guarded := append(n.wireBalancer(kctl), kctl.GroupLags(n.model.Lags))
+	n.openNotify(parts)
+	guarded = append(guarded, n.notify.API())
 	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
 	refusals := broker.Refusals{Ledger: n.refusals, Image: n.set.Image}
 	o := protocol.ServerOptions{

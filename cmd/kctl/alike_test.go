@@ -169,6 +169,7 @@ var accessUses = []use{
 	},
 	{line: "user delete app", missing: missing("nope"), sees: "!app.,"},
 	{line: "check cert", missing: missing("$DIR/nope")},
+	{line: "notify test", status: exit.Unhealthy},
 }
 
 var backupUses = []use{

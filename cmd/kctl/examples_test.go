@@ -42,7 +42,7 @@ var (
 	// They remove topics, records or offsets that later examples need.
 	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.
-	findings = map[string]int{"--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
+	findings = map[string]int{"notify test": exit.Unhealthy, "--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
 )
 
 // interrupted goes before an example that a person ends with Ctrl-C.

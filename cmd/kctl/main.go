@@ -28,6 +28,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/kafkatools"
 	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorcmd"
+	"github.com/karstlog/karst/cmd/kctl/internal/notifycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/profilecmd"
@@ -69,7 +70,7 @@ func commands(s *ui.Session) []*cli.Command {
 		),
 		cmdline.Under("Checks and repairs",
 			doctor.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s), filecmd.LogCommand(s),
-			filecmd.StorageCommand(s),
+			filecmd.StorageCommand(s), notifycmd.Command(s),
 		),
 		cmdline.Under("kctl itself",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),

@@ -36,6 +36,7 @@ const (
 
 	RegistrySpace Part = "registry-space"
 	Signs         Part = "signs-of-life"
+	Notifications Part = "notifications"
 )
 
 // Parts lists all parts.
@@ -43,7 +44,7 @@ func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs,
+		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications,
 	}
 }
 

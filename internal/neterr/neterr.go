@@ -2,6 +2,7 @@
 package neterr
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -14,6 +15,11 @@ import (
 // Reason returns the cause of err on one line. It leaves out what differs from one attempt to the
 // next, such as the local port, so that a caller can tell a new reason from a repeated one.
 func Reason(err error) string {
+	return cmp.Or(Known(err), strings.Join(strings.Fields(err.Error()), " "))
+}
+
+// Known is Reason for the common causes, and otherwise empty. It never quotes err, or an address.
+func Known(err error) string {
 	if dns, ok := errors.AsType[*net.DNSError](err); ok {
 		if dns.IsNotFound {
 			return "the name does not resolve"
@@ -34,7 +40,7 @@ func Reason(err error) string {
 	case is(io.EOF), is(syscall.ECONNRESET), is(syscall.EPIPE):
 		return Closed
 	}
-	return strings.Join(strings.Fields(err.Error()), " ")
+	return ""
 }
 
 // Closed is the reason for a connection that the peer accepted and then closed without sending

@@ -50,6 +50,9 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		}
 		s, known, err := variable(name, value, readFile)
 		s.dispensable = namesOptionByChance(name, s.name)
+		if s.dispensable && (s.name == config.NotifyURL || s.name == config.HeartbeatURL) {
+			err = fmt.Errorf("it may be another program's address; Karst reads %s", ownVariableOf(s.name))
+		}
 		switch {
 		case err != nil && s.dispensable:
 			env.warnings = append(env.warnings, Warning{Names: []string{name}, Text: "ignored: " + err.Error()})

@@ -86,6 +86,10 @@ func ruleOf(part failing.Part) partRule {
 		r.fix = "let the brokers overwrite the object alive, which a bucket lock or a retention policy forbids; " +
 			"docs/tiering.md#versioning-and-locks says which locks work"
 		return r
+	case failing.Notifications:
+		r := warns("notifications do not reach their receiver")
+		r.fix = "repair the receiver, or correct that setting and restart one broker at a time; messages wait meanwhile"
+		return r
 	case failing.Mirrors:
 		return warns("a mirror does not follow its source", "mirror-source-down", "mirror-stalled")
 	case failing.Certificates:

@@ -13,13 +13,15 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
+const startMajority = "start a majority of the voters; if they are lost: docs/operations.md, lost quorum"
+
 func noController(s *Snapshot) []Finding {
 	if len(s.Nodes) == 0 || s.Controller >= 0 {
 		return nil
 	}
 	f := Finding{
 		Severity: Critical, Subject: theCluster, unhealthy: true, Evidence: "no leader can be elected and nothing changed",
-		Fix: "start a majority of the voters; if they are lost: docs/operations.md, lost quorum",
+		Fix: startMajority,
 	}
 	f.brokers, f.ownFix = s.lostMajority(), true
 	if voters := len(s.Voters()); voters > 0 {

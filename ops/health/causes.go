@@ -166,6 +166,17 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 // be out of date.
 func (f Finding) Below() bool { return f.Cause != "" && f.ID != noControllerID }
 
+// Follows reports whether the finding is an effect of another one of the same examination.
+func (f Finding) Follows(cause Finding) bool {
+	switch {
+	case f.Cause == "" || cause.Cause != "":
+		return false
+	case cause.root:
+		return slices.Contains(f.brokers, cause.brokers[0])
+	}
+	return f.Cause == cause.ID
+}
+
 // Advice is Fix, unless that only repeats the advice of the finding's cause.
 func (f Finding) Advice() string {
 	if f.Cause != "" && !f.ownFix {

@@ -88,6 +88,7 @@ func Checks() []Check {
 		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, brokersAlone, nil},
 		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, otherCluster, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
+		{NotifyDiffers, "addresses for notifications that only some brokers have", 0, notifyDiffers, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
 		{"certificate-expiring", "listeners whose certificate ends soon", 0, certificates(Expiring), nil},

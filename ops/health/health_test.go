@@ -112,6 +112,13 @@ var faults = []example{
 	})},
 	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{"notify-differs", "set on broker 1, but not on broker 2", false, func(s *Snapshot) {
+		for id, has := range map[int32]bool{1: true, 2: false} {
+			n := s.Nodes[id]
+			n.Notify = &private.Notify{Webhook: has}
+			s.Nodes[id] = n
+		}
+	}},
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
 	{"certificate-expiring", "of SSL is valid until", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},

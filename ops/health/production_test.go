@@ -44,6 +44,10 @@ func TestChecklistForProduction(t *testing.T) {
 		"no memory limit": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
 		},
+		"no webhook": {
+			onBroker2(func(n *private.Node) { n.Notify = &private.Notify{Heartbeat: true} }),
+			[]string{"no-notifications karst.notify.url"},
+		},
 		"an earlier release": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = nil }), []string{"not-checked limit of broker 2"},
 		},

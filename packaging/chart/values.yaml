@@ -29,6 +29,7 @@ config: {}
 # Broker settings whose values stand in existing Secrets.
 secretConfig: {}
 #  ssl.keystore.password: {name: stores, key: password}
+#  karst.notify.url: {name: karst-notify, key: url}
 
 # The listener on port 9092. It is named after its protocol.
 listener:

@@ -138,6 +138,8 @@ type Node struct {
 	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
 	// Earlier releases send none.
 	HasMemoryLimit *bool `json:"has_memory_limit,omitempty"`
+	// Notify is nil from releases up to level 5.
+	Notify *Notify `json:"notify,omitempty"`
 
 	// Releases up to level 4 send none of the following.
 

@@ -39,6 +39,7 @@ var cases = map[failing.Part][]func(*site){
 	failing.Setup:        {initialTopicLacksBrokers},
 
 	failing.RegistrySpace: {registryFillsUp},
+	failing.Notifications: {receiverIsDown},
 }
 
 // testedElsewhere has the parts that cannot be made to fail here.

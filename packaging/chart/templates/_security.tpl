@@ -5,7 +5,7 @@
 {{/* Not empty if config may hold a secret. A match too many only moves the file into a Secret. */}}
 {{- define "karst.configIsSecret" -}}
 {{- range $name, $value := .Values.config }}
-  {{- if or (regexMatch "(?i)password|passphrase|secret|credential|jaas[.]config|certificate|[.]key$" $name)
+  {{- if or (regexMatch "(?i)password|passphrase|secret|credential|jaas[.]config|certificate|[.]key$|notify.*url" $name)
     (regexMatch "://[^/]*@|PRIVATE KEY" (toString $value)) }}yes{{ end }}
 {{- end }}
 {{- end }}

@@ -31,6 +31,8 @@ var noCommand = map[string]string{
 	"metadata-stalled":             "repair the disk",
 	"metadata-lag":                 "repair the disk or the network",
 	"cluster-level":                "install the new release",
+	"notify-differs":               "copy the address from another broker, and restart",
+	"no-notifications":             "get an address from a chat or a monitoring service, and restart",
 	"certificate-expired":          "get a certificate from its authority",
 	"certificate-renewal-rejected": "get a certificate from its authority",
 	"certificate-expiring":         "get a certificate from its authority",

@@ -26,6 +26,7 @@ func uncheckableItems(x *machine) (out []health.Finding) {
 	add("security", "firewalls, the encryption of disks, or who needs which permission",
 		"review them, and the output of `kctl acl list`")
 	add("alerts", "whether an alert reaches a person",
-		"load the output of `kctl metrics rules` into Prometheus, stop one broker, and wait for the alert")
+		"set karst.notify.url, or load the output of `kctl metrics rules` into Prometheus; then stop one broker, "+
+			"and wait for the alert")
 	return out
 }

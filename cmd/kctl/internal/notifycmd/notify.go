@@ -1,0 +1,71 @@
+// Package notifycmd is `kctl notify`.
+package notifycmd
+
+import (
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
+)
+
+// Command is `kctl notify`.
+func Command(s *ui.Session) *cli.Command {
+	return &cli.Command{
+		Name: "notify", Usage: "try the webhook that is told of findings",
+		Subcommands: []*cli.Command{cmdline.Reports.Command(&cli.Command{
+			Name: "test", Usage: "make every broker send a test message to its karst.notify.url",
+			Description: cmdline.Describe("Any broker may have to send the next real message, so each sends one. It "+
+				"exits with 10 unless the receiver takes them all. It needs Alter on the cluster.",
+				"kctl notify test", "kctl notify test -o json"),
+			Flags:  cmdline.FlagSet(output.Flags(), admin.Flags()),
+			Action: output.Listing(s, columns(), sendTest),
+		})},
+	}
+}
+
+func columns() []output.Column[ops.TestMessage] {
+	type row = ops.TestMessage
+	return []output.Column[row]{
+		{Key: "broker", Doc: "the broker that sends", Value: func(r row) any { return r.Broker }},
+		{Key: "result", Doc: "delivered, failed or unknown", Value: func(r row) any { return r.Result }},
+		{Key: "message_id", Doc: "the id in the message", Value: func(r row) any { return output.TextOrNull(r.ID) }},
+		{Key: "error", Doc: "why it was not delivered", Value: func(r row) any { return output.TextOrNull(r.Reason) }},
+	}
+}
+
+func sendTest(s *ui.Session, c *cli.Context) ([]ops.TestMessage, error) {
+	if c.Args().Present() { // it may be the address, which is a secret
+		return nil, exit.Usagef("notify test takes no arguments: brokers send only to their own karst.notify.url")
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
+	sent, err := l.Ops().SendTestMessages(c.Context)
+	if err != nil {
+		return nil, err
+	}
+	var failed []int32
+	for _, m := range sent {
+		if m.Reason != "" {
+			failed = append(failed, m.Broker)
+		}
+	}
+	if len(failed) == 0 {
+		s.Say("the receiver has taken %s", units.Count(len(sent), "test message"))
+		return sent, nil
+	}
+	return sent, &exit.Error{
+		Status: exit.Unhealthy, Advice: "docs/monitoring.md says how to set the webhook up",
+		Text: fmt.Sprintf("the test failed on %d of %s: %s",
+			len(failed), units.Count(len(sent), "broker"), output.JoinInts(failed)),
+	}
+}

@@ -1,0 +1,50 @@
+package config
+
+import (
+	"cmp"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// The settings with the addresses of notifications.
+const (
+	NotifyURL    = "karst.notify.url"
+	HeartbeatURL = "karst.notify.heartbeat.url"
+)
+
+// Notify configures the messages about findings. Both addresses are secrets.
+type Notify struct {
+	URL          string        // karst.notify.url
+	HeartbeatURL string        // karst.notify.heartbeat.url
+	After        time.Duration // karst.notify.after.ms
+}
+
+// HasAddress reports whether anything is to be sent.
+func (n Notify) HasAddress() bool { return n.URL != "" || n.HeartbeatURL != "" }
+
+func (p *parser) notify() Notify {
+	return Notify{p.secretURL(NotifyURL), p.secretURL(HeartbeatURL), p.duration("karst.notify.after.ms")}
+}
+
+func (p *parser) secretURL(name string) string {
+	text := strings.TrimSpace(p.string(name))
+	if text != "" && !isOneHTTPURL(text) {
+		p.fail(&ValueError{
+			Name: name, Sensitive: true,
+			Reason: "Expected one URL that begins with https:// or http://, without quotes, spaces or ${...}",
+		})
+	}
+	return text
+}
+
+func isOneHTTPURL(text string) bool {
+	u, err := url.Parse(text)
+	if err != nil || strings.ContainsAny(text, ` "`) || strings.Contains(text, "${") ||
+		strings.Contains(u.Host+u.Path, ",http") {
+		return false
+	}
+	port, err := strconv.ParseUint(cmp.Or(u.Port(), "80"), 10, 16)
+	return err == nil && port > 0 && u.Hostname() != "" && (u.Scheme == "https" || u.Scheme == "http")
+}

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/node/events"
+	"github.com/karstlog/karst/node/notify"
+	"github.com/karstlog/karst/node/notify/ledger"
+	"github.com/karstlog/karst/node/peerapi"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// openNotify builds the part that follows findings over time. startFindings runs it.
+func (n *Node) openNotify(parts *stages) {
+	c, pool := n.o.Config, &peerapi.Pool{Level: metadata.FirstLevel, InForce: n.cluster.Level}
+	if n.member != nil {
+		pool.Link = n.member.Link()
+	}
+	n.notify = notify.New(notify.Options{
+		Broker: n.ID(), Cluster: c.ClusterName, ClusterID: n.ClusterID(), Config: c.Notify, FS: n.o.FS, Dir: c.Data,
+		View: n.ledgerView, Peers: n.ledgerPeers, Link: pool, Record: n.recordFinding, Wall: n.o.Wall,
+		Failures: n.failures, Logger: n.log,
+	})
+	if n.examinesOnTimer() {
+		parts.start("open findings", n.notify.Store, nil)
+	}
+}
+
+func (n *Node) ledgerView() ledger.View {
+	v := ledger.View{Ready: n.phase.Load() == nil, IsController: n.quorum.IsLeader()}
+	_, v.HasController = n.quorum.Leader()
+	if !v.IsController {
+		return v
+	}
+	support := n.cluster.Support()
+	servers, _ := n.quorum.Servers()
+	for _, s := range servers {
+		level := support[s.Broker]
+		if s.Suffrage == quorum.Voter && (level >= metadata.HistoryLevel || level == metadata.UnknownLevel) {
+			v.Voters = append(v.Voters, int32(s.Broker))
+		}
+	}
+	v.Incarnations = map[int32]string{}
+	for _, b := range n.quorum.Image().Brokers() {
+		v.Incarnations[int32(b.ID)] = b.Incarnation.String()
+	}
+	return v
+}
+
+func (n *Node) ledgerPeers() (ids []metadata.BrokerID) {
+	for id, level := range n.cluster.Support() {
+		if id != n.id && level >= metadata.HistoryLevel {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func (n *Node) recordFinding(c ledger.Change) {
+	e := events.OfFinding(private.EventBegan, c.Episode, c.Since, c.Finding)
+	if c.Ended {
+		e.Kind, e.Time, e.Since = private.EventEnded, c.At, c.Since
+	}
+	n.events.Append(e)
+}

@@ -1,0 +1,179 @@
+package ledger
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/ops/health"
+)
+
+var (
+	disk    = warning("disk-filling", "disk")
+	down    = warning("broker-down", "broker 2")
+	behind  = warning("under-replicated", "orders")
+	refused = warning("clients-refused", "app")
+)
+
+func lasting(f health.Finding, d time.Duration) health.Finding {
+	f.For = d
+	return f
+}
+
+func TestWhatLastsIsToldOnceAndSoIsItsEnd(t *testing.T) {
+	s, info := newSite(t, 3), health.Finding{ID: "two-replicas", Severity: health.Info}
+	s.run(50*time.Second, disk, down, info)
+	s.wantShown()
+	s.run(2*time.Hour, disk, info)
+	s.wantShown("began disk")
+	s.run(time.Minute)
+	s.wantShown("ended disk")
+	if len(s.history) != 6 || s.history[0].Episode != s.history[4].Episode || !s.history[4].Ended {
+		t.Errorf("the history has %+v", s.history)
+	}
+	s.run(2 * time.Hour)
+	if left := s.brokers[0].state.Book; len(left.Entries)+len(left.Outbox) > 0 {
+		t.Errorf("the book still has %+v", left)
+	}
+}
+
+func TestAClusterWithoutNewsSendsNothingBetweenBrokers(t *testing.T) {
+	s := newSite(t, 3)
+	s.run(3*time.Minute, down, effect(behind, down))
+	s.between = func(*broker) { t.Fatal("an exchange") }
+	s.run(time.Hour, down, effect(behind, down))
+}
+
+func TestTheTimeThatAFindingKnowsOfCounts(t *testing.T) {
+	s := newSite(t, 1)
+	s.run(10*time.Second, lasting(refused, time.Minute))
+	s.wantShown("began app")
+}
+
+func TestWithoutADelayAllIsToldAtOnce(t *testing.T) {
+	s := newSite(t, 1)
+	s.after = 0
+	s.restart(s.brokers[0])
+	for range 5 {
+		s.run(10*time.Second, down, effect(lasting(refused, time.Minute), down))
+		s.run(10 * time.Second)
+		s.wantShown("began broker 2", "ended broker 2")
+	}
+}
+
+func TestAWarningIsToldAgainOnlyWhenItFirstTurnsCritical(t *testing.T) {
+	s, f := newSite(t, 1), disk
+	for _, f.Severity = range []health.Severity{
+		health.Info, health.Warning, health.Critical, health.Warning, health.Critical, health.Info,
+	} {
+		s.run(2*time.Minute, f)
+	}
+	if m := s.wantShown("began disk", "began disk", "ended disk"); m[1].Findings[0].Severity != health.Critical {
+		t.Errorf("%+v", m[1])
+	}
+}
+
+func TestWhatCouldNotBeCheckedDoesNotEnd(t *testing.T) {
+	s := newSite(t, 1)
+	s.run(2*time.Minute, disk)
+	s.result.Err = errors.New("timed out")
+	s.run(time.Hour)
+	s.wantShown("began disk", "began the cluster")
+	s.result = health.Result{Controller: nobody} // which makes the check of the disk incomplete
+	s.run(time.Hour)
+	s.wantShown("ended the cluster")
+}
+
+func TestEffectsAreNoIncidentUnlessTheyStay(t *testing.T) {
+	s, app := newSite(t, 3), lasting(refused, 3*time.Minute)
+	s.run(2*time.Minute, down, effect(behind, down))
+	s.run(time.Minute, down, effect(behind, down), effect(app, down))
+	s.run(time.Minute, behind, app)
+	s.run(3*time.Minute, behind)
+	if m := s.wantShown("began broker 2", "ended broker 2"); !strings.Contains(m[0].Text, "Effects: under-replicated") {
+		t.Error(m[0].Text)
+	}
+	s.run(2*time.Minute, behind)
+	s.wantShown("began orders")
+}
+
+func TestRefusalsAreToldIfNoneOfTheirCausesLasts(t *testing.T) {
+	s := newSite(t, 3)
+	for i := range 2 {
+		cause := warning("broker-down", fmt.Sprint("broker ", i))
+		s.run(30*time.Second, cause, effect(lasting(refused, time.Duration(60+30*i)*time.Second), cause))
+	}
+	s.wantShown("began app")
+}
+
+func TestARollingRestartIsNoIncident(t *testing.T) {
+	for _, downFor := range []time.Duration{0, 40 * time.Second} {
+		s := newSite(t, 5)
+		for i := range 15 {
+			cause := warning("broker-down", fmt.Sprint("broker ", i%5))
+			s.run(downFor, cause, effect(behind, cause))
+			s.restart(s.brokers[i%5])
+			s.run(2*time.Minute, behind)
+		}
+		s.wantShown()
+	}
+}
+
+func TestRestartsHideNothingElse(t *testing.T) {
+	s := newSite(t, 3)
+	for i := range 6 {
+		s.restart(s.brokers[i%3])
+		s.run(20*time.Second, disk)
+	}
+	s.wantShown("began disk")
+	for range 20 { // one broker that keeps crashing
+		s.restart(s.brokers[0])
+		s.run(20*time.Second, disk, behind)
+	}
+	s.wantShown("began orders")
+}
+
+func TestFlappingIsNeitherSilentNorAFlood(t *testing.T) {
+	for _, c := range [][2]time.Duration{{10, 10}, {10, 50}, {40, 120}, {120, 120}, {90, 900}} {
+		s, on, off := newSite(t, 1), c[0]*time.Second, c[1]*time.Second
+		for range 6 * time.Hour / (on + off) {
+			s.run(on, disk)
+			s.run(off)
+		}
+		s.run(time.Hour)
+		if n := len(s.shown); n < 2 || n > 6 || s.shown[n-1].Event != Ended {
+			t.Errorf("%v on and %v off: %d messages", on, off, n)
+		}
+	}
+}
+
+func TestManyEqualFindingsAreOneShortMessage(t *testing.T) {
+	s := newSite(t, 1)
+	var found []health.Finding
+	for i := range 2000 {
+		found = append(found, warning("low-min-isr", fmt.Sprint("topic", i)))
+	}
+	s.run(3*time.Minute, found...)
+	s.run(time.Minute)
+	if len(s.shown) != 2 || len(s.shown[0].Text) > 500 || len(s.history) != 2*(maxAlike+1) {
+		t.Errorf("%d events, and %d messages: %.1000v", len(s.history), len(s.shown), s.shown)
+	}
+}
+
+func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
+	s := newSite(t, 1)
+	b := s.brokers[0]
+	b.noAddress = true
+	s.restart(b)
+	s.run(2*time.Minute, disk, down)
+	s.run(time.Minute, disk)
+	if len(s.history) != 3 {
+		t.Errorf("without an address, the history has %+v", s.history)
+	}
+	b.noAddress = false
+	s.restart(b)
+	s.run(2*time.Minute, disk)
+	s.wantShown("began disk")
+}

@@ -1,0 +1,205 @@
+package ledger
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/ops/health"
+)
+
+// toldInOrder checks that each finding's messages are one beginning and then one end, and that only
+// the given ids came twice. A lost quorum may recur. It returns the subjects.
+func (s *site) toldInOrder(mayRepeat map[string]bool) map[string]Event {
+	s.Helper()
+	last, texts := map[string]Event{}, map[string]string{}
+	for _, m := range s.shown {
+		if text, again := texts[m.ID]; again {
+			if !mayRepeat[m.ID] || text != m.Text {
+				s.Errorf("repeated: %+v", m)
+			}
+			continue
+		}
+		texts[m.ID] = m.Text
+		for _, f := range m.Findings {
+			before := last[f.Subject]
+			if (m.Event == Ended) != (before == Began) || before == Ended && f.ID != "no-controller" {
+				s.Errorf("%s: %q follows %q", f.Subject, m.Event, before)
+			}
+			last[f.Subject] = m.Event
+		}
+	}
+	for subject, event := range last {
+		if event != Ended {
+			s.Errorf("the end of %s is lost", subject)
+		}
+	}
+	return last
+}
+
+// story breaks a site at random.
+type story struct {
+	*site
+	*rand.Rand
+	crashes   bool
+	mayRepeat map[string]bool
+}
+
+// kill allows the repetition of the one message whose delivery only that broker may know of.
+func (s story) kill(b *broker) {
+	s.mayRepeat[b.courier.sending] = true
+	if n := len(b.state.Delivered); n > 0 && s.controller == b.id {
+		s.mayRepeat[b.state.Delivered[n-1]] = true
+	}
+	s.crash(b)
+}
+
+func (s story) up() []*broker {
+	return slices.DeleteFunc(slices.Clone(s.brokers), func(b *broker) bool { return b.Ledger == nil })
+}
+
+func (s story) disturb() {
+	canSpare := 2*(len(s.up())-1) > len(s.brokers) || len(s.brokers) == 1
+	switch b, dice := s.brokers[s.IntN(len(s.brokers))], s.IntN(20); {
+	case b.Ledger == nil && dice < 10:
+		b.skew = time.Duration(s.IntN(200)-100) * time.Hour
+		s.start(b)
+	case b.Ledger == nil:
+	case dice == 0 && canSpare && s.crashes:
+		s.kill(b)
+	case dice == 1 && canSpare:
+		s.stop(b)
+	case dice == 2, s.controller == nobody:
+		s.controller = b.id
+	}
+}
+
+func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
+	repeats := 0
+	for seed := range uint64(36) {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			s := story{newSite(t, int32(1+seed%3*2)), rand.New(rand.NewPCG(seed, 0)), seed%2 == 0, map[string]bool{}}
+			receiverIsUp := true
+			s.answer = func(Message) (Outcome, time.Duration) {
+				if !receiverIsUp || s.IntN(4) == 0 {
+					return Failed + Outcome(s.IntN(2)), time.Duration(s.IntN(5)) * time.Second
+				}
+				return Delivered, time.Duration(s.IntN(10)) * time.Second
+			}
+			s.between = func(b *broker) {
+				if s.crashes && s.controller == b.id && len(s.up()) == len(s.brokers) && s.IntN(30) == 0 {
+					s.kill(b)
+				}
+			}
+			const problems = 6
+			for second := range (problems + 4) * 90 {
+				var found []health.Finding
+				for i := max(0, second/90-3); i <= min(second/90, problems-1); i++ {
+					found = append(found, warning("disk-filling", fmt.Sprint("disk ", i)))
+				}
+				receiverIsUp = receiverIsUp != (s.IntN(100) == 0)
+				s.disturb()
+				s.run(time.Second, found...)
+			}
+			s.between, s.controller, receiverIsUp = nil, 0, true
+			for _, b := range s.brokers {
+				if b.Ledger == nil {
+					s.start(b)
+				}
+			}
+			s.run(10 * time.Minute)
+			if told := s.toldInOrder(s.mayRepeat); len(told) != problems {
+				t.Errorf("told: %v", told)
+			}
+			changes := slices.DeleteFunc(s.history, func(c Change) bool { return c.Finding.ID != "disk-filling" })
+			if !s.crashes && len(changes) != 2*problems {
+				t.Errorf("the history has %d beginnings and ends", len(changes))
+			}
+			repeats += len(s.shown) - len(slices.CompactFunc(s.shown, func(a, b Message) bool { return a.ID == b.ID }))
+		})
+	}
+	if repeats == 0 {
+		t.Error("no crash has hit a delivery")
+	}
+}
+
+func TestAControllerWaitsForAMajorityButNotForEver(t *testing.T) {
+	s, app := newSite(t, 3), lasting(refused, time.Minute)
+	s.brokers[0].cutOff = true
+	s.run(20*time.Second, app)
+	s.wantShown()
+	s.run(patience, app)
+	s.wantShown("began app")
+}
+
+func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
+	for name, meanwhile := range map[string]func(*site){
+		"nothing else":            func(*site) {},
+		"the first survivor dies": func(s *site) { s.crash(s.brokers[3]) },
+		"both restart": func(s *site) {
+			s.restart(s.brokers[3])
+			s.restart(s.brokers[4])
+			s.controller = nobody
+		},
+	} {
+		for _, outcome := range []Outcome{Delivered, Failed} {
+			t.Run(fmt.Sprint(name, outcome), func(t *testing.T) {
+				s, want := newSite(t, 5), []string{"began the cluster", "ended the cluster"}
+				s.receiverAnswers(outcome)
+				for _, b := range s.brokers[:3] {
+					s.crash(b)
+				}
+				s.run(70 * time.Second)
+				if outcome == Delivered {
+					s.wantShown(want[0])
+					want = want[1:]
+				}
+				meanwhile(s)
+				s.run(3 * time.Minute)
+				s.start(s.brokers[0])
+				s.start(s.brokers[1])
+				s.controller = 0
+				s.run(time.Minute)
+				s.receiverAnswers(Delivered)
+				s.run(time.Minute)
+				s.wantShown(want...)
+				if len(s.history) != 2 || s.history[0].Episode != s.history[1].Episode {
+					t.Errorf("the history has %+v", s.history)
+				}
+			})
+		}
+	}
+}
+
+func TestASurvivorWithTheAddressSpeaks(t *testing.T) {
+	s := newSite(t, 5)
+	s.brokers[0].noAddress = true
+	s.restart(s.brokers[0])
+	s.controller = nobody
+	s.run(50 * time.Second)
+	s.wantShown()
+	s.run(20 * time.Second)
+	s.wantShown("began the cluster")
+}
+
+func TestABrokerWhosePeersHaveAControllerIsSilent(t *testing.T) {
+	s := newSite(t, 3)
+	s.controller = 1
+	s.run(time.Minute)
+	b := s.brokers[0]
+	for now := s.now; now.Sub(s.now) < 5*time.Minute; now = now.Add(time.Second) {
+		if b.Step(now, View{Ready: true}) && b.Exchanged(now, s.exchange(b)) != nil {
+			t.Fatal("it tells of a lost quorum")
+		}
+	}
+}
+
+func TestDamagedAndForeignStatesAreRefused(t *testing.T) {
+	for _, state := range []string{``, `{"Clu`, `{"ClusterID":"other"}`, `{"ClusterID":"id","Book":{"Entries":[null]}}`} {
+		if New(Options{ClusterID: "id"}).Merge([]byte(state)) == nil {
+			t.Errorf("%s is taken", state)
+		}
+	}
+}

@@ -1,0 +1,115 @@
+package notify
+
+import (
+	"encoding/json"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/notify/ledger"
+	"github.com/karstlog/karst/ops/health"
+)
+
+// alone returns the service of a broker that is a cluster of its own.
+func alone(fs vfs.FS, c config.Notify) *Service {
+	s := New(Options{
+		ClusterID: "id", Config: c, FS: fs, Dir: "/", Wall: time.Now, Logger: slog.New(slog.DiscardHandler),
+		Peers: func() []metadata.BrokerID { return nil }, Record: func(ledger.Change) {},
+		View: func() ledger.View {
+			return ledger.View{Ready: true, IsController: true, HasController: true, Voters: []int32{0}}
+		},
+	})
+	s.client.Transport.(*http.Transport).Proxy = nil
+	return s
+}
+
+func receiver(t *testing.T, serve http.HandlerFunc) string {
+	server := httptest.NewServer(serve)
+	t.Cleanup(server.Close)
+	return server.URL
+}
+
+var trouble = health.Result{
+	Began: time.Unix(1, 0), Findings: []health.Finding{{ID: "disk-filling", Severity: health.Warning}},
+}
+
+func TestErrorsSayWhyButNotWhere(t *testing.T) {
+	elsewhere := receiver(t, func(http.ResponseWriter, *http.Request) { t.Error("a redirect was followed") })
+	untrusted := httptest.NewTLSServer(http.NotFoundHandler())
+	defer untrusted.Close()
+	for want, address := range map[string]string{
+		"certificate":                untrusted.URL,
+		"404":                        receiver(t, func(w http.ResponseWriter, r *http.Request) { http.Error(w, r.URL.Path, http.StatusNotFound) }),
+		"closed":                     receiver(t, func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }),
+		"redirects are not followed": receiver(t, http.RedirectHandler(elsewhere, http.StatusFound).ServeHTTP),
+		"protocol":                   strings.Replace(elsewhere, "http", "https", 1),
+	} {
+		got := alone(vfs.NewMem(1), config.Notify{URL: address + "/s3cret"}).test(t.Context()).Reason
+		if !strings.Contains(got, want) || strings.Contains(got, "s3cret") || strings.Contains(got, "127.0.0.1") {
+			t.Errorf("want %q, got %q", want, got)
+		}
+	}
+}
+
+func TestAReceiverThatKnowsOnlyTextGetsIt(t *testing.T) {
+	texts := make(chan string, 2)
+	s := alone(vfs.NewMem(1), config.Notify{URL: receiver(t, func(w http.ResponseWriter, r *http.Request) {
+		var m struct{ Text string }
+		strict := json.NewDecoder(r.Body)
+		strict.DisallowUnknownFields()
+		if strict.Decode(&m) != nil {
+			w.WriteHeader(http.StatusBadRequest)
+			return
+		}
+		texts <- m.Text
+	})})
+	if a := s.test(t.Context()); a.Err() != nil || !strings.Contains(<-texts, "test message") {
+		t.Errorf("%+v", a)
+	}
+	testkit.Run(t, s.Store, s.Run)
+	s.Observe(trouble)
+	testkit.Eventually(t, "the finding", func() bool { return len(texts) > 0 })
+}
+
+func TestAStopAbandonsAHangingReceiverAndKeepsTheMessage(t *testing.T) {
+	ids, disk := make(chan string, 2), vfs.NewMem(1)
+	c := config.Notify{URL: receiver(t, func(_ http.ResponseWriter, r *http.Request) {
+		_, _ = io.Copy(io.Discard, r.Body)
+		ids <- r.Header.Get("Idempotency-Key")
+		<-r.Context().Done()
+	})}
+	for run := range 2 {
+		s := alone(disk, c)
+		s.client.Timeout = 0
+		stopStore, stop := testkit.Run(t, s.Store), testkit.Run(t, s.Run)
+		s.Observe(trouble)
+		testkit.Eventually(t, "a request", func() bool { return len(ids) > run })
+		stop()
+		stopStore()
+	}
+	if first, second := <-ids, <-ids; first != second || first == "" {
+		t.Errorf("the message %q came again as %q", first, second)
+	}
+}
+
+func TestOnlyAControllersSuccessfulExaminationIsASignOfLife(t *testing.T) {
+	s := alone(vfs.NewMem(1), config.Notify{})
+	s.Observe(health.Result{Err: errors.New("timed out")})
+	s.Observe(health.Result{Began: trouble.Began, Controller: -1})
+	if len(s.examined) > 0 {
+		t.Error("a sign of life is ordered")
+	}
+	s.Observe(trouble)
+	if len(s.examined) == 0 {
+		t.Error("no sign of life is ordered")
+	}
+}

@@ -1,0 +1,25 @@
+package private
+
+import "time"
+
+// NotifyTest makes a broker send a test message to its webhook. Releases up to level 5 lack it.
+var NotifyTest = Method[Empty, NotifyTested]{NotifyTestKey}
+
+const (
+	// NotifyTestKey is the API key of NotifyTest.
+	NotifyTestKey = 10081
+	// NotifyTestTimeout is how long the broker waits for the receiver.
+	NotifyTestTimeout = 8 * time.Second
+)
+
+// NotifyTested is the answer to NotifyTest. Without a Failure, the receiver has taken the message.
+type NotifyTested struct {
+	Failure
+	ID string `json:"id,omitempty"` // of the message; empty if none was sent
+}
+
+// Notify says which addresses for notifications a broker has. The addresses themselves are secrets.
+type Notify struct {
+	Webhook   bool `json:"webhook"`
+	Heartbeat bool `json:"heartbeat"`
+}
