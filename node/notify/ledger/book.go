@@ -104,7 +104,8 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 	if r.Err != nil {
 		found = []health.Finding{failedExamination(r.Err.Error())}
 	}
-	present, restarted := b.admit(found), l.noteRestarts()
+	present := b.admit(found)
+	restarted, isRolling := l.noteRestarts()
 	failed := keyOf(failedExamination(""))
 	for _, e := range b.Entries {
 		f, isPresent := present[e.Key]
@@ -116,7 +117,10 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 		case r.Err == nil && (e.Key == failed || r.Checked(e.Finding)):
 			l.end(now, e)
 		}
-		if restarted && followsRestarts(e.Finding) {
+		if e.Finding.ID == "broker-down" && slices.Contains(restarted, e.Finding.Subject) {
+			e.Lasted = 0 // it was up between two examinations
+		}
+		if isRolling && followsRestarts(e.Finding) {
 			e.Lasted, e.Flapped, e.Excused = 0, 0, true
 		}
 	}
@@ -166,20 +170,22 @@ func (b *book) admit(found []health.Finding) map[string]health.Finding {
 	return present
 }
 
-// noteRestarts reports whether the next broker of a rolling restart has come back. Examinations
-// often miss the seconds in which it is down. A broker that restarts again and again does not count.
-func (l *Ledger) noteRestarts() (next bool) {
+// noteRestarts returns the subjects of the brokers that have started since the last examination,
+// which often misses the seconds in which they are down. It is no rolling restart if the same broker
+// starts again and again.
+func (l *Ledger) noteRestarts() (restarted []string, isRolling bool) {
 	b, now := &l.state.Book, l.view.Incarnations
 	for _, id := range slices.Sorted(maps.Keys(now)) {
-		if b.Incarnations != nil && b.Incarnations[id] != now[id] && (b.Restarted == nil || *b.Restarted != id) {
-			b.Restarted, next = &id, true
+		if b.Incarnations != nil && b.Incarnations[id] != now[id] {
+			isRolling = isRolling || b.Restarted == nil || *b.Restarted != id
+			b.Restarted, restarted = &id, append(restarted, health.BrokerSubject(id))
 		}
 	}
 	if !maps.Equal(b.Incarnations, now) {
 		b.Incarnations = maps.Clone(now)
 		l.revise() // also gives the book to a broker with a new disk
 	}
-	return next
+	return restarted, isRolling
 }
 
 // followsRestarts reports whether each restart of any broker may show a finding anew, so that it

@@ -121,6 +121,18 @@ func TestARollingRestartIsNoIncident(t *testing.T) {
 	}
 }
 
+func TestShortRestartsOfOneBrokerAreToldOnlyIfTheyGoOn(t *testing.T) {
+	s := newSite(t, 3)
+	for i := range 9 {
+		s.run(40*time.Second, down)
+		s.restart(s.brokers[2])
+		if i == 3 {
+			s.wantShown()
+		}
+	}
+	s.wantShown("began broker 2")
+}
+
 func TestRestartsHideNothingElse(t *testing.T) {
 	s := newSite(t, 3)
 	for i := range 6 {
