@@ -1,6 +1,7 @@
 package ledger
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -171,6 +172,18 @@ func TestALostQuorumIsToldOnceAndSoIsItsEnd(t *testing.T) {
 			})
 		}
 	}
+}
+
+func TestALostQuorumEndsTogetherWithItsCause(t *testing.T) {
+	s := newSite(t, 3)
+	s.run(2*time.Minute, down)
+	s.controller = nobody
+	s.run(2 * time.Minute)
+	s.controller, s.result.Err = 1, errors.New("timed out")
+	s.run(20 * time.Second)
+	s.result.Err = nil
+	s.run(2 * time.Minute)
+	s.wantShown("began broker 2", "began the cluster", "ended broker 2,the cluster")
 }
 
 func TestASurvivorWithTheAddressSpeaks(t *testing.T) {

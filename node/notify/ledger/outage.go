@@ -108,7 +108,8 @@ func (s *state) standsTold(e *entry) bool {
 	})
 }
 
-// enterOutage enters the open outage into the book, as a finding that has just ended.
+// enterOutage enters the open outage into the book. The next examination ends it, so that one
+// message tells this end and the return of the brokers.
 func (l *Ledger) enterOutage(now time.Time) {
 	b, o := &l.state.Book, l.state.Outage
 	if !l.state.isOpen(o) {
@@ -118,11 +119,11 @@ func (l *Ledger) enterOutage(now time.Time) {
 	if e == nil {
 		e = &entry{Key: o.Entry.Key}
 		b.Entries = append(b.Entries, e)
-	} else if e.isPresent() {
+	} else if e.isPresent() && e.Episode != o.Entry.Episode {
 		l.end(now, e)
 	}
 	e.Finding, e.Episode, e.Since, e.Gone = o.Entry.Finding, o.Entry.Episode, o.Entry.Since, 0
-	l.end(now, e)
+	l.revise()
 	if o.Message != nil && e.Told == "" {
 		e.Told, e.Tellings, b.Outbox = e.Finding.Severity, e.Tellings+1, append(b.Outbox, *o.Message)
 	}
