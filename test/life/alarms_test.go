@@ -34,8 +34,10 @@ var intended = []string{
 // lowMinISR is intended for the notes.
 const lowMinISR = "low-min-isr"
 
+// isIntended also holds for refusals of the guest, who keeps trying what it may not do.
 func isIntended(f proc.Finding) bool {
-	return slices.Contains(intended, f.ID) || f.ID == lowMinISR && f.Subject == notes
+	return slices.Contains(intended, f.ID) || f.ID == lowMinISR && f.Subject == notes ||
+		f.ID == refusedFinding && strings.Contains(f.Subject+f.Evidence, guest)
 }
 
 const lossFinding = "records-lost"
@@ -48,7 +50,7 @@ const ruleWindow = 12 * time.Second
 
 type interval struct{ from, to time.Time }
 
-// watch holds the product to claims 4, 6 and 7.
+// watch holds the product to claims 4 and 6 to 8.
 type watch struct {
 	suspicions []interval // in which the main site may tell of lost records
 	borne      []string   // findings that have been refuted because they never go
@@ -63,6 +65,11 @@ type watch struct {
 	pulse      *app
 	beats      [probePartitions]time.Time // its last writes; the ledger's lock guards them
 	stallsFrom time.Time                  // the end of the last excuse for a stall
+
+	deployed     *app
+	unsettled    string // the last step, until its round has settled
+	refusalBegan time.Time
+	endRefusal   func() // nil unless the guest is being refused
 }
 
 // judgeLoss judges an alarm about lost records that was raised within an interval.
@@ -113,7 +120,7 @@ func (w *world) calmDown() {
 		remains := unless(time.Since(w.lastError) > silence, "errors are still logged: %s", w.errorLine)
 		for _, alert := range firing() {
 			// An alert does not tell the subject of its finding.
-			if !isIntended(proc.Finding{ID: cmp.Or(alert["id"], alert["alertname"]), Subject: notes}) {
+			if !isIntended(proc.Finding{ID: cmp.Or(alert["id"], alert["alertname"]), Subject: notes, Evidence: guest}) {
 				remains = fmt.Errorf("an alert keeps firing: %v", alert)
 			}
 		}

@@ -2,6 +2,7 @@ package life
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -36,9 +37,10 @@ const (
 
 // app is an application. It works in sessions, each with a new client, and is idle between them.
 type app struct {
-	name    string   // also of its group or transactional id
-	topics  []string // that it uses
-	idle    float64  // the longest time between two sessions, in seconds
+	name    string        // also of its group or transactional id
+	topics  []string      // that it uses
+	idle    float64       // the longest time between two sessions, in seconds
+	length  time.Duration // of a session; 0 draws it
 	session func(*session)
 
 	dice  *rand.Rand
@@ -56,6 +58,7 @@ type session struct {
 	id    int
 	seeds []string
 	urls  []string
+	ports []string        // all addresses of the seeds' brokers
 	over  context.Context // ends when it should stop cleanly
 	ctx   context.Context // ends when it must give up
 }
@@ -84,15 +87,19 @@ func (w *world) newApps() {
 		protocol := []string{"consumer", "classic"}[i%2]
 		add(fmt.Sprint(protocol, "-", i), idle, (*session).consume, orders, pick(w.dice, table, state, webTopic))
 	}
+	add("balancer", 0.3, (*session).checkPorts)
+	add(deployedGroup, 10, (*session).deploy, jobs)
+	w.deployed = w.apps[len(w.apps)-1]
+	w.deployed.length = 5 * time.Minute
 }
 
 // startApps starts the applications that are stopped, with the live site's addresses. Those that
 // have run before are idle first.
 func (w *world) startApps() {
-	var urls []string
+	var urls, ports []string
 	for _, b := range w.live.brokers {
 		if b.isSeed() {
-			urls = append(urls, b.HTTP)
+			urls, ports = append(urls, b.HTTP), append(ports, b.ports()...)
 		}
 	}
 	for _, a := range w.apps {
@@ -101,7 +108,7 @@ func (w *world) startApps() {
 		}
 		stopped, stop := context.WithCancel(w.t.Context())
 		aborted, abort := context.WithCancel(w.t.Context())
-		s, done := session{app: a, w: w, seeds: w.live.seeds, urls: urls, ctx: aborted}, make(chan struct{})
+		s, done := session{app: a, w: w, seeds: w.live.seeds, urls: urls, ports: ports, ctx: aborted}, make(chan struct{})
 		go func() {
 			defer close(done)
 			for !a.begun || sleep(stopped, seconds(a.dice, 0.2, a.idle)) {
@@ -141,7 +148,7 @@ func sleep(ctx context.Context, d time.Duration) bool {
 }
 
 func (s session) run(stopped context.Context) {
-	length := seconds(s.dice, 10, 40)
+	length := cmp.Or(s.length, seconds(s.dice, 10, 40))
 	if s.idle >= 20 {
 		length = seconds(s.dice, 2, 5)
 	}

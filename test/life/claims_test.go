@@ -19,9 +19,10 @@ const (
 	recovers claim = "5: the cluster becomes healthy by itself or by its own advice, and commands then succeed"
 	bounded  claim = "6: what has expired or was replaced goes, and nothing grows with age"
 	flows    claim = "7: a fault within one zone, or between two, stalls writers only for seconds"
+	notifies claim = "8: a person is told once of a refused client and of the end, and never of routine work"
 )
 
-var claims = []claim{keeps, truthful, usable, alarms, recovers, bounded, flows}
+var claims = []claim{keeps, truthful, usable, alarms, recovers, bounded, flows, notifies}
 
 type refutation struct {
 	claim claim

@@ -32,6 +32,7 @@ func (w *world) settle() {
 	if !w.other.lost {
 		w.makeHealthy(w.other)
 	}
+	w.unsettled = ""
 	w.judgeLogs()
 	w.countPeriods()
 }

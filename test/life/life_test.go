@@ -220,6 +220,7 @@ func (w *world) attempt(heading string, s step) {
 	if s.alone {
 		w.endFault()
 	}
+	w.unsettled = s.name
 	s.take(w)
 	w.tally.add(heading, s.name, 1)
 }

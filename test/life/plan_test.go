@@ -111,6 +111,7 @@ var upgrade = step{name: "upgrade", take: (*world).upgrade}
 func finale() []step {
 	return []step{
 		{name: "all alarms end", size: short, take: (*world).calmDown},
+		{name: refusalIsTold, size: short, take: (*world).awaitRefusalsEnd},
 		{name: "the applications finish", size: short, take: (*world).drain},
 		{name: "little is left", take: (*world).judgeGrowth},
 	}
@@ -125,7 +126,10 @@ var periods = map[string]size{
 }
 
 // work is what must have succeeded, because an application only begins again after an error.
-var work = []string{"shop", "sensors", "loader", "bank", "copier", "browser", "classic commits", "consumer commits"}
+var work = []string{
+	"shop", "sensors", "loader", "bank", "copier", "browser", "classic commits", "consumer commits",
+	deployments, portChecks,
+}
 
 // list has names by their headings.
 type list map[string][]string

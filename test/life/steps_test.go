@@ -125,6 +125,9 @@ func (w *world) setUp() {
 		w.pass(10 * time.Second) // the release writes some of everything
 		w.attempt(setUpHeading, upgrade)
 	}
+	if w.requires(finaleHeading, refusalIsTold) && !w.isRelease {
+		w.beginRefusal()
+	}
 	w.attempt(setUpHeading, step{name: "delay jobs", take: (*world).delayJobs})
 	w.mirrorAgain()
 	w.noteYouth()

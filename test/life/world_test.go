@@ -85,7 +85,8 @@ type site struct {
 	lastID   int
 	lost     bool // it is down until the operator starts it
 	// seeds are the addresses that clients are given, one in each rack. They never change.
-	seeds []string
+	seeds   []string
+	webhook *webhook // nil for a drill
 }
 
 type broker struct {
@@ -96,6 +97,8 @@ type broker struct {
 	address  string // without a port
 	machine  string // the directory that holds its disk
 	logRead  int    // how much of its log the judge has read
+	seen     process
+	notifies bool // it has the address of the webhook
 }
 
 func (b *broker) String() string { return fmt.Sprintf("%s %d", b.site.name, b.id) }
@@ -176,18 +179,27 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 
 func (w *world) tls() *tls.Config { return &tls.Config{RootCAs: w.roots} }
 
+// serve starts an HTTP server where the brokers can reach it.
+func (w *world) serve(h http.Handler) (url string) {
+	host := "127.0.0.1"
+	if network.Joined() {
+		host = network.Hub
+	}
+	listener, err := net.Listen("tcp", host+":0")
+	w.check(err)
+	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: h}}
+	server.Start()
+	w.t.Cleanup(server.Close)
+	return server.URL
+}
+
 // startStore serves a bucket where the brokers can reach it.
 func (w *world) startStore() {
 	w.bucket = s3test.Start(w.t)
 	w.objects = w.bucket.Store(nil) // it only lists and deletes, so it needs no key
 	settings := w.bucket.Settings()
 	if network.Joined() {
-		listener, err := net.Listen("tcp", network.Hub+":0")
-		w.check(err)
-		server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: w.bucket}}
-		server.Start()
-		w.t.Cleanup(server.Close)
-		settings["karst.store.endpoint"] = server.URL
+		settings["karst.store.endpoint"] = w.serve(w.bucket)
 	}
 	settings["karst.store.key"] = filepath.Join(w.dir, "store.key")
 	w.check(os.WriteFile(settings["karst.store.key"], []byte(strings.Repeat("karst123", 5)+"key="), 0o600))
@@ -210,6 +222,9 @@ func (w *world) login(s *site) string { return filepath.Join(w.dir, s.name+".pro
 
 func (w *world) newSite(name string, racks []string, settings ...string) *site {
 	s := &site{name: name, settings: settings}
+	if name != drillSite {
+		s.webhook = w.newWebhook()
+	}
 	for _, rack := range racks {
 		if b := w.newBroker(s, rack); len(b.zone()) == 1 {
 			s.seeds = append(s.seeds, b.Addr)

@@ -54,6 +54,9 @@ var wrongBinaries = []struct {
 	{"mutant-connection-leaves-a-goroutine", bounded, "churn clients"},
 
 	{"keeps-impaired-leaders", flows, "a port is closed"},
+
+	{"never-notifies", notifies, refusalIsTold},
+	{"notifies-at-once", notifies, "restart,the largest zone is lost"},
 }
 
 func TestEachClaimHasAWrongBinary(t *testing.T) {

@@ -5,6 +5,8 @@ real=${0%/*}/real
 case "$name $*" in
   "never-compacts serve "*) exec "$real" "$@" --set log.cleaner.enable=false ;;
   "keeps-impaired-leaders serve "*) exec "$real" "$@" --set karst.impaired.avoid.enable=false ;;
+  "never-notifies serve "*) exec "$real" "$@" --set karst.notify.after.ms=3600000 ;;
+  "notifies-at-once serve "*) exec "$real" "$@" --set karst.notify.after.ms=0 --set karst.findings.interval.ms=1000 ;;
   "starts-only-once serve "*) [ ! -e "$3" ] || exit 1 ;;
   "trims-another-topic-too topic trim "*) "$real" topic trim notes --before-offset 0:1 --yes ;;
   "doctor-finds-nothing doctor "*) exec echo '[]' ;;

@@ -1,0 +1,66 @@
+package life
+
+import (
+	"context"
+	"net"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// These applications do what surrounds every cluster, and must cause no message.
+
+const (
+	deployedGroup           = "billing"
+	deployments, portChecks = "deployments", "port checks"
+)
+
+// deploy runs a group of three consumers. It replaces them one by one, twice, which takes longer
+// than a problem must last to be told. The next session replaces all at once.
+func (s *session) deploy() {
+	const members, between = 3, 12 * time.Second
+	var running sync.WaitGroup
+	defer running.Wait()
+	start := func() (stop func()) {
+		ctx, stop := context.WithCancel(s.over)
+		cl := newClient(s.options(kgo.ConsumerGroup(s.name), kgo.ConsumeTopics(s.topics...),
+			kgo.AutoCommitInterval(time.Second)))
+		running.Go(func() {
+			defer cl.Close()
+			for ctx.Err() == nil {
+				cl.PollFetches(ctx)
+			}
+		})
+		return stop
+	}
+	stops := [members]func(){start(), start(), start()}
+	for i := 0; i < 2*members && sleep(s.over, between); i++ {
+		stops[i%members]()
+		stops[i%members] = start()
+		if i%members == members-1 {
+			s.w.tally.add(workHeading, deployments, 1)
+		}
+	}
+}
+
+// checkPorts connects and says nothing, as a load balancer does. Some of those end with a reset.
+func (s *session) checkPorts() {
+	dialer := net.Dialer{Timeout: time.Second}
+	for sleep(s.over, 2*time.Second) {
+		for _, address := range s.ports {
+			conn, err := dialer.DialContext(s.over, "tcp", address)
+			if err != nil {
+				continue
+			}
+			_ = conn.(*net.TCPConn).SetLinger(pick(s.dice, -1, 0))
+			_ = conn.Close()
+			s.w.tally.add(workHeading, portChecks, 1)
+		}
+	}
+}
+
+func (b *broker) ports() []string {
+	return []string{b.Addr, strings.TrimPrefix(b.HTTP, "https://"), b.Cluster, b.Gossip}
+}
