@@ -142,6 +142,8 @@ func brokerPage(v *visit) error {
 	}
 	if _, ok := v.impairment(b.ID); ok {
 		showFindingsOfBroker(v, b.ID)
+	} else {
+		defer showFindingsOfBroker(v, b.ID) // last, because an export as CSV has a page's first table
 	}
 	v.Tile("Connections", b.Connections)
 	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
@@ -184,10 +186,7 @@ func drainForm(v *visit, b readmodel.Broker) {
 }
 
 func showFindingsOfBroker(v *visit, id int32) {
-	found := health.QuickLook(v.healthCluster(), time.Now())
-	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
-		return !strings.HasPrefix(f.Subject+" ", health.BrokerSubject(id)+" ")
-	}))
+	showFindingsAbout(v, health.Logs, func(f health.Finding) bool { return f.IsAboutBroker(id) })
 }
 
 // showAbsentBroker fills the page of a broker that does not report, from what the other brokers

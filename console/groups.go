@@ -170,6 +170,7 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	}
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
+	showFindingsAbout(v, health.Groups, func(f health.Finding) bool { return f.Group == g.ID })
 	deletion := page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}
 	v.destructiveAction(deletion, "delete", func() (ops.Change, error) {
 		v.redirect = "/groups"

@@ -11,34 +11,65 @@ import (
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
-	"github.com/karstlog/karst/security/acl"
 )
 
 var tones = map[health.Severity]page.Tone{health.Critical: page.Bad, health.Warning: page.Warn, health.Info: page.Info}
 
-// showFindings shows findings, the most urgent first. Exports have the additional column ID,
-// because their column Finding must keep the names that earlier releases of the console used.
-func showFindings(v *visit, c health.Cluster, found []health.Finding) {
-	leadWithHealth(v, c, found)
+// showFindings shows the findings about the whole cluster, the most urgent first, below a sentence
+// about its health. Exports have the additional column ID, because their column Finding must keep
+// the names that earlier releases of the console used.
+func showFindings(v *visit, c health.Cluster, r health.Result) {
+	leadWithHealth(v, c, r)
 	var rows [][]any
-	for _, f := range found {
-		f = v.redactFinding(f)
-		rows = append(rows, append(findingRow(f, releasedName(v, f)), f.ID))
+	for _, f := range v.fold(r.Findings) {
+		rows = append(rows, append(findingRow(v, f, releasedName(v, f.Finding)), f.ID))
 	}
 	findingsTable(v, ", ID", rows)
 }
 
-// showSomeFindings adds the table of findings to a page about one subject, such as a broker.
-// Unlike showFindings, it says nothing about the health of the whole cluster.
+// showSomeFindings adds the table of findings to a page about one subject, such as a broker. A
+// warning replaces a lead sentence that says that all is well.
 func showSomeFindings(v *visit, found []health.Finding) {
+	if worst, ok := health.Worst(found); ok && v.Leading != nil && v.Leading.Tone == page.Good {
+		v.Lead(tones[worst.Severity], lookAt(worst), append([]string{v.Leading.Text}, v.Leading.Details...)...)
+	}
 	var rows [][]any
-	for _, f := range found {
-		rows = append(rows, findingRow(v.redactFinding(f), f.ID))
+	causeShown := false
+	for _, f := range v.fold(found) {
+		causeShown = causeShown || f.IsRoot()
+		if !causeShown { // "so" would follow from nothing
+			f.Cause = ""
+		}
+		rows = append(rows, findingRow(v, f, f.ID))
 	}
 	findingsTable(v, "", rows)
 }
 
-func findingRow(f health.Finding, exportedAs string) []any {
+func lookAt(f health.Finding) string {
+	if f.ID == health.NotChecked {
+		return fmt.Sprintf("Not checked: %s.", f.Subject)
+	}
+	return fmt.Sprintf("Look at %s: %s.", f.Subject, strings.TrimSuffix(f.Evidence, "."))
+}
+
+const searchFindings = "findings.q"
+
+// fold joins equal findings, except in an export and in a search.
+func (v *visit) fold(found []health.Finding) (out []health.Folded) {
+	if v.Format() == "" && v.param(searchFindings) == "" {
+		return health.Fold(found)
+	}
+	for _, f := range found {
+		out = append(out, health.Folded{Finding: f})
+	}
+	return out
+}
+
+func findingRow(v *visit, f health.Folded, exportedAs string) []any {
+	subject := subjectLink(f.Finding)
+	if len(f.All) > 1 {
+		subject = link(f.Subject, v.With(searchFindings, f.ID))
+	}
 	var severity any = badge(tones[f.Severity], string(f.Severity))
 	if f.Below() {
 		severity = page.Shown{As: page.Toned{Tone: tones[f.Severity], Value: "↳ so"}, Export: string(f.Severity)}
@@ -46,7 +77,7 @@ func findingRow(f health.Finding, exportedAs string) []any {
 	return []any{
 		severity,
 		page.Shown{As: f.ID, Export: exportedAs},
-		subjectLink(f),
+		subject,
 		page.Prose(f.Evidence),
 		page.Shown{As: page.Prose(f.Advice()), Export: f.Fix},
 	}
@@ -76,27 +107,6 @@ func releasedName(v *visit, f health.Finding) string {
 	return f.ID
 }
 
-// redactFinding removes from a finding what the user's ACLs hide on other pages.
-func (v *visit) redactFinding(f health.Finding) health.Finding {
-	kind, name := acl.Cluster, acl.ClusterName
-	if f.Topic != "" {
-		kind, name = acl.Topic, f.Topic
-	}
-	hidden := health.Finding{
-		ID: f.ID, Severity: f.Severity, Subject: "the cluster", Fix: "ask a user who has that permission",
-	}
-	hidden.Cause = f.Cause
-	switch {
-	case f.Topic != "" && !v.seesTopic(f.Topic):
-		hidden.Evidence = "in a topic that you may not describe"
-	case f.Setting && !v.may(acl.DescribeConfigs, kind, name):
-		hidden.Evidence = "in settings that you may not describe"
-	default:
-		return f
-	}
-	return hidden
-}
-
 func subjectLink(f health.Finding) any {
 	var id int32
 	switch _, err := fmt.Sscanf(f.Subject, "broker %d", &id); {
@@ -121,7 +131,7 @@ func subjectLink(f health.Finding) any {
 // healthCluster builds the input of the health checks from the read model's view alone, so that
 // the overview needs no request to any broker.
 func (v *visit) healthCluster() health.Cluster {
-	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}}
+	view, c := v.view, health.Cluster{Nodes: map[int32]private.Node{}, Relayed: true}
 	c.Controller = view.KnownController
 	c.Partitions = private.Partitions{
 		Total: view.Health.Partitions, Leaderless: view.Leaderless, UnderReplicated: view.UnderReplicated,
@@ -180,23 +190,18 @@ func usedPercent(d private.Directory) page.Percent {
 	return page.Percent(100 * float64(d.Total-d.Usable) / float64(d.Total))
 }
 
-// showQuickFindings runs the health checks that need not examine every partition or group, and
-// shows their findings.
-func showQuickFindings(v *visit) *health.Snapshot {
-	snapshot := &health.Snapshot{Cluster: v.healthCluster(), Taken: time.Now(), Gathered: health.AllParts}
-	addMirrors(v, snapshot)
-	snapshot.Archive = v.archiveStatus()
-	showFindings(v, snapshot.Cluster, health.Examine(snapshot, health.Checks()))
-	return snapshot
-}
-
 func doctorPage(v *visit) error {
 	v.Command = "kctl doctor"
 	if v.param("checks") == "quick" {
 		v.Query = &page.Form{Title: "Run the checks", Fields: []page.Field{
 			{Name: "checks", Label: "Checks", Options: []string{"all", "quick"}},
 		}}
-		showQuickFindings(v)
+		c := v.healthCluster()
+		r := health.Result{Findings: slices.DeleteFunc(v.examination().Findings, func(f health.Finding) bool {
+			return f.Needs()&(health.Mirrors|health.Store) == 0 && !f.LeavesUnchecked(health.Mirrors|health.Store)
+		})}
+		r.Findings = r.With(v.redact(health.QuickLook(c, time.Now())))
+		showFindings(v, c, r)
 		v.Note(page.Info, "These are the quick checks. The others look at every partition, transaction and group.")
 		return nil
 	}
@@ -206,11 +211,13 @@ func doctorPage(v *visit) error {
 		return err
 	}
 	addCertificates(cluster, v.view)
+	cluster.Relayed = true
 	r, err := client.Examine(v.ctx, cluster)
 	if err != nil {
 		return err
 	}
-	showFindings(v, cluster, r.Findings)
+	r.Findings = v.redact(r.Findings)
+	showFindings(v, cluster, r)
 	v.Note(page.Info, "The command below has the same findings. "+
 		"It also checks addresses and clocks from where it runs, and the host.")
 	return nil

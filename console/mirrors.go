@@ -72,13 +72,6 @@ func (v *visit) mirrorStatus(q private.MirrorsRequest) ([]private.Mirror, error)
 	return status.Mirrors, cmp.Or(err, status.Err())
 }
 
-// addMirrors adds the status of all mirrors to the snapshot that the health checks examine.
-func addMirrors(v *visit, s *health.Snapshot) {
-	var err error
-	s.MirrorStatus, err = v.mirrorStatus(private.MirrorsRequest{})
-	v.warnIfIncomplete(err)
-}
-
 func mirrorsPage(v *visit) error {
 	name := v.param("mirror")
 	mirrors, err := v.mirrorStatus(private.MirrorsRequest{Name: name, Partitions: name != ""})
@@ -134,10 +127,10 @@ func (p copyProgress) verdict() any {
 }
 
 func showMirrorFindings(v *visit, mirrors []private.Mirror) {
-	found := health.Examine(&health.Snapshot{MirrorStatus: mirrors, Gathered: health.Mirrors}, health.MirrorChecks())
-	showSomeFindings(v, slices.DeleteFunc(found, func(f health.Finding) bool {
-		return f.Severity == health.Info && v.param("mirror") != "" // that page has the whole lists
-	}))
+	showFindingsAbout(v, health.Mirrors, func(f health.Finding) bool {
+		return slices.ContainsFunc(mirrors, func(m private.Mirror) bool { return m.Name == f.Mirror }) &&
+			(f.Severity != health.Info || v.param("mirror") == "") // a mirror's page has the whole lists
+	})
 }
 
 // tableIfAny leaves an empty table out of the page, but not out of an export.

@@ -42,6 +42,16 @@ func troubleCell(v *visit, n int, tone page.Tone) any {
 	return toneIf(n > 0, tone, n)
 }
 
+// leaderlessCell is troubleCell for leaderless partitions. Their number is known as long as the
+// silent brokers lead none.
+func leaderlessCell(v *visit) any {
+	leadsSilently := func(b readmodel.Broker) bool { return b.Node == nil && b.Leaders > 0 }
+	if v.view.Controller < 0 || slices.ContainsFunc(v.view.Brokers, leadsSilently) {
+		return troubleCell(v, v.view.Leaderless, page.Bad)
+	}
+	return toneIf(v.view.Leaderless > 0, page.Bad, v.view.Leaderless)
+}
+
 // lastKnownCell returns the cell for a count that comes from the metadata. Without a controller
 // the cell says "unknown" and gives the last value as a hint. Exports keep a count above 0, as
 // kctl does.
@@ -67,11 +77,13 @@ func totalSizeCell(v *visit, size readmodel.Count) any {
 
 func overviewPage(v *visit) error {
 	view := v.view
-	snapshot := showQuickFindings(v)
+	r := v.examination()
+	r.Findings = append(r.Findings, v.hiddenFromUser()...)
+	showFindings(v, v.healthCluster(), r)
 	up, all := len(v.reportingBrokers()), len(view.Brokers)
 	v.Tile("Brokers", toneIf(up < all, page.Bad, fmt.Sprintf("%d of %d", up, all)))
 	v.Tile("Partitions", view.Health.Partitions)
-	v.Tile("Leaderless", troubleCell(v, view.Leaderless, page.Bad))
+	v.Tile("Leaderless", leaderlessCell(v))
 	v.Tile("Under-replicated", troubleCell(v, view.UnderReplicated, page.Warn))
 	groups := readmodel.Unknown
 	if view.GroupsComplete {
@@ -79,8 +91,8 @@ func overviewPage(v *visit) error {
 	}
 	v.Tile("Groups", groups)
 	v.Tile("Stored", totalSizeCell(v, view.Size))
-	if snapshot.Archive.Store() != "" {
-		v.Tile("Last good backup", link(health.LastBackupText(snapshot.Archive.Backups(), snapshot.Taken), "/backups"))
+	if archive := v.archiveStatus(); archive.Store() != "" {
+		v.Tile("Last good backup", link(health.LastBackupText(archive.Backups(), time.Now()), "/backups"))
 	}
 	if v.hasNoTopics() {
 		showGettingStarted(v)
@@ -91,20 +103,26 @@ func overviewPage(v *visit) error {
 		slowestGroups(v)
 		busiestTopics(v)
 	}
+	if v.Examined != "" {
+		v.Leading.Details = append(v.Leading.Details, v.Examined)
+	}
 	eventsTable(v)
 	return nil
 }
 
 // leadWithHealth sets the page's lead sentence to the health of the cluster.
-func leadWithHealth(v *visit, c health.Cluster, found []health.Finding) {
-	if len(found) == 0 || found[0].Severity == health.Info {
-		v.Lead(page.Good, "Healthy: all brokers report, and every partition has a leader and all replicas in sync.")
+func leadWithHealth(v *visit, c health.Cluster, r health.Result) {
+	const sound = "brokers report, and every partition has a leader and all replicas in sync"
+	first, bad := health.Worst(r.Findings)
+	if !bad {
+		if r.Known() && !slices.ContainsFunc(r.Findings, func(f health.Finding) bool { return f.ID == health.NotChecked }) {
+			v.Lead(page.Good, "Healthy: all "+sound+".")
+		} else {
+			v.Lead(page.Info, "All "+sound+", but not everything was checked.")
+		}
 		return
 	}
-	isCritical := func(f health.Finding) bool { return f.Severity == health.Critical }
-	first := v.redactFinding(found[max(0, slices.IndexFunc(found, isCritical))]) // a cause comes before worse effects
-	text := health.Headline(c, v.firstLeaderlessPartition(), time.Now())
-	v.Lead(tones[first.Severity], cmp.Or(text, fmt.Sprintf("Look at %s: %s.", first.Subject, first.Evidence)))
+	v.Lead(tones[first.Severity], cmp.Or(health.Headline(c, v.firstLeaderlessPartition(), time.Now()), lookAt(first)))
 	switch { // the notes that scripts know
 	case v.Format() == "":
 	case first.Severity == health.Critical:
@@ -151,6 +169,8 @@ func leadWithGroup(v *visit, g readmodel.Group) {
 	}
 	if v.Leading.Tone == page.Good {
 		v.Lead(page.Warn, "The brokers are healthy, but group "+behind, groupSentence(v, g).Text)
+	} else if v.Leading.Tone == page.Info {
+		v.Lead(page.Warn, "The group "+behind, groupSentence(v, g).Text, v.Leading.Text)
 	} else {
 		v.Leading.Details = append(v.Leading.Details, "The group "+behind)
 	}
@@ -249,6 +269,8 @@ func findListener(v *visit, prefix string) (protocol, addresses string) {
 func showGettingStarted(v *visit) {
 	if v.Leading.Tone == page.Good && v.Format() == "" {
 		v.Lead(page.Good, "The cluster is ready, and has no topics yet. Create one, or connect a client.")
+	} else if v.Format() == "" {
+		v.Leading.Details = append(v.Leading.Details, "The cluster has no topics yet. Create one, or connect a client.")
 	}
 	createTopicForm(v)
 	howToConnect(v)

@@ -46,6 +46,8 @@ type Backend struct {
 	HTTP   memory.HTTP  // for forms
 	// AllowsAny reports whether Decide allows a request for some name.
 	AllowsAny func(acl.Request) bool
+	// Findings is the examination behind the pages.
+	Findings Examiner
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns what people call the API that metrics know by this label.

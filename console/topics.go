@@ -19,7 +19,24 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-func healthBadge(v *visit, t *readmodel.Topic) page.Badge {
+// healthCell says the worst that is known of a topic, given the findings about it.
+func healthCell(v *visit, t *readmodel.Topic, r health.Result, found []health.Finding) any {
+	state := replicationBadge(v, t)
+	switch worst, bad := health.Worst(found); {
+	case state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
+	case bad:
+		return badge(tones[worst.Severity], worst.ID)
+	case state.Tone != page.Good:
+	case !v.mayDescribeCluster(): // all that this user can learn; scripts know it by the other word
+		return page.Shown{As: badge(page.Good, "in sync"), Export: state.Text}
+	case !r.CheckedTopic(t.Name):
+		return page.Shown{As: badge(page.Info, "not checked"), Export: "unknown"}
+	}
+	return state
+}
+
+// replicationBadge is what the metadata alone says of a topic.
+func replicationBadge(v *visit, t *readmodel.Topic) page.Badge {
 	switch h := t.Health; {
 	case h.Leaderless > 0:
 		return badge(page.Bad, "leaderless")
@@ -42,6 +59,8 @@ func topicsPage(v *visit) error {
 	if internal {
 		v.Tab = "Internal"
 	}
+	r := v.examination()
+	found := findingsByTopic(r)
 	var rows [][]any
 	for _, t := range v.view.Topics {
 		if t.Internal != internal || !v.seesTopic(t.Name) {
@@ -58,8 +77,8 @@ func topicsPage(v *visit) error {
 			}
 		}
 		rows = append(rows, []any{
-			topicCell(v, t.Name), healthBadge(v, &t), t.Partitions, t.ReplicationFactor, t.Records, page.Bytes(t.Size),
-			page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
+			topicCell(v, t.Name), healthCell(v, &t, r, found[t.Name]), t.Partitions, t.ReplicationFactor, t.Records,
+			page.Bytes(t.Size), page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
 		})
 	}
 	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
@@ -116,7 +135,9 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	}
 	noteMissingGroups(v)
 	leadWithTrouble(v, t)
-	v.Tile("Health", healthBadge(v, t))
+	r := v.examination()
+	found := findingsByTopic(r)[t.Name]
+	v.Tile("Health", healthCell(v, t, r, found))
 	m, mt, mirrored := metadata.MirrorsOf(v.Image()).Of(topic)
 	if mirrored && mt.State != metadata.MirrorStopped && v.mayDescribeCluster() {
 		tile := page.Hinted{Value: mirrorLink(m.Name, m.Name)}
@@ -145,13 +166,16 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 	}
 	v.Table("Groups", "Group, Members, Lag, Time lag", groups).Empty = unlessGroupsMissing(v, "No group reads this topic.")
 	showArchivedTopic(v, t.Name)
+	showSomeFindings(v, append(found, slices.DeleteFunc(r.Findings, func(f health.Finding) bool {
+		return r.CheckedTopic(t.Name) || !f.LeavesUnchecked(health.Topics|health.Logs|health.Transactions)
+	})...))
 	return nil
 }
 
 // leadWithTrouble sets the lead sentence of an unhealthy topic's page. The sentence names only
 // brokers that have replicas of the topic.
 func leadWithTrouble(v *visit, t *readmodel.Topic) {
-	state := healthBadge(v, t)
+	state := replicationBadge(v, t)
 	if state.Tone != page.Bad && state.Tone != page.Warn {
 		return
 	}

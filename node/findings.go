@@ -85,5 +85,6 @@ func (n *Node) examine(ctx context.Context) (findings.Result, error) {
 	if err != nil {
 		return findings.Result{}, err
 	}
+	cluster.Relayed = true
 	return c.Examine(ctx, cluster)
 }

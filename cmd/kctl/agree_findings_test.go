@@ -72,6 +72,9 @@ func (w witness) agreeOnFindings(id string, brokers ...*karsttest.Broker) {
 		}
 		doctor, metrics := w.doctorFinds(), findingsInScrape(scrapes)
 		console := findingsInJSON(w.table(brokers[0], "/doctor", "findings"))
+		if overview := findingsInJSON(w.table(brokers[0], "/", "findings")); !maps.Equal(doctor, overview) {
+			return fmt.Errorf("doctor: %v\noverview: %v", doctor, overview)
+		}
 		return testkit.Unless(doctor.has(id) && maps.Equal(doctor, console) && maps.Equal(doctor, metrics),
 			"doctor: %v\nconsole: %v\nmetrics: %v", doctor, console, metrics)
 	})

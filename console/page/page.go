@@ -36,8 +36,11 @@ type Page struct {
 	// Uses names further assets to load. Each name stands for NAME.css and NAME.js.
 	Uses []string
 
-	blocks     []block
-	rowForms   int
+	blocks   []block
+	rowForms int
+	Examined string // a sentence on the age of the findings
+	Soon     bool   // a live page refreshes early, because it awaits something
+
 	incomplete bool
 }
 

@@ -24,6 +24,9 @@ const (
 	// because one that has waited for a broker in trouble was slow but not costly.
 	costSamples = 8
 	timeout     = 30 * time.Second
+	// pausePerPartition bounds the pause for readers, so that the pages of a small cluster are
+	// current even if its machines are busy or far apart.
+	pausePerPartition = 3 * time.Millisecond
 	// maxAge is how long a result counts. It allows for a scrape every two minutes.
 	maxAge = 150 * time.Second
 )
@@ -90,7 +93,7 @@ func (e *Examiner) Run(ctx context.Context) error {
 	}
 }
 
-// pause is the least time between two examinations.
+// pause is the time between two examinations that their cost asks for.
 func (e *Examiner) pause() time.Duration {
 	if len(e.took) == 0 {
 		return 0
@@ -111,9 +114,10 @@ func (e *Examiner) renew(ctx context.Context) {
 	}
 	r.Began, e.ended = began, time.Now()
 	e.took = append(e.took[max(0, len(e.took)+1-costSamples):], e.ended.Sub(began))
+	pause := min(e.pause(), minPause+time.Duration(r.Partitions)*pausePerPartition)
 	e.mu.Lock()
 	close(e.renewed)
-	e.last, e.due, e.renewed = r, e.ended.Add(e.pause()), make(chan struct{})
+	e.last, e.due, e.renewed = r, e.ended.Add(pause), make(chan struct{})
 	e.mu.Unlock()
 	if e.o.Observe != nil {
 		e.o.Observe(r)

@@ -48,7 +48,8 @@ func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			down := health.Finding{ID: "broker-down"}
-			return Result{Findings: []health.Finding{down, down, {ID: "http-open"}, {ID: "mirror-wide-acls"}}}
+			found := []health.Finding{down, down, {ID: "http-open"}, {ID: "mirror-wide-acls"}}
+			return Result{Findings: found, Partitions: 10_000}
 		}
 		e := New(Options{Examine: examine, Exports: func() bool { return !deposed.Load() }, Interval: 10 * time.Second})
 		go func() { _ = e.Run(t.Context()) }()

@@ -55,7 +55,10 @@ func brokersDown(s *Snapshot) (out []Finding) {
 		}
 		f.root, f.ownFix = !s.isImpaired(m.ID), true
 		switch causes := s.cutOffBy(m.ID); {
-		case len(causes) > 0: // the console asks through the cluster port
+		case len(causes) > 0 && s.Relayed && m.State == "no answer": // the controller still hears it
+			f = Gap{What: BrokerSubject(m.ID), Why: "it runs, but cannot be asked through its cluster port"}.Finding()
+			f.brokers = causes
+		case len(causes) > 0:
 			f.root, f.ownFix, f.brokers = false, false, causes
 		case m.State == "no answer" && s.Controller >= 0:
 			f.Fix = fmt.Sprintf("the cluster has not fenced it, so it may still run: check that clients and this machine "+
@@ -88,7 +91,7 @@ func (s *Snapshot) adviceForDeadBroker(id int32) string {
 		return text + fmt.Sprintf("add a broker and run `kctl cluster decommission %d`. "+
 			"Without a new broker, %s leaves partitions with one replica less", id, s.decommissionCommand(id))
 	}
-	return text + s.decommissionCommand(id)
+	return text + s.addBrokerFirst(id) + s.decommissionCommand(id)
 }
 
 // successorAtAddress finds the live broker that now has the address of a dead broker.

@@ -177,6 +177,9 @@ func (f Finding) Follows(cause Finding) bool {
 	return f.Cause == cause.ID
 }
 
+// IsRoot reports whether the finding is about a broker or link, below which its consequences stand.
+func (f Finding) IsRoot() bool { return f.root }
+
 // Advice is Fix, unless that only repeats the advice of the finding's cause.
 func (f Finding) Advice() string {
 	if f.Cause != "" && !f.ownFix {

@@ -16,6 +16,8 @@ type Cluster struct {
 	Split Split                  // nil unless brokers of other clusters answered too
 	// Source is the address at which the broker AnsweredBy was asked, if that is known.
 	Source string `json:"-"`
+	// Relayed says that a broker has asked the others through their cluster ports, not as a client.
+	Relayed bool `json:"-"`
 }
 
 // Member is a registered broker.

@@ -53,7 +53,8 @@ func (f Finding) shape() string {
 	for word := range strings.FieldsSeq(f.Evidence) {
 		word = strings.TrimRight(word, ".,:;")
 		isFigure := strings.ContainsFunc(word, unicode.IsDigit) || word == "B" || strings.HasSuffix(word, "iB")
-		if !isFigure && word != f.Topic && word != f.Group {
+		isError := strings.Contains(word, "_") && word == strings.ToUpper(word) // such as HTTP_500
+		if (isError || !isFigure) && word != f.Topic && word != f.Group {
 			words = append(words, strings.TrimSuffix(word, "s"))
 		}
 	}
@@ -107,7 +108,8 @@ func joinedFix(all []Finding) string {
 	}
 	target, fix := first.sharedFix()
 	if target == "" {
-		return fmt.Sprintf("`kctl doctor --only %s` has the fix of each. For %s: %s", first.ID, first.name(), first.Fix)
+		return fmt.Sprintf("`kctl doctor --only %s -o wide` has the fix of each. For %s: %s",
+			first.ID, first.name(), first.Fix)
 	}
 	var targets []string
 	for _, f := range all {

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 	"strings"
@@ -30,13 +31,16 @@ type Gap struct {
 func (g Gap) Finding() Finding {
 	f := Finding{
 		ID: NotChecked, Severity: Warning, Subject: g.What, Evidence: g.Why, Fix: "remove the cause and check again",
-		Names: g.Names,
+		Names: g.Names, gapOf: cmp.Or(g.Of, AllParts),
 	}
 	if g.Excused {
 		f.Severity, f.Fix = Info, "nothing has failed; check again with more permissions, or after an upgrade"
 	}
 	return f
 }
+
+// LeavesUnchecked reports whether the finding is about a failure to gather one of some parts.
+func (f Finding) LeavesUnchecked(parts Parts) bool { return f.Severity != Info && f.gapOf&parts != 0 }
 
 // ungathered returns the gap of the parts that checks need, and that nobody has asked the brokers for.
 func (s *Snapshot) ungathered(checks []Check) []Gap {

@@ -54,6 +54,7 @@ type Finding struct {
 	ownFix    bool      // Fix says more than to start or repair those brokers
 	toldBy    []string  // see withoutRepeats
 	refusals  []refused // see belowKnownCauses
+	gapOf     Parts     // see LeavesUnchecked
 }
 
 // Check is the rule that produces the findings with one id.
@@ -195,9 +196,18 @@ func (c Check) inHiddenTopic(f Finding) Finding {
 // then the most urgent findings. Otherwise it keeps the order.
 func Sort(found []Finding) {
 	order := []Severity{Critical, Warning, Info}
+	worst := map[string]int{} // by id
+	for _, f := range found {
+		if i, ok := worst[f.ID]; f.ID != "" && (!ok || slices.Index(order, f.Severity) < i) {
+			worst[f.ID] = slices.Index(order, f.Severity)
+		}
+	}
 	rank := func(f Finding) int {
-		if f.ID == noControllerID {
+		if f.ID == noControllerID || f.Cause == noControllerID {
 			return -2
+		}
+		if severity, ok := worst[f.Cause]; ok { // refusals stay below the finding that explains them
+			return severity
 		}
 		if f.root || f.Cause != "" {
 			return -1
@@ -206,6 +216,19 @@ func Sort(found []Finding) {
 	}
 	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }
+
+// Worst returns the first critical finding, or else the first warning.
+func Worst(found []Finding) (_ Finding, ok bool) {
+	for _, severity := range []Severity{Critical, Warning} {
+		if i := slices.IndexFunc(found, func(f Finding) bool { return f.Severity == severity }); i >= 0 {
+			return found[i], true
+		}
+	}
+	return Finding{}, false
+}
+
+// Needs returns the parts from which the finding's check makes it.
+func (f Finding) Needs() Parts { return checksByID()[f.ID].Needs }
 
 // Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's

@@ -238,6 +238,11 @@ func leadersCutOff(s *Snapshot) (out []Finding) {
 				"that it leads", m.ID, humanize.Count(m.Node.LapsedLeaders, "partition")),
 			Fix: s.adviceForImpaired(m, impair.Unreachable),
 		}
+		if m.Node.LapsedLeaders > m.Leaders {
+			f.Evidence = fmt.Sprintf("broker %d refuses requests for %s: it has not heard that it no longer leads %d "+
+				"of them, so it cannot send clients to the new leaders", m.ID,
+				humanize.Count(m.Node.LapsedLeaders, "partition"), m.Node.LapsedLeaders-m.Leaders)
+		}
 		if lost := s.lostMajority(); len(lost) > 0 {
 			f.brokers = lost
 		}

@@ -146,10 +146,13 @@ func (s *Snapshot) decommissionCommand(id int32) string {
 }
 
 // addBrokerFirst returns the step that must come before a decommissionCommand so that no partition
-// ends with fewer replicas. It is empty if the live brokers can take them all.
+// ends with fewer replicas. It is empty if the live brokers are known to be enough.
 func (s *Snapshot) addBrokerFirst(ids ...int32) string {
 	if slices.ContainsFunc(ids, s.lacksSpare) {
 		return "add a broker to keep the replication factor; then "
+	}
+	if s.unlisted() > 0 {
+		return "add a broker, unless the others are enough for the replication factor; then "
 	}
 	return ""
 }
@@ -355,16 +358,25 @@ func twoReplicas(s *Snapshot) []Finding {
 // hiddenPartitions reports the partitions that the brokers count and the user may not describe. The
 // checks of topics pass over them.
 func (s *Snapshot) hiddenPartitions() []Finding {
-	hidden := s.Partitions.Total
-	for _, t := range s.Topics {
-		hidden -= len(t.Partitions)
-	}
+	hidden := s.unlisted()
 	if hidden <= 0 || len(s.Live) == 0 { // without Live, the topics were not gathered
 		return nil
 	}
-	return []Finding{Gap{
-		What: humanize.Count(hidden, "partition"), Why: "you may not describe their topics", Excused: true,
-	}.Finding()}
+	return []Finding{HiddenPartitions(hidden)}
+}
+
+// HiddenPartitions is the finding that n partitions were not checked for lack of permissions.
+func HiddenPartitions(n int) Finding {
+	return Gap{What: humanize.Count(n, "partition"), Why: "you may not describe their topics", Excused: true}.Finding()
+}
+
+// unlisted counts the partitions that the brokers count and Topics lacks.
+func (s *Snapshot) unlisted() int {
+	n := s.Partitions.Total
+	for _, t := range s.Topics {
+		n -= len(t.Partitions)
+	}
+	return n
 }
 
 // lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would

@@ -51,7 +51,7 @@ const askAnother = "ask a user who has that permission"
 // cluster looks healthy only because its reader may see little. Redact needs only the exported
 // fields, so it also serves findings that were stored.
 func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
-	if reader.lacks(clusterResource(ClearanceFor(f.ID) == DescribesSettings)) {
+	if reader.lacks(clusterResource(ClearanceFor(f.ID) == DescribesSettings && f.ID != "security-unknown")) {
 		return Finding{}, false
 	}
 	check := checksByID()[f.ID]
@@ -60,7 +60,7 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 		owner = Resource{acl.Topic, f.Topic, true}
 	}
 	hidden := Finding{ID: f.ID, Severity: f.Severity, Subject: theCluster, Fix: askAnother, Cause: f.Cause, For: f.For}
-	hidden.Mirror, hidden.root = f.Mirror, f.root
+	hidden.Mirror, hidden.root, hidden.gapOf = f.Mirror, f.root, f.gapOf
 	switch {
 	case f.Topic != "" && (reader.lacks(Resource{Type: acl.Topic, Name: f.Topic}) ||
 		check.Needs&Transactions != 0 && reader.isDeniedReading(f.Topic)):

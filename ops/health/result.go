@@ -16,20 +16,21 @@ type Result struct {
 	Began      time.Time
 	Err        error // why the cluster could not be examined; there are no findings then
 	Controller int32 // as the brokers reported it; -1 if they know none
+	Partitions int   // how many were examined
 
 	blind      map[string]bool // ids of the checks that lacked some of their input
 	begun      map[string]bool // see begunRefusals
 	unheard    []int32         // registered brokers whose reports are missing
 	unfenced   bool            // one of those may still serve clients
-	leaderless map[string]bool // topics with a partition that no leader reports on
 	unsure     []string        // groups that were not measured completely
+	leaderless map[string]bool // for each topic, whether it has a partition that no leader reports on
 }
 
 // ResultOf examines a snapshot with all Checks.
 func ResultOf(s *Snapshot) Result {
-	r := Result{Began: s.Taken, Controller: s.Controller, leaderless: map[string]bool{}, unsure: s.UnsureGroups}
+	r := Result{Began: s.Taken, Controller: s.Controller, Partitions: s.Partitions.Total, leaderless: map[string]bool{}}
 	r.Findings, r.blind = s.examine(Checks(), s.ungathered(Checks()))
-	r.begun = s.begunRefusals()
+	r.begun, r.unsure = s.begunRefusals(), s.UnsureGroups
 	for _, m := range s.Members() {
 		if _, silent := s.Silent[m.ID]; silent || !m.Responded {
 			r.unheard, r.unfenced = append(r.unheard, m.ID), r.unfenced || m.Broker.State != "fenced"
@@ -39,6 +40,9 @@ func ResultOf(s *Snapshot) Result {
 		for _, id := range []string{"single-replica", "two-replicas", "rack-shared", "unbalanced"} {
 			r.blind[id] = true
 		}
+	}
+	for _, t := range s.Topics {
+		r.leaderless[t.Name] = false
 	}
 	for _, f := range r.Findings {
 		if f.ID == leaderlessID && f.Topic != "" {
@@ -70,6 +74,35 @@ func (r Result) Checked(f Finding) bool {
 	return !r.unfenced
 }
 
+// CheckedTopic reports whether a topic existed at the examination, and its settings, logs and
+// transactions were checked.
+func (r Result) CheckedTopic(name string) bool {
+	_, existed := r.leaderless[name]
+	return existed && r.Checked(Finding{ID: "log-damaged", Topic: name}) && !r.blind["hanging-transaction"]
+}
+
+// With returns the findings together with what is new in those of a later QuickLook. That look
+// often has only a count where the examination has names, so the two are compared by id and broker.
+func (r Result) With(quick []Finding) []Finding {
+	found := slices.Clone(r.Findings)
+	for _, q := range quick {
+		broker, onBroker := q.Broker()
+		covers := func(f Finding) bool {
+			if f.ID != q.ID || f.Severity != q.Severity && f.Severity != Critical {
+				return false
+			}
+			id, ok := f.Broker()
+			return !onBroker || ok && id == broker
+		}
+		if !slices.ContainsFunc(r.Findings, covers) {
+			found = append(found, q)
+		}
+	}
+	found = withoutRepeats(found)
+	Sort(found)
+	return found
+}
+
 var (
 	brokerInSubject = pattern.Lazy(`^(?:\S+ on )?broker (\d+)\b`)
 	countInSubject  = pattern.Lazy(` \(\d+ of \d+ partitions\)$`)
@@ -83,6 +116,15 @@ func (f Finding) Broker() (id int32, ok bool) {
 	}
 	n, err := strconv.ParseInt(m[1], 10, 32)
 	return int32(n), err == nil
+}
+
+// IsAboutBroker reports whether the finding's subject names a broker, alone or among others.
+func (f Finding) IsAboutBroker(id int32) bool {
+	if list, ok := strings.CutPrefix(strings.TrimPrefix(f.Subject, "links of "), "brokers "); ok && f.Topic == "" {
+		return slices.Contains(strings.Fields(strings.ReplaceAll(list, ",", " ")), strconv.Itoa(int(id)))
+	}
+	only, ok := f.Broker()
+	return ok && only == id
 }
 
 // Key is the same for one problem in successive examinations. It leaves out Topic, which is only an

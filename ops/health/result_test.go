@@ -2,6 +2,7 @@ package health
 
 import (
 	"slices"
+	"strings"
 	"testing"
 )
 
@@ -62,5 +63,59 @@ func TestAKeyOutlastsChangingFigures(t *testing.T) {
 	key := func(subject string) string { return Finding{ID: leaderlessID, Subject: subject}.Key() }
 	if first := key("t (1 of 6 partitions)"); first != key("t (2 of 8 partitions)") || first == key("u") {
 		t.Errorf("%q", first)
+	}
+}
+
+func TestTheQuickLookOnlyAddsBadNews(t *testing.T) {
+	s := sound()
+	s.Topics[0].Partitions[0].Leader, s.Partitions.Leaderless = -1, 1
+	delete(s.Nodes, 2)
+	r := ResultOf(s)
+	for _, c := range []Cluster{s.Cluster, sound().Cluster} {
+		if got := r.With(QuickLook(c, s.Taken)); outline(got) != outline(r.Findings) {
+			t.Errorf("%s, want %s", outline(got), outline(r.Findings))
+		}
+	}
+	delete(s.Nodes, 3)
+	got := r.With(QuickLook(s.Cluster, s.Taken))
+	if len(got) != len(r.Findings)+1 || !got[1].IsAboutBroker(3) {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestTheQuickLookDoesNotAssumeASpareBroker(t *testing.T) {
+	s := sound()
+	delete(s.Nodes, 3)
+	s.Brokers[2].State = "fenced"
+	if fix := QuickLook(s.Cluster, s.Taken)[0].Fix; !strings.Contains(fix, "add a broker") {
+		t.Error(fix)
+	}
+}
+
+func TestABrokerBehindAClosedClusterPortIsNeitherDownNorALeader(t *testing.T) {
+	s := sound()
+	closedPort(s)
+	n := s.Nodes[3]
+	n.LapsedLeaders = 27
+	s.Nodes[3] = n
+	if f := Reasons(s.Cluster)[1]; !strings.Contains(f.Evidence, "no longer leads 27") {
+		t.Errorf("%+v", f)
+	}
+	delete(s.Nodes, 3)
+	s.Relayed = true
+	if got := outline(Examine(s, Checks())); got != "broker-impaired< not-checked<broker 3" {
+		t.Error(got)
+	}
+}
+
+func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
+	found := []Finding{
+		{ID: "dir-full", Severity: Critical},
+		{ID: "clients-refused", Severity: Warning, Cause: "dir-full"},
+		{ID: "log-damaged", Severity: Critical},
+	}
+	Sort(found)
+	if found[1].Cause != found[0].ID {
+		t.Error(outline(found))
 	}
 }

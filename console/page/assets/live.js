@@ -63,6 +63,7 @@ async function refresh() {
     const fresh = await fetchPage();
     localize(fresh);
     patchChildren(main, fresh);
+    main.dataset.live = fresh.dataset.live;
     shownAt = new Date();
     $("#stale").hidden = true;
   } catch (reason) {

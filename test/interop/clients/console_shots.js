@@ -1,8 +1,9 @@
-// Takes pictures of the console for people to look at: every page, light and dark, at 1440 and 390
+// Takes pictures of the console for people to look at: every page, light and dark, at 1360 and 390
 // pixels, and contact sheets of them (sheet-*.png). It starts brokers of its own.
 //   node console_shots.js CHROMIUM KCTL DIR [PATTERN]
 // PATTERN chooses pictures by names such as empty-overview, healthy-topic, down-broker-3 (one of three
-// brokers killed) and lost-topics (two). LOAD_SECONDS lets the charts fill first.
+// brokers killed) and lost-topics (two). clerk-* and watcher-* are what users with few rights see.
+// LOAD_SECONDS lets the charts fill first.
 const { execFile, spawn } = require("node:child_process");
 const { once } = require("node:events");
 const fs = require("node:fs");
@@ -76,7 +77,8 @@ async function serve(count, flags) {
 }
 
 const secured = (b, all) => `--listen PLAINTEXT://${b.kafka},SASL_PLAINTEXT://${b.sasl} --cluster-addr ${b.cluster} ` +
-  `--gossip-addr ${b.gossip} --bootstrap-expect 3 --join ${all.map((other) => other.gossip)} ` +
+  `--gossip-addr ${b.gossip} --rack eu-central-1${"abc"[b.id - 1]} ` +
+  `--bootstrap-expect 3 --join ${all.map((other) => other.gossip)} ` +
   `--store file://${data}/store --set karst.cluster.name=shop-prod --set super.users=User:ANONYMOUS;User:ops ` +
   "--set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer " +
   "--set offsets.topic.num.partitions=6 --set transaction.state.log.num.partitions=6 " +
@@ -98,6 +100,11 @@ async function seed(broker) {
     "topic create customers -p 3 -r 3 -c cleanup.policy=compact", "topic create scratch -p 3 -r 1",
     `user create ops --password-file ${data}/password`, "user create shop --generate",
     "acl create --allow shop --role producer --topic orders",
+    ...["clerk", "watcher"].flatMap((user) => [
+      `user create ${user} --password-file ${data}/password`,
+      `acl create --allow ${user} --role consumer --topic orders --group shipping`,
+    ]),
+    "acl create --allow watcher --op describe --cluster", "topic create invoices returns -r 3",
   ]) await run(broker, line);
   for (const fields of ['{"name":"id","type":"long"}', '{"name":"id","type":"long"},{"name":"n","type":"int","default":1}']) {
     fs.writeFileSync(`${data}/order.avsc`, `{"type":"record","name":"Order","fields":[${fields}]}`);
@@ -132,10 +139,12 @@ async function shoot(page, name, path, prepare) {
   if (!name.match(pattern)) return;
   await page.goto(path);
   await prepare?.(page);
-  for (const width of [1440, 390]) {
+  for (const width of [1360, 390]) {
     await page.setViewportSize({ width, height: 900 });
     const [wide, height] = await page.evaluate("[document.documentElement.scrollWidth, document.body.scrollHeight]");
     if (wide > width) console.log(`${name} overflows at ${width}`);
+    const cut = await page.$$eval(".scroll", (all) => all.filter((e) => e.scrollWidth > e.clientWidth).map((e) => e.ariaLabel));
+    if (cut.length) console.log(`${name} cuts off ${cut} at ${width}`);
     await page.setViewportSize({ width, height: Math.min(height, width === 390 ? 1500 : 1150) });
     for (const colorScheme of ["light", "dark"]) {
       await page.emulateMedia({ colorScheme });
@@ -143,7 +152,7 @@ async function shoot(page, name, path, prepare) {
       await page.screenshot({ path: `${out}/${name}-${colorScheme}-${width}.png` });
     }
   }
-  await page.setViewportSize({ width: 1440, height: 900 });
+  await page.setViewportSize({ width: 1360, height: 900 });
   taken.push(name);
 }
 
@@ -153,7 +162,7 @@ async function shootAll(page, state, names = Object.keys(pages)) {
 
 async function sheets(page) {
   await page.setViewportSize({ width: 2000, height: 500 });
-  for (const [kind, columns, size] of [["light-1440", 2, 6], ["dark-1440", 3, 12], ["light-390", 8, 16], ["dark-390", 8, 16]]) {
+  for (const [kind, columns, size] of [["light-1360", 2, 6], ["dark-1360", 3, 12], ["light-390", 8, 16], ["dark-390", 8, 16]]) {
     for (let i = 0; i < taken.length; i += size) {
       const pictures = taken.slice(i, i + size).map((name) => `<div>${name}<img width=100% src="${name}-${kind}.png"></div>`);
       const style = `display:grid;grid-template-columns:repeat(${columns},1fr);gap:8px;margin:0;background:#999`;
@@ -166,6 +175,13 @@ async function sheets(page) {
 
 async function until(page, path, text) {
   while (!(await (await page.request.get(path)).text()).includes(text)) await sleep(500);
+}
+
+async function logIn(page, user) {
+  await page.goto("/");
+  await page.fill("[name=user]", user);
+  await page.fill("[name=password]", "secret");
+  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
 }
 
 async function main() {
@@ -184,13 +200,16 @@ async function main() {
   await run(brokers[0].kafka, "backup create");
   const page = await open(brokers[0]);
   await shoot(page, "healthy-login", "/");
-  await page.goto("/");
-  await page.fill("[name=user]", "ops");
-  await page.fill("[name=password]", "secret");
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+  await logIn(page, "ops");
   await sleep(1000 * (process.env.LOAD_SECONDS ?? 6));
   await shootAll(page, "healthy");
   for (const [name, moment] of Object.entries(moments)) await shoot(page, `healthy-${name}`, ...moment);
+  for (const user of ["clerk", "watcher"]) {
+    const theirs = await open(brokers[1]);
+    await logIn(theirs, user);
+    await shootAll(theirs, user, ["overview", "topics", "topic", "producers", "group"]);
+    await theirs.close();
+  }
   const any = (state) => Object.keys(pages).some((name) => `${state}-${name}`.match(pattern));
   if (any("down") || any("lost")) {
     brokers[2].process.kill("SIGKILL");

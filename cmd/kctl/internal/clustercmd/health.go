@@ -28,8 +28,9 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Name:  "health",
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
-			"again until that is so, or --timeout is over (status 6). Without it, it also prints the other warnings of "+
-			"`kctl doctor`, but for those about groups. They do not change the exit status. "+waitWhileHelp,
+			"again until that is so, or --timeout is over (status 6). It also prints the other warnings of `kctl doctor`, "+
+			"which do not change the exit status. It looks at groups only in a healthy cluster, and not with --wait. "+
+			waitWhileHelp,
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
@@ -99,21 +100,17 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			v.healthy = len(v.findings) == 0
 			if !c.Bool("wait") {
 				surveyed := time.Now()
-				v.findings = withOtherFindings(ctx, l, sn, v.findings)
+				v.findings = withOtherFindings(ctx, l, sn, v.findings, false)
 				if v.healthy && time.Since(surveyed) > time.Second {
 					sn, err = admin.TakeSnapshot(ctx, l)
 					v.confirm(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
 				}
 			} else if v.healthy {
-				v.findings = health.Outages(sn) // a slow broker or a bad link that stops no client
+				v.findings = withOtherFindings(ctx, l, sn, nil, true)
 			}
 		}
 		if v.healthy {
-			fmt.Fprintln(s.Out, "HEALTHY")
-			if err := s.Flush(); err != nil { // or it would be the last line, below the findings
-				return v, err
-			}
-			return v, printFindings(s.Stderr, ui.ReportWidth(s), v.findings) // scripts compare the standard output
+			return v, printHealthy(s, v.findings)
 		}
 		if !c.Bool("wait") {
 			return v, unhealthyError(s, v.findings, v.err)
@@ -126,6 +123,38 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: err}
 		}
 	}
+}
+
+// printHealthy keeps the warnings out of the standard output, which scripts compare.
+func printHealthy(s *ui.Session, found []health.Finding) error {
+	fmt.Fprintln(s.Out, "HEALTHY")
+	if len(found) == 0 {
+		return nil
+	}
+	if err := s.Flush(); err != nil { // or it would be the last line, below the findings
+		return err
+	}
+	err := printFindings(s.Stderr, ui.ReportWidth(s), found)
+	s.Say("the brokers do their work, but this needs attention: %s", countByID(found))
+	return err
+}
+
+// countByID names the kinds of some findings: "log-damaged, low-min-isr (500)".
+func countByID(found []health.Finding) string {
+	var ids []string
+	counts := map[string]int{}
+	for _, f := range found {
+		counts[f.ID]++
+		if counts[f.ID] == 1 {
+			ids = append(ids, f.ID)
+		}
+	}
+	for i, id := range ids {
+		if counts[id] > 1 {
+			ids[i] = fmt.Sprintf("%s (%d)", id, counts[id])
+		}
+	}
+	return strings.Join(ids, ", ")
 }
 
 // confirm renews a good verdict that has got old, from a second survey. What has delayed it may be
@@ -164,19 +193,26 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 // in reasons that those do not cover. It gathers the cluster's state only once, because probes wait
 // for the result. It also prints the status of the object store.
 func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
-	reasons []health.Finding,
+	reasons []health.Finding, waited bool,
 ) []health.Finding {
-	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	checks, limit := health.Checks(), ops.ResponseTimeout
+	if waited || len(reasons) > 0 { // coordinators may be loading
+		checks = health.WithoutGroups(checks)
+	}
+	if waited { // a rolling restart goes on with this verdict, so it must not get old
+		limit = time.Second
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	checks := health.WithoutGroups(health.Checks())
 	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
+		if len(reasons) == 0 {
+			reasons = slices.DeleteFunc(health.QuickLook(sn, time.Now()), isInfo)
+		}
 		return append(reasons, ops.GapOf("topics, logs and the object store", err).Finding())
 	}
 	l.SayStore(whole)
-	found := slices.DeleteFunc(health.Examine(whole, checks), func(f health.Finding) bool {
-		return f.Severity == health.Info
-	})
+	found := slices.DeleteFunc(health.Examine(whole, checks), isInfo)
 	others := slices.DeleteFunc(slices.Clone(reasons), func(r health.Finding) bool {
 		return slices.ContainsFunc(found, func(f health.Finding) bool { return f.ID == r.ID })
 	})
@@ -184,6 +220,8 @@ func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
 	health.Sort(found)
 	return found
 }
+
+func isInfo(f health.Finding) bool { return f.Severity == health.Info }
 
 func unhealthyError(s *ui.Session, found []health.Finding, err error) error {
 	if exit.IsDenied(err) {
@@ -201,7 +239,7 @@ func unhealthyError(s *ui.Session, found []health.Finding, err error) error {
 
 func printFindings(w io.Writer, width int, found []health.Finding) error {
 	var lines [][]string
-	for _, f := range found {
+	for _, f := range health.Fold(found) {
 		text := f.Evidence
 		if first, _, _ := strings.Cut(f.Subject, " /"); !strings.HasPrefix(text, first) {
 			text = f.Subject + ": " + text

@@ -121,7 +121,17 @@ func printStatus(s *ui.Session, sn health.Cluster, p *output.Printer, cols []out
 	for _, note := range statusNotes(sn) {
 		fmt.Fprintln(s.Out, ui.Wrap("", note, width))
 	}
-	return printFindings(s.Out, width, health.Outages(sn))
+	outages := health.Outages(sn)
+	if err := printFindings(s.Out, width, outages); err != nil {
+		return err
+	}
+	others := slices.DeleteFunc(health.QuickLook(sn, s.Now()), func(f health.Finding) bool {
+		return isInfo(f) || slices.ContainsFunc(outages, func(shown health.Finding) bool { return shown.ID == f.ID })
+	})
+	if len(others) > 0 {
+		s.Say("`kctl doctor` explains these findings, and checks more: %s", countByID(others))
+	}
+	return nil
 }
 
 // statusNotes returns the remarks that accompany the table.

@@ -114,7 +114,8 @@ func Command(s *ui.Session) *cli.Command {
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
 		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
-			"the host of a broker. Most findings about security are only info, unless you give --security.\n\n"+
+			"the host of a broker. Most findings about security are only info, unless you give --security. "+
+			"The table folds equal findings into one; -o wide and the other formats list each.\n\n"+
 			"--production goes through the checklist for production, and names the items that it cannot check. "+
 			"Findings about security then count too, and so does a check that could not run.\n\n"+
 			"--bundle writes an archive for a bug report instead, without secrets or records, and says what it holds. "+
@@ -138,10 +139,13 @@ func Command(s *ui.Session) *cli.Command {
 			if c.NArg() > 0 {
 				return exit.Usagef("doctor takes a FILE only with --bundle, got %q", c.Args().First())
 			}
-			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" || ui.ReportWidth(s) == ui.UnlimitedWidth {
+			if p, err := output.NewPrinter(s, c); err != nil || p.Format != "table" {
 				return output.Listing(s, findingColumns(), runDoctor)(c)
 			}
-			found, err := runDoctor(s, c)
+			if ui.ReportWidth(s) == ui.UnlimitedWidth {
+				return output.Listing(s, findingColumns(), runFolded)(c)
+			}
+			found, err := runFolded(s, c)
 			for i, f := range found {
 				fmt.Fprint(s.Out, formatFinding(f, ui.ReportWidth(s)))
 				if i+1 == len(found) || !found[i+1].Below() {
@@ -249,6 +253,15 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 	}
 	health.Sort(found)
 	return snapshot, found, nil
+}
+
+// runFolded is runDoctor for people.
+func runFolded(s *ui.Session, c *cli.Context) (folded []health.Finding, _ error) {
+	found, err := runDoctor(s, c)
+	for _, f := range health.Fold(found) {
+		folded = append(folded, f.Finding)
+	}
+	return folded, err
 }
 
 func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {

@@ -1,0 +1,119 @@
+package console
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Examiner has the result of this broker's last examination of the cluster, which all pages share.
+// It was made with more permissions than a user may have.
+type Examiner interface {
+	// Last answers at once, and orders the next examination.
+	Last() health.Result
+	// Await waits for an examination that is due, until the context ends.
+	Await(context.Context) health.Result
+}
+
+const (
+	// examinationWait is how long an answer that nothing will refresh waits for an examination.
+	examinationWait = 3 * time.Second
+	// staleFindings is the age from which a page asks again soon. Only a result that nobody has
+	// read for a while gets so old.
+	staleFindings = 45 * time.Second
+)
+
+// examination returns the shared result, and puts its age on the page. Its findings are those that
+// the user may see, and include the bad news that the read model has had since. Call it once.
+func (v *visit) examination() (r health.Result) {
+	if !v.mayDescribeCluster() {
+		v.Examined = "The findings of kctl doctor are not shown, because you may not describe the cluster."
+		return r
+	}
+	outage := v.view.Controller < 0 || len(v.view.Silent) > 0 // an examination may take long then
+	if v.Live && v.Format() == "" || outage || v.posted() {
+		r = v.Findings.Last()
+	} else {
+		ctx, cancel := context.WithTimeout(v.ctx, examinationWait)
+		defer cancel()
+		r = v.Findings.Await(ctx)
+	}
+	age := time.Since(r.Began)
+	v.Soon = age > staleFindings
+	if r.Known() {
+		v.Examined = "The cluster was examined " + humanize.Duration(max(time.Second, age.Round(time.Second))) + " ago."
+	}
+	r.Findings = v.redact(r.With(health.QuickLook(v.healthCluster(), time.Now())))
+	const unexamined = "logs, topics, transactions, groups, mirrors and backups"
+	if r.Err != nil {
+		gap := health.Gap{What: unexamined, Why: "the examination has failed: " + fault.Plain(r.Err.Error())}
+		r.Findings = append(r.Findings, gap.Finding())
+	} else if !r.Known() {
+		const note = "Not checked yet: " + unexamined + ". This broker is examining them now."
+		if v.Format() == "" {
+			v.Note(page.Info, note)
+		} else {
+			v.Incomplete(note)
+		}
+	}
+	return r
+}
+
+func (v *visit) redact(found []health.Finding) (visible []health.Finding) {
+	for _, f := range found {
+		if f, shown := health.Redact(f, v.decide); shown {
+			visible = append(visible, f)
+		}
+	}
+	return visible
+}
+
+// hiddenFromUser returns the findings that say what `kctl doctor` could not check for this user.
+func (v *visit) hiddenFromUser() (out []health.Finding) {
+	partitions, settings := 0, !v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
+	for _, t := range v.view.Topics {
+		if !v.seesTopic(t.Name) {
+			partitions += t.Partitions
+		} else if !v.may(acl.DescribeConfigs, acl.Topic, t.Name) {
+			settings = true
+		}
+	}
+	if partitions > 0 {
+		out = append(out, health.HiddenPartitions(partitions))
+	}
+	if settings {
+		out = append(out, health.Gap{What: "some settings", Why: "you may not describe them", Excused: true}.Finding())
+	}
+	return out
+}
+
+// findingsByTopic sorts out the findings about topics. A group's trouble is not its topic's.
+func findingsByTopic(r health.Result) map[string][]health.Finding {
+	all := map[string][]health.Finding{}
+	for _, f := range r.Findings {
+		if f.Group != "" || f.ID == health.NotChecked {
+			continue
+		}
+		all[f.Topic] = append(all[f.Topic], f)
+		for _, named := range f.Names {
+			if named.Type == acl.Topic && named.Name != f.Topic {
+				all[named.Name] = append(all[named.Name], f)
+			}
+		}
+	}
+	return all
+}
+
+// showFindingsAbout adds the findings about a page's subject, and those that say what a failure has
+// left unchecked in the given parts.
+func showFindingsAbout(v *visit, parts health.Parts, about func(health.Finding) bool) {
+	showSomeFindings(v, slices.DeleteFunc(v.examination().Findings, func(f health.Finding) bool {
+		return !about(f) && !f.LeavesUnchecked(parts)
+	}))
+}
