@@ -216,6 +216,7 @@ var errorTable = []errorRow{
 	rowForErrorValue(coordinator.ErrNotCoordinator, codeNotCoordinator),
 	rowForErrorValue(coordinator.ErrLoading, codeLoading),
 	rowForErrorValue(coordinator.ErrNotAvailable, codeNoCoordinator),
+	rowForErrorValue(group.ErrDismissalPending, codeNoCoordinator),
 
 	rowForErrorValue(txncoordinator.ErrNotCoordinator, codeNotCoordinator),
 	rowForErrorValue(txncoordinator.ErrNotAvailable, codeNoCoordinator),

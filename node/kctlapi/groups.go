@@ -2,12 +2,10 @@ package kctlapi
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -71,9 +69,6 @@ func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q pri
 			done <- err
 		})
 		err = <-done
-	}
-	if errors.Is(err, group.ErrDismissalPending) {
-		err = coordinator.ErrNotAvailable
 	}
 	return private.Done{Failure: broker.PrivateFailure(err)}
 }
