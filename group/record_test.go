@@ -124,7 +124,8 @@ func vectors(t testing.TB) []vector {
 			key: "0000000167000174ffffffff", value: "0000000000000000000500016d0000000000000007",
 			want: &OffsetRecord{
 				Group: "g", Topic: "t", Partition: -1,
-				Offset: &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1}},
+				Offset: &Offset{Offset: 5, LeaderEpoch: -1, Metadata: "m", CommitTime: 7, ExpireTime: -1},
+			},
 		},
 		{
 			name: "offset v2", rewritten: true,

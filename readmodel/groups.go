@@ -57,9 +57,10 @@ func (m *Model) serveGroup(ctx context.Context, id string) (*GroupDetail, error)
 // measureOwn measures those of some groups that this broker coordinates, a few at a time. It
 // returns them without their Positions, and the ids of the others.
 func (m *Model) measureOwn(ctx context.Context, ids []string) (own []*Group, others []string) {
+	const batchCost = 2000 // so that even a busy leader answers all probes within stepTimeout
 	for im := m.o.Set.Image(); len(ids) > 0 && ctx.Err() == nil; {
 		var batch []*groupState
-		for cost := 0; len(ids) > 0 && cost < idleShare; ids = ids[1:] {
+		for cost := 0; len(ids) > 0 && cost < batchCost; ids = ids[1:] {
 			err := m.o.Groups.View(ids[0], func(g *group.Group) {
 				if g.State() != group.Dead {
 					batch, cost = append(batch, m.readGroup(g, im, members(g, im))), cost+claimOf(g, im, 0).cost
