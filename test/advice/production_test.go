@@ -78,8 +78,11 @@ func TestClusterIsMadeReadyForProduction(t *testing.T) {
 	if (status != 0) != unfit || strings.Contains(said, "nothing to do") {
 		t.Errorf("status %d:\n%s%s", status, out, said)
 	}
+	if !strings.Contains(out, "no-notifications") {
+		t.Errorf("the missing webhook, which leaves the status alone, is not mentioned:\n%s", out)
+	}
 	for _, f := range found {
-		if f.ID != "check-yourself" && !slices.Contains(ofThisMachine, f.ID) {
+		if f.ID != "check-yourself" && f.ID != "no-notifications" && !slices.Contains(ofThisMachine, f.ID) {
 			t.Errorf("%+v is left", f)
 		}
 	}
