@@ -51,6 +51,13 @@ func checkpointIsNotWritten(s *site) {
 	s.failsUntilMended(working)
 }
 
+func historyIsNotWritten(s *site) {
+	s.start(1)
+	s.breakDisk(vfs.Write, "karst.events")
+	s.createTopic("t")
+	s.failsUntilMended(working)
+}
+
 func compactionFails(s *site) {
 	s.start(1)
 	s.breakDisk(vfs.Create, ".cleaned")

@@ -33,6 +33,7 @@ var cases = map[failing.Part][]func(*site){
 	failing.Signs:        {bucketIsLocked},
 	failing.Sweep:        {sweepFails},
 	failing.Mirrors:      {sourceIsDown, sourceCannotRead},
+	failing.History:      {historyIsNotWritten},
 	failing.Audit:        {auditLogCannotBeWritten},
 	failing.Certificates: {renewalIsRejected},
 	failing.Keys:         {keySetIsBroken, gossipKeyIsBroken},
