@@ -111,7 +111,7 @@ func (a *adminAPI) requestedTopics(
 		EnsureGroupTopic(a.admin, a.groups)
 	}
 	if create = slices.DeleteFunc(create, metadata.IsInternal); len(create) > 0 {
-		a.admin.AutoCreate(create)
+		a.admin.AutoCreate(create, a.changes.onAutoCreate(c))
 	}
 	return out
 }

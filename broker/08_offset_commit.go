@@ -38,7 +38,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		c.Reply(o.resp)
 		return
 	}
-	h.sendToCoordinator(req.Group, r, o.sendResponse)
+	h.sendToCoordinator(req.Group, r, h.changes.watchCommit(c, req.Group, r, o.sendResponse))
 }
 
 // maxRetentionMillis keeps a client's retention within what a time.Duration can hold.

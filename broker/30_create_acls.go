@@ -18,11 +18,7 @@ func (h aclAPI) createACLs(c *protocol.Call, req *kmsg.CreateACLsRequest) {
 	invalid := make([]error, len(req.Creations))
 	var valid []acl.Binding
 	for i := 0; i < len(req.Creations) && failure == nil; i++ {
-		in := &req.Creations[i]
-		b := acl.Binding{
-			Type: acl.ResourceType(in.ResourceType), Name: in.ResourceName, Pattern: acl.PatternType(in.ResourcePatternType),
-			Principal: in.Principal, Host: in.Host, Operation: acl.Operation(in.Operation), Permission: acl.Permission(in.PermissionType),
-		}
+		b := bindingOf(&req.Creations[i])
 		if invalid[i] = b.Check(); invalid[i] == nil {
 			valid = append(valid, b)
 		}
@@ -48,5 +44,12 @@ func (h aclAPI) audit(c *protocol.Call, changed []acl.Binding, err error) {
 	}
 	for _, b := range changed {
 		h.guard.auditChange(c, b.Type, b.Name, b.String()+outcome, true)
+	}
+}
+
+func bindingOf(in *kmsg.CreateACLsRequestCreation) acl.Binding {
+	return acl.Binding{
+		Type: acl.ResourceType(in.ResourceType), Name: in.ResourceName, Pattern: acl.PatternType(in.ResourcePatternType),
+		Principal: in.Principal, Host: in.Host, Operation: acl.Operation(in.Operation), Permission: acl.Permission(in.PermissionType),
 	}
 }

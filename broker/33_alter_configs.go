@@ -21,13 +21,7 @@ func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest)
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.AlterConfigsResponse)
-	changes := make([]controller.ConfigChange, len(req.Resources))
-	for i, r := range req.Resources {
-		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName), Replace: true}
-		for _, s := range r.Configs {
-			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value})
-		}
-	}
+	changes := configReplacements(req)
 	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
@@ -155,4 +149,15 @@ func (a *adminAPI) applyConfigChanges(
 		a.awaitApplied(ctx)
 	}
 	return errs
+}
+
+func configReplacements(req *kmsg.AlterConfigsRequest) []controller.ConfigChange {
+	changes := make([]controller.ConfigChange, len(req.Resources))
+	for i, r := range req.Resources {
+		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName), Replace: true}
+		for _, s := range r.Configs {
+			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.OpSet, Value: s.Value})
+		}
+	}
+	return changes
 }

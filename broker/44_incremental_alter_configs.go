@@ -12,13 +12,7 @@ func (a *adminAPI) incrementalAlterConfigs(c *protocol.Call, req *kmsg.Increment
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
 	resp := req.ResponseKind().(*kmsg.IncrementalAlterConfigsResponse)
-	changes := make([]controller.ConfigChange, len(req.Resources))
-	for i, r := range req.Resources {
-		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName)}
-		for _, s := range r.Configs {
-			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.Op(s.Op), Value: s.Value})
-		}
-	}
+	changes := configAlterations(req)
 	for i, err := range a.applyConfigChanges(ctx, c, changes, req.ValidateOnly) {
 		r := kmsg.NewIncrementalAlterConfigsResponseResource()
 		r.ResourceType, r.ResourceName = req.Resources[i].ResourceType, req.Resources[i].ResourceName
@@ -26,4 +20,15 @@ func (a *adminAPI) incrementalAlterConfigs(c *protocol.Call, req *kmsg.Increment
 		resp.Resources = append(resp.Resources, r)
 	}
 	c.Reply(resp)
+}
+
+func configAlterations(req *kmsg.IncrementalAlterConfigsRequest) []controller.ConfigChange {
+	changes := make([]controller.ConfigChange, len(req.Resources))
+	for i, r := range req.Resources {
+		changes[i] = controller.ConfigChange{Resource: resourceOf(r.ResourceType, r.ResourceName)}
+		for _, s := range r.Configs {
+			changes[i].Ops = append(changes[i].Ops, controller.ConfigOp{Name: s.Name, Op: controller.Op(s.Op), Value: s.Value})
+		}
+	}
+	return changes
 }

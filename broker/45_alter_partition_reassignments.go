@@ -40,10 +40,11 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 		errs = a.admin.Reassign(ctx, rs)
 		a.awaitApplied(ctx)
 	}
-	for i := 0; len(req.Topics) > 0; req.Topics = req.Topics[1:] {
+	i := 0
+	for _, t := range req.Topics {
 		rt := kmsg.NewAlterPartitionAssignmentsResponseTopic()
-		rt.Topic = req.Topics[0].Topic
-		for _, p := range req.Topics[0].Partitions {
+		rt.Topic = t.Topic
+		for _, p := range t.Partitions {
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition, rp.ErrorCode, rp.ErrorMessage = p.Partition, codeOf(errs[i]), errorMessage(errs[i])
 			rt.Partitions = append(rt.Partitions, rp)

@@ -28,7 +28,7 @@ type Admin interface {
 	RemoveBroker(ctx context.Context, id metadata.BrokerID) error
 	DescribeQuorum(ctx context.Context) (cluster.QuorumInfo, error)
 	// AutoCreate creates topics in the background with the default settings; names that cannot be created are dropped.
-	AutoCreate(names []string)
+	AutoCreate(names []string, created func(name string))
 	// CreateLater creates one topic in the background, with the partitions and settings that t
 	// gives.
 	CreateLater(t controller.NewTopic)
@@ -53,6 +53,7 @@ type adminAPI struct {
 	quotas *Quotas
 	groups config.Groups
 
+	changes       *Changes
 	checkSettings func(*metadata.Image, metadata.SetConfigs) error
 
 	autoCreate    bool  // auto.create.topics.enable
@@ -66,7 +67,7 @@ func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
 		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
 		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard, quotas: o.Quotas,
-		checkSettings: o.CheckSettings,
+		checkSettings: o.CheckSettings, changes: o.Changes,
 	}
 }
 

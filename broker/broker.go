@@ -39,6 +39,7 @@ type Options struct {
 	Guard        *Guard  // nil: everything is allowed and nothing is audited
 	Quotas       *Quotas // nil: nobody is throttled
 	Tokens       config.Tokens
+	Changes      *Changes      // nil: resets and auto-created topics are not recorded
 	Topics       config.Topics // rules for creating, deleting and describing topics
 	Transactions config.Transactions
 	GroupConfig  config.Groups

@@ -30,13 +30,14 @@ type groupAPI struct {
 	quotas *Quotas
 	conf   config.Groups
 
+	changes    *Changes
 	dismissals leaderlessConnections
 }
 
 func newGroupAPI(o Options) *groupAPI {
 	return &groupAPI{
 		id: o.ID, groups: o.Groups, share: o.Share, set: o.Set, admin: o.Admin, guard: o.Guard, conf: o.GroupConfig,
-		quotas: o.Quotas,
+		quotas: o.Quotas, changes: o.Changes,
 	}
 }
 

@@ -27,7 +27,7 @@ func (c Caller) Sees(t acl.ResourceType, name string) bool { return c.May(acl.De
 
 // Denied reports whether an ACL denies a permission, as opposed to none allowing it.
 func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
-	d := c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))
+	d := c.Decide(op, t, name)
 	return !d.Allowed && d.Reason == acl.MatchingACL
 }
 
@@ -35,4 +35,9 @@ func (c Caller) Denied(op acl.Operation, t acl.ResourceType, name string) bool {
 // resource that the request names.
 func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error {
 	return c.guard.check(c.call, op, t, name)
+}
+
+// Decide is May with the reason.
+func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
+	return c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))
 }

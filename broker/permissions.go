@@ -134,6 +134,7 @@ var permissions = map[int16]apiPermissions{
 	10030: {"KarstCheckAcl", permissionSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", permissionSet{acl.Cluster: acl.Describe}},
 	10050: {"KarstRevoke", permissionSet{acl.Cluster: acl.Alter}},
+	10090: {"KarstListEvents", permissionSet{acl.Cluster: acl.Describe}},
 	10060: {"KarstDescribeMirrors", permissionSet{acl.Cluster: acl.Describe}},
 	10061: {"KarstCreateMirror", permissionSet{acl.Cluster: acl.Alter}},
 	10062: {"KarstChangeMirror", permissionSet{acl.Cluster: acl.Alter}},

@@ -23,38 +23,41 @@ type autoCreator struct {
 	mu struct {
 		sync.Mutex
 		waiting []controller.NewTopic
-		known   map[string]struct{} // names of the topics that are queued or being created
+		known   map[string]func(name string) // the topics that are queued or being created, and whom to tell
 	}
 	wake chan struct{} // capacity 1
 }
 
 func newAutoCreator() *autoCreator {
 	a := &autoCreator{wake: make(chan struct{}, 1)}
-	a.mu.known = map[string]struct{}{}
+	a.mu.known = map[string]func(string){}
 	return a
 }
 
 // AutoCreate creates topics in the background, with the default numbers of partitions and replicas.
-// It reports no result: clients poll the metadata until the topic exists. The caller checks
-// auto.create.topics.enable and the client's permissions.
-func (a *Admin) AutoCreate(names []string) {
+// It reports no failure: clients poll the metadata until the topic exists. The caller checks
+// auto.create.topics.enable and the client's permissions. created may be nil.
+func (a *Admin) AutoCreate(names []string, created func(name string)) {
 	im := a.log.quorum.Image()
 	for _, name := range names {
 		if _, exists := im.NearTopic(name); exists || metadata.CheckTopicName(name) != nil {
 			continue
 		}
-		a.CreateLater(controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default})
+		t := controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default}
+		a.createLater(t, created)
 	}
 }
 
 // CreateLater creates one topic in the background. Internal topics are created this way on first use.
-func (a *Admin) CreateLater(t controller.NewTopic) {
-	if !a.auto.add(t) {
+func (a *Admin) CreateLater(t controller.NewTopic) { a.createLater(t, nil) }
+
+func (a *Admin) createLater(t controller.NewTopic, created func(name string)) {
+	if !a.auto.add(t, created) {
 		a.metrics.autoCreateDropped.Inc()
 	}
 }
 
-func (a *autoCreator) add(t controller.NewTopic) bool {
+func (a *autoCreator) add(t controller.NewTopic, created func(name string)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if _, ok := a.mu.known[t.Name]; ok {
@@ -63,7 +66,7 @@ func (a *autoCreator) add(t controller.NewTopic) bool {
 	if len(a.mu.known) >= maxAutoCreate {
 		return false
 	}
-	a.mu.known[t.Name] = struct{}{}
+	a.mu.known[t.Name] = created
 	a.mu.waiting = append(a.mu.waiting, t)
 	tick.Wake(a.wake)
 	return true
@@ -75,6 +78,15 @@ func (a *autoCreator) takeQueued() []controller.NewTopic {
 	topics := a.mu.waiting
 	a.mu.waiting = nil
 	return topics
+}
+
+func (a *autoCreator) tellCreated(name string) {
+	a.mu.Lock()
+	created := a.mu.known[name]
+	a.mu.Unlock()
+	if created != nil {
+		created(name)
+	}
 }
 
 func (a *autoCreator) markDone(topics []controller.NewTopic) {
@@ -104,6 +116,7 @@ func (a *Admin) autoCreate(ctx context.Context, topics []controller.NewTopic) {
 	for i, r := range a.CreateTopics(ctx, topics, CreateOptions{}) {
 		switch {
 		case r.Err == nil:
+			a.auto.tellCreated(topics[i].Name)
 			a.logger.Info("topic created on first use", "topic", topics[i].Name)
 		case !errors.As(r.Err, new(*metadata.TopicExistsError)):
 			a.logger.Debug("topic not created on first use", "topic", topics[i].Name, "err", r.Err)

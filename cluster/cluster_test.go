@@ -276,7 +276,7 @@ func TestAutoCreate(t *testing.T) {
 	defer s.Close()
 	var wg sync.WaitGroup
 	for range 10 {
-		wg.Go(func() { r.AutoCreate([]string{"first", "second", "a_b", "..", "", "first"}) })
+		wg.Go(func() { r.AutoCreate([]string{"first", "second", "a_b", "..", "", "first"}, nil) })
 	}
 	wg.Wait()
 	created := map[string]int{}
@@ -305,7 +305,7 @@ func TestAutoCreateIsBounded(t *testing.T) {
 		t.Fatal(err)
 	}
 	for i := range 3000 {
-		c.AutoCreate([]string{fmt.Sprintf("t%d", i)})
+		c.AutoCreate([]string{fmt.Sprintf("t%d", i)}, nil)
 	}
 	if n := len(c.auto.takeQueued()); n != maxAutoCreate {
 		t.Errorf("%d names wait", n)

@@ -1,148 +1,158 @@
 package console
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
-	"github.com/karstlog/karst/security/acl"
 )
 
-// foldWithin is how close in time a change of partitions must be to a broker's start or stop
-// to count as an effect of that.
-const foldWithin = time.Minute
+const (
+	recentEvents  = 15 // rows on the overview
+	maxEventPages = 20 // of the history, for one page of the console
+	eventColumns  = "Time, Kind, Event, By"
+)
 
-// effects are the kinds of partition changes that a broker's event can explain. words
-// identifies the change in an event's text. going and coming say whether a broker that leaves,
-// or one that returns, can cause the change.
-var effects = []struct {
-	words, summary string
-	going, coming  bool
-}{
-	{": no leader", "No leader in", true, false},
-	{": new leader", "New leaders in", true, true},
-	{": the ISR shrank", "Replicas fell out of sync in", true, false},
-	{": the ISR grew", "Replicas caught up in", false, true},
+// events reads the history, as far as the user may see it.
+func (v *visit) events(since, until time.Time, maxPages int) private.Events {
+	read := func(q private.EventQuery) (private.Events, error) { return v.Events(v.ctx, q, v.decide), nil }
+	history, _ := ops.ReadEvents(since, until, maxPages, read) // read has no errors, only gaps
+	return history
 }
 
-// eventWithEffects is an event together with the partition changes that it caused: topics[i] lists
-// the topics that underwent effects[i].
-type eventWithEffects struct {
-	readmodel.Event
-	topics [4][]string
-}
-
-func (v *visit) visibleEvents() []readmodel.Event {
-	settings := v.may(acl.DescribeConfigs, acl.Cluster, acl.ClusterName)
-	return slices.DeleteFunc(v.Model.Events(), func(e readmodel.Event) bool {
-		return e.Topic != "" && !v.seesTopic(e.Topic) || (e.Kind == "config" || e.Kind == "user") && !settings
-	})
-}
-
-func (s eventWithEffects) isBrokerReturn() bool {
-	return strings.HasSuffix(s.Text, " is alive") || strings.HasSuffix(s.Text, " started")
-}
-
-// groupByCause attaches each partition change to the nearest broker event that explains it, and
-// returns the events that remain.
-func groupByCause(events []readmodel.Event) (kept []*eventWithEffects) {
-	var all, causes []*eventWithEffects
-	for _, e := range events {
-		all = append(all, &eventWithEffects{Event: e})
-		if e.Kind == "broker" {
-			causes = append(causes, all[len(all)-1])
+func eventsPage(v *visit) error {
+	v.addQueryForm("Show",
+		page.Field{Name: "since", Label: "Since", Hint: "30d, or 2026-01-31 14:30"},
+		page.Field{Name: "until", Label: "Until", Hint: "now"})
+	since, err := parseTime(cmp.Or(v.param("since"), "30d"))
+	var until time.Time
+	if err == nil && v.param("until") != "" {
+		if until, err = parseTime(v.param("until")); err == nil && !until.After(since) {
+			err = invalid("Until must be later than Since.")
 		}
 	}
-	for _, s := range all {
-		if !attachToCause(s.Event, causes) {
-			kept = append(kept, s)
+	if err != nil {
+		return err
+	}
+	history := v.events(since, until, maxEventPages)
+	for _, n := range health.GapNotes(history.Gaps) {
+		if n.Expected {
+			v.Note(page.Info, gapSentence(n))
+		} else {
+			v.Incomplete(gapSentence(n))
 		}
 	}
-	return kept
-}
-
-func attachToCause(e readmodel.Event, causes []*eventWithEffects) bool {
-	for i, effect := range effects {
-		if !strings.Contains(e.Text, effect.words) {
-			continue
-		}
-		var cause *eventWithEffects
-		nearest := foldWithin
-		for _, c := range causes {
-			if gap := c.At.Sub(e.At).Abs(); gap < nearest &&
-				(c.isBrokerReturn() && effect.coming || !c.isBrokerReturn() && effect.going) {
-				cause, nearest = c, gap
-			}
-		}
-		if cause != nil && !slices.Contains(cause.topics[i], e.Topic) {
-			cause.topics[i] = append(cause.topics[i], e.Topic)
-		}
-		return cause != nil
+	if history.Next != nil {
+		v.Incomplete("There are too many events for one page. Enter " +
+			history.Next.Time.Add(time.Second).Format(time.RFC3339) + " under Until to see the older ones.")
 	}
-	return false
-}
-
-// consequences describes the effects of an event, and names up to three topics for each. It
-// gives no number of topics, because the oldest events may have been dropped.
-func (s eventWithEffects) consequences() string {
-	var sentences []string
-	for i, topics := range s.topics {
-		slices.SortFunc(topics, func(a, b string) int { // the internal ones last
-			return strings.Compare(strings.Replace(a, "_", "~", 1), strings.Replace(b, "_", "~", 1))
-		})
-		if len(topics) > 3 {
-			sentences = append(sentences, effects[i].summary+" "+strings.Join(topics[:3], ", ")+" and others.")
-		} else if len(topics) > 0 {
-			sentences = append(sentences, effects[i].summary+" "+strings.Join(topics, ", ")+".")
-		}
+	v.Table("Events", eventColumns, eventRows(v, history.Events)).Empty = "No event of this time is known."
+	v.Command = "kctl events --since " + since.UTC().Format(time.RFC3339)
+	if !until.IsZero() {
+		v.Command += " --until " + until.UTC().Format(time.RFC3339)
 	}
-	return strings.Join(sentences, " ")
+	return nil
 }
 
-func (s eventWithEffects) toneAndText() (page.Tone, string) {
-	switch name, down := strings.CutSuffix(s.Text, " is fenced"); {
-	case s.Kind == "broker" && down:
-		return page.Bad, name + " is down"
-	case s.Kind == "broker" && s.isBrokerReturn():
-		return page.Good, s.Text
-	case strings.Contains(s.Text, effects[0].words):
-		return page.Bad, s.Text
-	case strings.Contains(s.Text, effects[2].words):
-		return page.Warn, s.Text
-	}
-	return page.Info, s.Text
-}
+func gapSentence(n health.GapNote) string { return strings.ToUpper(n.Text[:1]) + n.Text[1:] + "." }
 
-// eventsTable adds the table of recent events. The HTML page groups partition changes under
-// the broker event that caused them, and exports list every event.
+// eventsTable adds the overview's table of recent events. Brokers whose part is unknown get a row,
+// because a banner would put the whole page in doubt.
 func eventsTable(v *visit) {
+	history := v.events(time.Time{}, time.Time{}, 1)
 	var rows [][]any
-	events := v.visibleEvents()
+	unknown := slices.DeleteFunc(history.Gaps, func(g private.EventGap) bool { return !g.Reason.IsWhole() })
+	for _, n := range health.GapNotes(unknown) {
+		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), gapSentence(n), nil})
+	}
+	rows = append(rows, eventRows(v, history.Events)...)
+	if v.Format() == "" {
+		rows = rows[:min(len(rows), recentEvents)]
+	}
+	t := v.Table("Recent events", eventColumns, rows)
+	t.Empty, t.All = "No recent event is known.", "/events"
+}
+
+// eventRows folds findings and puts effects under their cause, except in exports.
+func eventRows(v *visit, events []private.Event) (rows [][]any) {
+	add := func(e private.Event, text any) {
+		var by any
+		if e.User != "" {
+			by = health.OrderedBy(e)
+		}
+		rows = append(rows, []any{e.Time, badge(eventTone(e), eventKind(e)), text, by})
+	}
 	if v.Format() != "" {
 		for _, e := range events {
-			rows = append(rows, []any{e.At, e.Kind, e.Text})
+			add(e, health.EventText(e))
 		}
-	} else {
-		for _, s := range groupByCause(events) {
-			tone, text := s.toneAndText()
-			rows = append(rows, []any{s.At, badge(tone, s.Kind), page.Hinted{Value: text, Hint: s.consequences()}})
-		}
+		return rows
 	}
-	v.Table("Recent events", "Time, Kind, Event", rows).Empty = "Nothing has happened since this broker started."
+	for _, in := range health.FoldEvents(events) {
+		var effects []string
+		for _, e := range slices.Backward(in.Effects) {
+			effects = append(effects, e.Name+" ("+e.Subject+")")
+		}
+		text := health.EventText(in.Event)
+		cell := page.Hinted{Value: text}
+		if len(effects) > 0 {
+			cell.Hint = page.Clip("With it: "+strings.Join(effects, "; "), 1000)
+		}
+		add(in.Event, page.Shown{As: cell, Export: text + " " + cell.Hint}) // a search also finds effects
+	}
+	return rows
+}
+
+// eventKind is "finding", or what the event is about: broker, topic, config, user and so on.
+func eventKind(e private.Event) string {
+	if e.IsFinding() {
+		return "finding"
+	}
+	kind, _, _ := strings.Cut(e.Name, "-")
+	return kind
+}
+
+func eventTone(e private.Event) page.Tone {
+	switch {
+	case e.Kind == private.EventEnded:
+		return page.Good
+	case e.Severity == string(health.Critical):
+		return page.Bad
+	case e.Severity == string(health.Warning) || e.Unconfirmed:
+		return page.Warn
+	}
+	return page.Info
 }
 
 // chartMarks returns the events to mark on the chart of a series, because they may explain its
 // shape.
-func chartMarks(v *visit, of readmodel.Series) (all []page.Mark) {
-	operator := v.mayDescribeCluster()
-	for _, s := range groupByCause(v.visibleEvents()) {
-		own := of.Of != readmodel.Lag && s.Topic == of.Name
-		if s.Topic == "" && operator || s.Topic != "" && (own || of.Cluster && s.Kind == "config") {
-			tone, text := s.toneAndText()
-			all = append(all, page.Mark{At: s.At, Tone: tone, Text: text})
-		}
+func chartMarks(v *visit, of readmodel.Series, start time.Time) (all []page.Mark) {
+	if !v.mayDescribeCluster() {
+		return nil
+	}
+	events := slices.DeleteFunc(v.events(start, time.Time{}, 1).Events, func(e private.Event) bool {
+		return !mayExplain(e, of)
+	})
+	for _, in := range health.FoldEvents(events) {
+		all = append(all, page.Mark{At: in.Time, Tone: eventTone(in.Event), Text: health.EventText(in.Event)})
 	}
 	return all
+}
+
+func mayExplain(e private.Event, of readmodel.Series) bool {
+	switch kind := eventKind(e); {
+	case e.IsFinding() && (e.Weakness || e.Severity == string(health.Info)):
+		return false
+	case of.Cluster || e.Topic == "" && e.Group == "":
+		return slices.Contains([]string{"finding", "broker", "config", "quota"}, kind)
+	case of.Of == readmodel.Lag:
+		return e.Group == of.Name
+	}
+	return e.Topic == of.Name
 }

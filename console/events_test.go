@@ -1,35 +1,114 @@
-package console
+package console_test
 
 import (
+	"cmp"
+	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/readmodel"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/certs/certstest"
 )
 
-func TestEventsFoldIntoTheBrokerThatCausedThem(t *testing.T) {
-	at := func(second int64, kind, topic, text string) readmodel.Event {
-		return readmodel.Event{At: time.Unix(second, 0), Kind: kind, Topic: topic, Text: text}
+// changesIn returns the texts of the changes that kctl would get, the oldest first.
+func changesIn(t *testing.T, seeds []string) (texts []string) {
+	t.Helper()
+	cl := connect(t, seeds, kgo.SoftwareNameAndVersion("kctl", "1"), kgo.MaxVersions(nil))
+	history, err := ops.Client{Kafka: cl, Timeout: time.Minute}.Events(t.Context(), time.Time{}, time.Time{})
+	if err != nil {
+		t.Fatal(err)
 	}
-	var got []string
-	for _, s := range groupByCause([]readmodel.Event{
-		at(500, "isr", "a", "topic a: the ISR shrank in 1 of 3 partitions"),
-		at(13, "isr", "a", "topic a: the ISR shrank in 1 of 3 partitions"),
-		at(12, "isr", "a", "topic a: the ISR grew in 1 of 3 partitions"),
-		at(11, "broker", "", "broker 2 is alive"),
-		at(5, "topic", "c", "topic c was created"),
-		at(1, "broker", "", "broker 2 is fenced"),
-		at(1, "isr", "__x", "topic __x: the ISR shrank in 3 of 3 partitions"),
-		at(1, "election", "b", "topic b: no leader for 1 of 3 partitions"),
-	}) {
-		_, text := s.toneAndText()
-		got = append(got, text+"|"+s.consequences())
+	for _, e := range slices.Backward(history.Events) {
+		if e.Kind == private.EventChange {
+			texts = append(texts, e.Text)
+		}
 	}
-	if !slices.Equal(got, []string{
-		"topic a: the ISR shrank in 1 of 3 partitions|", "broker 2 is alive|Replicas caught up in a.", "topic c was created|",
-		"broker 2 is down|No leader in b. Replicas fell out of sync in a, __x.",
-	}) {
-		t.Errorf("%q", got)
+	return texts
+}
+
+func offsetsAt(topic string, at int64, partitions ...int32) (all kadm.Offsets) {
+	for _, p := range partitions {
+		all.AddOffset(topic, p, at, -1)
+	}
+	return all
+}
+
+func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
+	b := karsttest.Start(t, settings(on, loopback, "authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true")...)
+	cl, ctx, u := connect(t, b.Bootstrap(), kgo.AllowAutoTopicCreation()), t.Context(), newUser(t, b)
+	admin := kadm.NewClient(cl)
+	seen := 0
+	added := func(want ...string) {
+		t.Helper()
+		testkit.Await(t, func() error {
+			got := changesIn(t, b.Bootstrap())[seen:]
+			return testkit.Unless(slices.Equal(got, want), "got %q, want %q", got, want)
+		})
+		seen += len(want)
+	}
+	commit := func(by *kadm.Client, group string, at int64) {
+		retry(t, func() error { return by.CommitAllOffsets(ctx, group, offsetsAt("t", at, 0)) })
+	}
+	certstest.Must(cl.ProduceSync(ctx, &kgo.Record{Topic: "t"}, &kgo.Record{Topic: "t"}).First())
+	added("topic t was created on first use")
+	certstest.Must(admin.ValidateCreateTopics(ctx, 1, 1, nil, "dry"))
+	certstest.Must(admin.CreateTopics(ctx, 1, 1, nil, "t", "app-repartition"))
+	added("topic app-repartition was created: 1 partition, replication factor 1")
+
+	member := connect(t, b.Bootstrap(), kgo.ConsumerGroup("<b>g"), kgo.ConsumeTopics("t"))
+	if err := cmp.Or(member.PollFetches(ctx).Err(), member.CommitRecords(ctx, &kgo.Record{Topic: "t", Offset: 1})); err != nil {
+		t.Fatal(err)
+	}
+	member.Close()
+	commit(admin, "assigns-itself", 1)
+	commit(admin, "<b>g", 0)
+	commit(admin, "<b>g", 1) // a series
+	commit(kadm.NewClient(connect(t, b.Bootstrap(), kgo.ClientID("adminclient-1"))), "assigns-itself", 2)
+	added("group <b>g got new offsets in topic t: partition 0 from 2 to 0",
+		"group assigns-itself got new offsets in topic t: partition 0 from 1 to 2")
+
+	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("app-repartition", -1, 0)))
+	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("t", 99, 0)))
+	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("t", -1, 0)))
+	added("topic t was trimmed: partition 0 before offset 2")
+	u.answers(200, "/topic/settings?name=t", "do=Change setting&setting=retention.ms&value=-1")
+	added("topic t got new settings: retention.ms=-1")
+	u.matches("/events", "group &lt;b&gt;g got new", "ANONYMOUS at 127.0.0.1 with karst-console")
+	u.matches("/?format=csv&table=recent_events", "^time,kind,event,by\n.*,config,topic t got new settings")
+	u.matches("/topic?name=t", `class="mark[^>]*><title>topic t was trimmed`)
+	u.expect(400, "/events?since=soon", "")
+
+	certstest.Must(admin.CreateACLs(ctx, kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).
+		Allow("User:other").AllowHosts().Operations(kadm.OpAll)))
+	shown := fmt.Sprint(changesIn(t, b.Bootstrap()), u.await(200, "/events", "ACLs were created"))
+	if strings.Contains(shown, "trimmed") || strings.Contains(shown, "new offsets") {
+		t.Errorf("the changes of a hidden topic are shown: %s", shown)
+	}
+}
+
+func TestLongHistoryOfThreeBrokersIsReadWhole(t *testing.T) {
+	testkit.Slow(t)
+	c := karsttest.StartCluster(t, 3, karsttest.Topic("t", 1))
+	tool := kadm.NewClient(connect(t, c.Bootstrap(), kgo.SoftwareNameAndVersion("kctl", "1")))
+	const n = 1800 // more than a page for each coordinator
+	for i := range n {
+		retry(t, func() error { return tool.CommitAllOffsets(t.Context(), fmt.Sprint(i%30), offsetsAt("t", int64(i), 0)) })
+	}
+	got := slices.DeleteFunc(changesIn(t, c.Bootstrap()), func(s string) bool { return !strings.HasPrefix(s, "group") })
+	for i, text := range got {
+		if !strings.HasSuffix(text, fmt.Sprint(" to ", i)) {
+			t.Fatalf("event %d is %q", i, text)
+		}
+	}
+	if len(got) != n {
+		t.Errorf("%d events, want %d", len(got), n)
 	}
 }

@@ -85,7 +85,8 @@ func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 
 func TestTroubleLooksLikeTrouble(t *testing.T) {
 	testkit.Slow(t)
-	c := karsttest.StartCluster(t, 3, append(settings(on, loopback), karsttest.Topic("t", 3))...)
+	examined := settings(on, loopback, "karst.findings.interval.ms=200")
+	c := karsttest.StartCluster(t, 3, append(examined, karsttest.Topic("t", 3))...)
 	u := newUser(t, c.Broker(1))
 	u.matches("/quorum?format=json", `"voter".*"voter"`)
 	retry(t, func() error {
@@ -100,9 +101,9 @@ func TestTroubleLooksLikeTrouble(t *testing.T) {
 	c.Broker(3).Stop()
 	const sentence = `Broker 3 is down since \d\d:\d\d UTC( or earlier)?; scratch/\d is offline\.`
 	u.matches("/", `class="lead bad".*`+sentence, `card bad"><dt>Brokers`, `card bad"><dt>Leaderless`,
-		`id="findings".*id="charts"`, `class="mark bad"[^>]*><title>broker 3 is down`,
-		`broker 3 is down <small>No leader in scratch\.`)
-	u.await(200, "/?format=json&table=recent_events", "topic scratch: no leader for 1 of 3 partitions")
+		`id="findings".*id="charts"`, `class="mark bad"[^>]*><title>broker-down began \(broker 3\)`,
+		`broker-down began \(broker 3\)[^<]*<small>With it: [^<]*leaderless \(scratch`, "history of broker 3 is unknown")
+	u.await(200, "/?format=json&table=recent_events", "leaderless began (scratch")
 	u.matches("/broker?id=3", sentence, regexp.QuoteMeta(address), `pill bad">dead<`, "Partitions that miss it.*>scratch<")
 	u.await(200, "/brokers?format=csv", "\n3,fenced,")
 	u.matches("/topic?name=t", "3 partitions lack a replica", `pill bad">3 down<`)

@@ -16,7 +16,7 @@ func menu(v *visit) (groups []page.MenuGroup) {
 	for _, names := range [][]string{
 		{"", "Overview"},
 		{"Data", "Topics", "Groups", "Schemas", "Transactions", "Clients"},
-		{"Cluster", "Brokers", "Quorum", "Storage", "Moves", "Backups", "Mirrors"},
+		{"Cluster", "Brokers", "Events", "Quorum", "Storage", "Moves", "Backups", "Mirrors"},
 		{"Admin", "Config", "Security", "Doctor"},
 	} {
 		group := page.MenuGroup{Title: names[0]}

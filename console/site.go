@@ -15,6 +15,8 @@ import (
 	"github.com/karstlog/karst/internal/fair"
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/audit"
@@ -48,6 +50,8 @@ type Backend struct {
 	AllowsAny func(acl.Request) bool
 	// Findings is the examination behind the pages.
 	Findings Examiner
+	// Events reads a page of the history.
+	Events func(context.Context, private.EventQuery, health.Reader) private.Events
 	// FencedFor is how long this broker has known another to be fenced.
 	FencedFor func(metadata.BrokerID) time.Duration
 	// RequestName returns what people call the API that metrics know by this label.
@@ -104,6 +108,7 @@ func routes() []route {
 		{"/transactions", "Transactions", false, transactionsPage},
 		{"/transaction", "Transactions", false, transactionPage},
 		{"/clients", "Clients", true, clientsPage},
+		{"/events", "Events", true, eventsPage},
 		{"/quorum", "Quorum", true, quorumPage},
 		{"/storage", "Storage", true, storagePage},
 		{"/backups", "Backups", true, backupsPage},

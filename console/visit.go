@@ -189,7 +189,7 @@ func (v *visit) addCharts(series []readmodel.Series, now ...readmodel.Count) {
 		}
 	}
 	start, trends := v.history(span, series...)
-	v.Marks = chartMarks(v, series[0])
+	v.Marks = chartMarks(v, series[0], start)
 	for i, s := range series {
 		switch s.Of {
 		case readmodel.BytesIn:

@@ -94,11 +94,24 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	return nil
 }
 
+func (g *Group) offsetsBefore(offsets []CommitOffset) []int64 {
+	before := slices.Repeat([]int64{-1}, len(offsets))
+	for i, o := range offsets {
+		if old, ok := g.Offset(o.Topic, o.Partition); ok {
+			before[i] = old.Offset
+		}
+	}
+	return before
+}
+
 // commitRecords makes the records of a commit, and the pending write that holds its answer until they are committed. Offsets
 // whose metadata is too large are left out, and refused one by one.
 func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	offsets, retention := r.Offsets, r.Retention
 	a := &CommitAnswer{Errs: make([]error, len(offsets))}
+	if r.ResetIf == AlwaysReset || r.ResetIf == ResetIfHadMembers && g.ProtocolType() != "" {
+		a.Replaced = g.offsetsBefore(offsets)
+	}
 	f := &pendingWrite{}
 	if s.ticket != 0 {
 		f.held = []Reply{{Ticket: s.ticket, Answer: a}}

@@ -78,11 +78,22 @@ type Commit struct {
 	MemberID    string // empty with Generation -1: a consumer that assigns itself, or a tool
 	InstanceID  string
 	Generation  int32
-	KnowsEpochs bool          // version 9 and up: Generation may be a member epoch
+	KnowsEpochs bool // version 9 and up: Generation may be a member epoch
+	ResetIf     ResetIf
 	Retention   time.Duration // versions 2 to 4; negative: the broker's
 	Offsets     []CommitOffset
 	Reset       bool // it is known to come from a tool, and not from a consumer
 }
+
+// ResetIf says when a commit is a reset, whose answer has the offsets that it replaces.
+type ResetIf int8
+
+// The conditions of a reset.
+const (
+	NoReset ResetIf = iota
+	ResetIfHadMembers
+	AlwaysReset
+)
 
 // CommitOffset is the offset to commit for one partition.
 type CommitOffset struct {
@@ -169,7 +180,8 @@ type LeaveResult struct {
 
 // CommitAnswer answers Commit: an error, or nil, for each of its offsets.
 type CommitAnswer struct {
-	Errs []error
+	Errs     []error
+	Replaced []int64 // only for a reset; -1: the partition had no offset
 }
 
 // DeleteOffsetsAnswer answers DeleteOffsets: an error, or nil, for each of its partitions.

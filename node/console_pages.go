@@ -48,7 +48,7 @@ func (n *Node) portHandler() http.Handler {
 				ID: n.ID(), Model: n.model, Relay: n.relay, Image: n.set.Image, Decide: n.guard.Decide, Audit: n.audit,
 				Memory: n.server.Memory().Console, Name: c.Cluster.Name, FencedFor: n.cluster.FencedFor,
 				RequestName: broker.RequestName, HTTP: n.budget.HTTP, AllowsAny: n.guard.AllowsAny,
-				Findings: n.findings,
+				Findings: n.findings, Events: n.history.Read,
 			}
 		default:
 			return nil

@@ -7,7 +7,9 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/node/events"
+	"github.com/karstlog/karst/node/kctlapi"
 	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -15,9 +17,11 @@ import (
 func (n *Node) openHistory(ctx context.Context, parts *stages) error {
 	n.events = events.Open(events.Options{
 		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.o.Wall, Failures: n.failures,
+		NoFindings: !n.examinesOnTimer(),
 	})
 	peers := n.modelPeers()
-	n.history = &events.Reader{Log: n.events, Brokers: n.registeredBrokers, Peers: peers.Pool, Level: peers.LevelOf}
+	brokers := func() []*metadata.Broker { return n.quorum.Image().Brokers() }
+	n.history = &events.Reader{Log: n.events, Brokers: brokers, Peers: peers.Pool, Level: peers.LevelOf}
 	parts.start("history", n.events.Run, nil)
 	n.recordStart()
 	parts.onStop("history", func() error {
@@ -31,16 +35,16 @@ func (n *Node) openHistory(ctx context.Context, parts *stages) error {
 	return nil
 }
 
-func (n *Node) registeredBrokers() (ids []metadata.BrokerID) {
-	for _, b := range n.quorum.Image().Brokers() {
-		ids = append(ids, b.ID)
-	}
-	return ids
+func (n *Node) serveHistory(kctl *kctlapi.Handlers, parts *stages) protocol.API {
+	workers := private.NewWorkers()
+	parts.start("requests for the history", workers.Run, nil)
+	return kctl.ListEvents(workers, n.history)
 }
 
 func (n *Node) recordStart() {
 	severity, text, start := health.Info, "started", n.dirs.Start()
-	switch before, known := n.quorum.Image().Broker(n.id); {
+	before, known := n.quorum.Image().Broker(n.id)
+	switch {
 	case !known:
 		text += " for the first time"
 	case !slices.Contains(start.Known, before.Incarnation):
@@ -53,12 +57,16 @@ func (n *Node) recordStart() {
 	if n.o.Version != "" {
 		text += " (version " + n.o.Version + ")"
 	}
+	if known && n.events.LacksRun(before.Incarnation.String()) { // as with an earlier release, or a full disk
+		text += "; its last run has left no history"
+	}
 	n.recordOwn("broker-started", severity, text)
 }
 
 func (n *Node) recordOwn(name string, severity health.Severity, text string) {
+	subject := health.BrokerSubject(n.ID())
 	n.events.Append(private.Event{
-		Kind: private.EventBroker, Name: name, Subject: health.BrokerSubject(n.ID()), Severity: string(severity),
-		Text: text,
+		Kind: private.EventBroker, Name: name, Subject: subject, Severity: string(severity), Text: subject + " " + text,
+		ID: n.incarnation.String() + "-" + name,
 	})
 }

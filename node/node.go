@@ -297,9 +297,10 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.mirrors = n.newMirrors(n.budget)
 	n.schemas = n.newSchemaRegistry()
 	pushes := telemetry.NewReceiver(c.Metrics.TelemetryMaxBytes)
+	changes := &broker.Changes{Record: n.events.Append}
 	n.handlers = broker.New(broker.Options{
-		CheckSettings: n.checkLoginChange,
-		Share:         n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
+		CheckSettings: n.checkLoginChange, Changes: changes,
+		Share: n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
 		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
 		Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
@@ -320,7 +321,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.model = n.newReadModel(kctl, pushes)
 	guarded := append(n.wireBalancer(kctl), kctl.GroupLags(n.model.Lags))
 	n.openNotify(parts)
-	guarded = append(guarded, n.notify.API())
+	guarded = append(guarded, n.notify.API(), n.serveHistory(kctl, parts))
 	kctlAPIs := append(n.guard.PrivateAPIs(append(kctl.APIs(), guarded...)), n.schemas.API())
 	refusals := broker.Refusals{Ledger: n.refusals, Image: n.set.Image}
 	o := protocol.ServerOptions{
@@ -334,6 +335,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 			o.APIs[i] = n.o.WrapAPI(api)
 		}
 	}
+	changes.Watch(o.APIs)
 	for _, l := range n.clientListeners() {
 		o.Listeners = append(o.Listeners, protocol.ListenerOptions{Name: l.Name, Addr: l.Addr(), Security: n.logins.Security(l.Name)})
 	}

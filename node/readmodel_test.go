@@ -116,9 +116,7 @@ func TestModelMeasuresLag(t *testing.T) {
 		t.Errorf("a missing group: %v", err)
 	}
 	r.must(r.admin.DeleteTopic(t.Context(), "t"))
-	r.await(func(v *readmodel.View) bool {
-		return v.Lag == 0 && slices.ContainsFunc(r.model.Events(), func(e readmodel.Event) bool { return e.Text == "topic t was deleted" })
-	})
+	r.await(func(v *readmodel.View) bool { return v.Lag == 0 })
 }
 
 func TestModelShowsMembersOfEachType(t *testing.T) {

@@ -21,7 +21,7 @@ func (n *Node) newSchemaRegistry() *registry.Service {
 		Topics: cluster.RegistryTopicOf(n.cluster.Admin), Support: n.cluster.Support, Groups: n.groups.Each,
 		Decide: n.guard.Decide, Audit: n.audit, Memory: n.budget, Wall: n.o.Wall, Logger: n.log, Registry: n.registry,
 		Failures: n.failures, RevokedAt: n.revokedAt, Layers: func() config.Layers { return n.cluster.View().Layers() },
-		Refusals: n.refusals,
+		Refusals: n.refusals, Record: n.events.Append,
 		Barrier: func(ctx context.Context) error {
 			if err := n.quorum.Barrier(ctx); err != nil {
 				return err

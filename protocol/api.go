@@ -18,6 +18,10 @@ type API struct {
 	// requests behind it: earlier answers have been written before it is called, unless burst is set.
 	Serve func(*Call)
 
+	// Observe, if set, sees each decoded request with its response, just before Reply sends that.
+	// It must not wait.
+	Observe func(*Call, kmsg.Request, kmsg.Response)
+
 	// MaxBodyBytes is the largest body that is decoded. 0 means 4 MiB, which is plenty unless a
 	// request carries opaque client data. A larger one closes the connection.
 	MaxBodyBytes int

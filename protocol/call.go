@@ -83,6 +83,9 @@ func (c *Call) Reply(resp kmsg.Response) {
 		}
 	}
 	c.report(refusalsIn(resp))
+	if c.api.Observe != nil && c.request != nil {
+		c.api.Observe(c, c.request.(kmsg.Request), resp)
+	}
 	c.replyEncoded(resp)
 }
 

@@ -81,8 +81,8 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 			out <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, labels...)
 		}
 	}
-	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.events.shrinks.Load()), "shrink")
-	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.events.expands.Load()), "expand")
+	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.isrs.shrinks.Load()), "shrink")
+	out <- prometheus.MustNewConstMetric(isrDesc, prometheus.CounterValue, float64(c.isrs.expands.Load()), "expand")
 	c.history.mu.Lock()
 	bytes := c.history.store.Bytes()
 	c.history.mu.Unlock()

@@ -64,7 +64,7 @@ type Model struct {
 	view    *cached[View]
 	ends    *cached[leaderLogStats]
 	history recorder
-	events  events
+	isrs    isrChanges
 	tracks  progressTracker
 	running atomic.Bool
 }

@@ -241,14 +241,6 @@ type Client struct {
 	Telemetry   []telemetry.Metric `json:"telemetry"`    // by name
 }
 
-// Event is a change of the metadata that this broker has seen since it started.
-type Event struct {
-	At    time.Time `json:"time"`
-	Kind  string    `json:"kind"`            // broker, topic, election, isr, config, user
-	Topic string    `json:"topic,omitempty"` // empty for other subjects
-	Text  string    `json:"text"`
-}
-
 // Quantity is a measured value of which the broker keeps a history.
 type Quantity int8
 

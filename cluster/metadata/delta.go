@@ -44,16 +44,6 @@ func (d *Delta) addConfig(r Resource) {
 // Paced reports whether the throttle of any move (a Pace) changed.
 func (d Delta) Paced() bool { return slices.Contains(d.MadeUp, Paces) }
 
-// Revoked lists the principals for which the revocation of logins changed.
-func (d Delta) Revoked() (principals []string) {
-	for _, r := range d.MadeUp {
-		if principal, ok := r.revokedPrincipal(); ok {
-			principals = append(principals, principal)
-		}
-	}
-	return principals
-}
-
 // IsEmpty reports whether nothing changed.
 func (d Delta) IsEmpty() bool {
 	return len(d.Topics) == 0 && len(d.Brokers) == 0 && len(d.Configs) == 0 && len(d.MadeUp) == 0 &&

@@ -224,8 +224,7 @@ func (im *Image) ConfigResources() iter.Seq[Resource] {
 // readers of settings need not know about them. Released versions store this form, so it stays, but
 // do not add new state this way.
 func (r Resource) isPseudoBroker() bool {
-	_, revocation := r.revokedPrincipal()
-	return revocation || r == Paces || r == Balanced
+	return r.isRevocation() || r == Paces || r == Balanced
 }
 
 // NearTopic finds the topic whose name equals the given one if '.' and '_' count as the same

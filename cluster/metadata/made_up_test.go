@@ -24,7 +24,7 @@ func TestMadeUpBrokersAreNoSettings(t *testing.T) {
 		t.Errorf("resources: %v", got)
 	}
 	for _, d := range []Delta{merged, Diff(Empty(), im), Diff(im, Empty())} {
-		if !slices.Equal(d.Configs, []Resource{all}) || !d.Paced() || !slices.Equal(d.Revoked(), []string{"User:alice"}) {
+		if !slices.Equal(d.Configs, []Resource{all}) || !d.Paced() {
 			t.Errorf("delta: %+v", d)
 		}
 	}

@@ -29,17 +29,16 @@ func revocationOf(principal string) Resource {
 	return Resource{Type: ResourceBroker, Name: revokedPrefix + principal}
 }
 
-// revokedPrincipal returns the principal whose revocation r holds, if it holds one.
-func (r Resource) revokedPrincipal() (principal string, ok bool) {
-	principal, ok = strings.CutPrefix(r.Name, revokedPrefix)
-	return principal, ok && r.Type == ResourceBroker
+// isRevocation reports whether r holds the revocation of a principal.
+func (r Resource) isRevocation() bool {
+	return r.Type == ResourceBroker && strings.HasPrefix(r.Name, revokedPrefix)
 }
 
 // MissingFrom returns the commands that copy these revocations to another cluster's image. A
 // revocation that the other cluster already has is left as it is.
 func (l Logins) MissingFrom(other *Image) (cs []Command) {
 	for c := range l.im.configs.Values() {
-		if _, ok := c.resource.revokedPrincipal(); !ok {
+		if !c.resource.isRevocation() {
 			continue
 		}
 		set := maps.Clone(c.values)

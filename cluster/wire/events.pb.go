@@ -28,7 +28,6 @@ type PbReadEvents struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Since         int64                  `protobuf:"varint,1,opt,name=since" json:"since,omitempty"`
 	Before        *PbEventPlace          `protobuf:"bytes,2,opt,name=before" json:"before,omitempty"`
-	Limit         int32                  `protobuf:"varint,3,opt,name=limit" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,13 +74,6 @@ func (x *PbReadEvents) GetBefore() *PbEventPlace {
 		return x.Before
 	}
 	return nil
-}
-
-func (x *PbReadEvents) GetLimit() int32 {
-	if x != nil {
-		return x.Limit
-	}
-	return 0
 }
 
 type PbEventPlace struct {
@@ -269,11 +261,10 @@ var File_events_proto protoreflect.FileDescriptor
 const file_events_proto_rawDesc = "" +
 	"\n" +
 	"\fevents.proto\x12\n" +
-	"karst.wire\"l\n" +
+	"karst.wire\"V\n" +
 	"\fPbReadEvents\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x03R\x05since\x120\n" +
-	"\x06before\x18\x02 \x01(\v2\x18.karst.wire.PbEventPlaceR\x06before\x12\x14\n" +
-	"\x05limit\x18\x03 \x01(\x05R\x05limit\"F\n" +
+	"\x06before\x18\x02 \x01(\v2\x18.karst.wire.PbEventPlaceR\x06before\"F\n" +
 	"\fPbEventPlace\x12\x12\n" +
 	"\x04time\x18\x01 \x01(\x03R\x04time\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\tR\x02id\x12\x12\n" +

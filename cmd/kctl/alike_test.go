@@ -143,6 +143,7 @@ var recordUses = []use{
 	{line: "schema release", sees: "!owner +true"},
 	{line: "schema adopt", sees: "owner +true"},
 	{line: "schema delete a", missing: missing("nope", "a --version 9"), sees: "!^a$"},
+	{line: "events --since 1h"},
 	{line: "check health --http-addr $HTTP"},
 	{line: "doctor --only leaderless", anyName: creates},
 }
@@ -326,7 +327,7 @@ func (s *stage) play(u use) {
 		s.wantJSON(u.line, u.status)
 		return
 	}
-	before := s.state()
+	before, history := s.state(), s.changes(u, command)
 	for _, arguments := range u.missing {
 		s.wantNotFound(name + " " + arguments + " --dry-run")
 		s.wantNotFound(name + " " + arguments + " --yes")
@@ -344,7 +345,15 @@ func (s *stage) play(u use) {
 	if !strings.Contains(stderr, "dry run: nothing changed") && u.idle == "" && !strings.HasPrefix(name, "storage ") {
 		s.Errorf("kctl %s --dry-run has not come through cmdline.RunChange:\n%s", u.line, stderr)
 	}
+	if told := newLines(history, s.changes(u, command)); len(told) > 0 {
+		s.Errorf("kctl %s has failed or was a dry run, but the history has %q", u.line, told)
+	}
 	s.wantJSON(u.line+" --yes", exit.OK)
+	told := newLines(history, s.changes(u, command))
+	s.Logf("kctl %s: %q", u.line, told)
+	if history != nil && u.idle == "" && len(told) == 0 {
+		s.Errorf("kctl %s is done, but is not in the history", u.line)
+	}
 	after := s.state()
 	pattern, gone := strings.CutPrefix(u.sees, "!")
 	shows := func(state []string) bool {
@@ -354,6 +363,23 @@ func (s *stage) play(u use) {
 		s.Errorf("kctl %s is done, but a new client does not see %q as its effect:\n%s", u.line, u.sees,
 			cmp.Diff(before, after))
 	}
+}
+
+// changes returns the changes in the history, or nil for a command that works on files.
+func (s *stage) changes(u use, command *cli.Command) []string {
+	connects := slices.ContainsFunc(command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "b") })
+	if !connects || strings.Contains(u.line, "--data") || strings.HasPrefix(u.line, "profile ") {
+		return nil
+	}
+	stdout, stderr, status := s.run("events -o go={{if(.user)}}{{.id}},{{.text}}{{end}}")
+	if status != exit.OK {
+		s.Fatalf("kctl events: status %d: %s", status, stderr)
+	}
+	return strings.Split(stdout, "\n")
+}
+
+func newLines(before, after []string) []string {
+	return slices.DeleteFunc(after, func(line string) bool { return slices.Contains(before, line) })
 }
 
 func (s *stage) wantNotFound(line string) {

@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/doctor"
+	"github.com/karstlog/karst/cmd/kctl/internal/eventscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/groupcmd"
@@ -69,8 +70,8 @@ func commands(s *ui.Session) []*cli.Command {
 			securitycmd.UserCommand(s), securitycmd.ACLCommand(s), securitycmd.QuotaCommand(s), securitycmd.TokenCommand(s),
 		),
 		cmdline.Under("Checks and repairs",
-			doctor.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s), filecmd.LogCommand(s),
-			filecmd.StorageCommand(s), notifycmd.Command(s),
+			doctor.Command(s), eventscmd.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s),
+			filecmd.LogCommand(s), filecmd.StorageCommand(s), notifycmd.Command(s),
 		),
 		cmdline.Under("kctl itself",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),

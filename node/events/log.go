@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 const (
@@ -33,6 +34,8 @@ type Options struct {
 	Broker   int32
 	Wall     func() time.Time
 	Failures *failing.Tracker
+	// NoFindings says that the broker does not examine the cluster, even as its controller.
+	NoFindings bool
 }
 
 // Log is one broker's part of the history. All of it is in memory, and Run keeps the file up to
@@ -73,6 +76,9 @@ func (l *Log) Append(e private.Event) {
 	for _, s := range []*string{&e.User, &e.ClientID} {
 		*s = cut(*s, maxName)
 	}
+	if cut(e.Topic, maxText) != e.Topic || cut(e.Group, maxText) != e.Group {
+		e.Names = []private.EventName{{Type: int8(acl.Group)}} // ACLs cannot be matched with an altered name
+	}
 	for _, s := range []*string{&e.Subject, &e.Text, &e.Fix, &e.Topic, &e.Group, &e.Mirror} {
 		*s = cut(*s, maxText)
 	}
@@ -82,6 +88,20 @@ func (l *Log) Append(e private.Event) {
 	en.size = len(appendLine(nil, line{entry: *en}))
 	l.add(en)
 	tick.Wake(l.wake)
+}
+
+// LacksRun reports whether the log has starts or stops of the broker, but none of the run with
+// whose id their IDs begin.
+func (l *Log) LacksRun(id string) (lacks bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.mu.entries {
+		if strings.HasPrefix(e.Event.ID, id) {
+			return false
+		}
+		lacks = lacks || e.Event.Kind == private.EventBroker
+	}
+	return lacks
 }
 
 // add needs the lock.
@@ -113,6 +133,9 @@ func (l *Log) page(q private.EventQuery) (page private.Events) {
 	entries, state, loaded := slices.Clone(l.mu.entries), l.mu.state, l.mu.loaded
 	l.mu.Unlock()
 	page.Gaps = state.gaps(l.o.Broker, q.Since)
+	if l.o.NoFindings {
+		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapNoFindings})
+	}
 	if !loaded {
 		page.Gaps = append(page.Gaps, private.EventGap{Broker: l.o.Broker, Reason: private.GapUnreadable})
 	}
@@ -120,18 +143,11 @@ func (l *Log) page(q private.EventQuery) (page private.Events) {
 		return e.Event.Time.Before(q.Since) || q.Before != nil && e.Event.Place().Compare(*q.Before) >= 0
 	})
 	slices.SortFunc(entries, func(a, b *entry) int { return b.Event.Place().Compare(a.Event.Place()) })
-	if limit := limitOf(q); len(entries) > limit {
-		entries, page.Next = entries[:limit], new(entries[limit-1].Event.Place())
+	if len(entries) > maxPage {
+		entries, page.Next = entries[:maxPage], new(entries[maxPage-1].Event.Place())
 	}
 	for _, e := range entries {
 		page.Events = append(page.Events, e.Event)
 	}
 	return page
-}
-
-func limitOf(q private.EventQuery) int {
-	if q.Limit <= 0 {
-		return maxPage
-	}
-	return min(q.Limit, maxPage)
 }

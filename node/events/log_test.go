@@ -168,7 +168,7 @@ func TestUnreadableFileIsNotOverwritten(t *testing.T) {
 		})
 		r.restart()
 		r.add("b")
-		if page := r.log.page(private.EventQuery{}); len(page.Unknown()) != 1 {
+		if page := r.log.page(private.EventQuery{}); !slices.Contains(reasonsOf(page), private.GapUnreadable) {
 			r.Fatal(page)
 		}
 		r.disk.SetHook(nil)
@@ -260,7 +260,8 @@ func FuzzDecode(f *testing.F) {
 		}
 		c := contents{state: s, entries: entries}
 		c.expire(now, day)
-		if c.thin(len(b) / 2); c.bytes > len(b)/2 || c.bytes != sizeOf(c.entries) {
+		c.thin(len(b) / 2)
+		if c.bytes > len(b)/2 || c.bytes != sizeOf(c.entries) {
 			t.Fatal(c)
 		}
 	})

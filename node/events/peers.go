@@ -14,6 +14,8 @@ import (
 
 const (
 	peerTimeout = 2 * time.Second
+	// fencedTimeout is shorter, because such a broker may be gone for days, and the console asks often.
+	fencedTimeout = 400 * time.Millisecond
 	// silentFor is how long a broker is not asked again after a timeout. Otherwise each page of a
 	// long history would wait for it.
 	silentFor = 5 * time.Second
@@ -31,42 +33,51 @@ func (s *silences) has(id metadata.BrokerID) bool {
 }
 
 // ask returns another broker's answer to a query, or else a gap.
-func (r *Reader) ask(ctx context.Context, id metadata.BrokerID, q private.EventQuery) private.Events {
-	gap := func(reason private.GapReason) []private.EventGap {
-		return []private.EventGap{{Broker: int32(id), Reason: reason}}
+func (r *Reader) ask(ctx context.Context, b *metadata.Broker, q private.EventQuery) private.Events {
+	id, timeout := b.ID, peerTimeout
+	if b.Fenced {
+		timeout = fencedTimeout
 	}
 	if r.silent.has(id) {
-		return private.Events{Gaps: gap(private.GapUnreachable)}
+		return gap(id, private.GapUnreachable)
 	}
-	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer func(began time.Time) {
-		if time.Since(began) > peerTimeout*9/10 {
+		if time.Since(began) > timeout*9/10 {
 			r.silent.add(id)
 		}
 	}(time.Now())
 	switch level := r.Level(ctx, id); {
 	case level == metadata.UnknownLevel:
-		return private.Events{Gaps: gap(private.GapUnreachable)}
+		return gap(id, private.GapUnreachable)
 	case level < metadata.HistoryLevel:
-		return private.Events{Gaps: gap(private.GapOldRelease)}
+		return gap(id, private.GapOldRelease)
 	}
-	request := &wire.PbReadEvents{Since: q.Since.UnixMicro(), Before: placeToWire(q.Before), Limit: int32(limitOf(q))}
+	request := &wire.PbReadEvents{Since: q.Since.UnixMicro(), Before: placeToWire(q.Before)}
 	a, err := wire.ReadEvents.Call(ctx, r.Peers, id, request)
 	if err != nil && ctx.Err() == nil { // an idle connection may date from before the broker's restart
 		a, err = wire.ReadEvents.Call(ctx, r.Peers, id, request)
 	}
 	if err != nil {
-		return private.Events{Gaps: gap(private.GapUnreachable)}
+		return gap(id, private.GapUnreachable)
 	}
+	return pageFromWire(id, a, r.Log.o.Wall())
+}
+
+func gap(id metadata.BrokerID, reason private.GapReason) private.Events {
+	return private.Events{Gaps: []private.EventGap{{Broker: int32(id), Reason: reason}}}
+}
+
+func pageFromWire(id metadata.BrokerID, a *wire.PbEvents, now time.Time) private.Events {
 	page := private.Events{Events: make([]private.Event, len(a.Events)), Next: placeFromWire(a.Next)}
 	for i, b := range a.Events {
 		if json.Unmarshal(b, &page.Events[i]) != nil {
-			return private.Events{Gaps: gap(private.GapUnreadable)}
+			return gap(id, private.GapUnreadable)
 		}
 	}
-	if r.Log.o.Wall().Sub(time.UnixMicro(a.Now)).Abs() > maxSkew {
-		page.Gaps = gap(private.GapClock)
+	if now.Sub(time.UnixMicro(a.Now)).Abs() > maxSkew {
+		page.Gaps = gap(id, private.GapClock).Gaps
 	}
 	for _, g := range a.Gaps {
 		page.Gaps = append(page.Gaps, private.EventGap{
@@ -82,9 +93,7 @@ func (l *Log) PeerAPI() protocol.API {
 }
 
 func (l *Log) answer(q *wire.PbReadEvents) *wire.PbEvents {
-	page := l.page(private.EventQuery{
-		Since: time.UnixMicro(q.Since), Before: placeFromWire(q.Before), Limit: int(q.Limit),
-	})
+	page := l.page(private.EventQuery{Since: time.UnixMicro(q.Since), Before: placeFromWire(q.Before)})
 	a := &wire.PbEvents{Next: placeToWire(page.Next), Now: l.o.Wall().UnixMicro()}
 	for _, e := range page.Events {
 		b, _ := json.Marshal(e) // the caller reports what it cannot decode

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/protocol"
 )
 
 // ListEvents reads a page of the cluster's history, which the broker merges from all brokers.
@@ -12,7 +14,7 @@ var ListEvents = Method[EventQuery, Events]{10090}
 // EventKind says what an event records.
 type EventKind string
 
-// The kinds of events that users are shown.
+// The kinds of events.
 const (
 	EventBegan  EventKind = "began"  // a finding has begun
 	EventEnded  EventKind = "ended"  // a finding has ended
@@ -55,6 +57,19 @@ type Event struct {
 	Unconfirmed bool `json:"outcome_unknown,omitempty"`
 }
 
+// ChangeBy completes the event of a change. Its text must be a sentence, with any details after
+// the first colon: a reader who lacks the permissions for Setting or Names gets only the sentence.
+func ChangeBy(who *protocol.Identity, clientID string, e Event) Event {
+	e.Kind, e.User, e.ClientID = EventChange, who.Principal, clientID
+	if who.Host.IsValid() {
+		e.Address = who.Host.String()
+	}
+	if e.Unconfirmed {
+		e.Text = "after a timeout, it is unknown whether " + e.Text
+	}
+	return e
+}
+
 // EventName is a resource that an event names. Type is its number in Kafka's ACLs.
 type EventName struct {
 	Type     int8   `json:"type"`
@@ -87,7 +102,6 @@ func (p EventPlace) Compare(o EventPlace) int {
 type EventQuery struct {
 	Since  time.Time   `json:"since,omitzero"`
 	Before *EventPlace `json:"before,omitempty"` // Events.Next of the last page; nil: the first page
-	Limit  int         `json:"limit,omitempty"`  // 0: as many as the broker puts on a page
 }
 
 // Events is a part of the history.
@@ -108,7 +122,7 @@ type EventGap struct {
 // GapReason says why events may be missing.
 type GapReason string
 
-// The reasons of gaps. With the first three, nothing is known of the broker's part.
+// The reasons of gaps.
 const (
 	GapUnreachable GapReason = "unreachable"
 	GapOldRelease  GapReason = "earlier-release"
@@ -116,17 +130,13 @@ const (
 	GapBegins      GapReason = "begins-later" // the file is younger, or older events have expired
 	GapThinned     GapReason = "size-limit"
 	GapDamaged     GapReason = "damaged"
-	GapClock       GapReason = "clock" // its clock differs, so its events may lie outside the span
+	GapNoFindings  GapReason = "no-findings" // it does not examine the cluster
+	GapClock       GapReason = "clock"       // its clock differs, so its events may lie outside the span
 )
 
-// Unknown lists the brokers whose part could not be read.
-func (h *Events) Unknown() (ids []int32) {
-	for _, g := range h.Gaps {
-		if g.Reason == GapUnreachable || g.Reason == GapOldRelease || g.Reason == GapUnreadable {
-			ids = append(ids, g.Broker)
-		}
-	}
-	return slices.Compact(ids)
+// IsWhole reports whether nothing is known of the broker's part.
+func (r GapReason) IsWhole() bool {
+	return r == GapUnreachable || r == GapOldRelease || r == GapUnreadable
 }
 
 // MergeEvents joins pages, or the parts of several brokers. Of an event that was recorded more

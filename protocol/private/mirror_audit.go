@@ -2,6 +2,7 @@ package private
 
 import (
 	"encoding/json"
+	"maps"
 	"net/url"
 	"strings"
 )
@@ -14,18 +15,25 @@ func Audited(key int16, body []byte) []byte {
 	}
 	var q ChangeMirrorRequest    // it has all fields of CreateMirrorRequest
 	_ = json.Unmarshal(body, &q) // what does not decode is left out
-	for name, value := range q.Settings {
-		switch filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude"); {
-		case name == "sasl.oauthbearer.token.endpoint.url":
-			q.Settings[name] = withoutSecrets(value)
-		case !filter && name != "bootstrap.servers" && name != "security.protocol":
-			q.Settings[name] = Hidden
-		}
-	}
+	q.Settings = AuditedSettings(q.Settings)
 	if key == CreateMirrorKey {
 		q.Action = "create"
 	}
 	shown, _ := json.Marshal(q) // it has only plain fields
+	return shown
+}
+
+// AuditedSettings returns a mirror's settings as Audited shows them.
+func AuditedSettings(settings map[string]string) map[string]string {
+	shown := maps.Clone(settings)
+	for name, value := range shown {
+		switch filter := strings.HasSuffix(name, ".include") || strings.HasSuffix(name, ".exclude"); {
+		case name == "sasl.oauthbearer.token.endpoint.url":
+			shown[name] = withoutSecrets(value)
+		case !filter && name != "bootstrap.servers" && name != "security.protocol":
+			shown[name] = Hidden
+		}
+	}
 	return shown
 }
 

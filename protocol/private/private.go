@@ -328,6 +328,17 @@ func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 	c.Reply(&response{frame: frame{protocol.OwnKey(m.key), a}})
 }
 
+// Key is the method's API key.
+func (m Method[Q, A]) Key() int16 { return m.key }
+
+// Bodies returns what is in the messages that protocol.API.Observe gets.
+func (m Method[Q, A]) Bodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok bool) {
+	if r, own := resp.(*response); own {
+		a, ok = r.body.(A) // the answer of Deny has another type
+	}
+	return *req.(*request).body.(*Q), a, ok
+}
+
 // frame implements the part of kmsg's interfaces that requests and responses share, for a JSON body.
 // It has no type parameter, which would copy its code for each method.
 type frame struct {

@@ -71,6 +71,9 @@ func (u *userCall) serveOwnership(ctx context.Context, uri string) (t private.Re
 			return t, err
 		}
 	}
+	if changes && !dryRun {
+		u.recordOwnership(owned)
+	}
 	counts := now.state.Counts()
 	return private.RegistryTopic{
 		Name: u.o.Topic, Exists: !now.topic.IsZero(), Owned: now.owned != (changes && dryRun), Changed: changes,

@@ -37,6 +37,7 @@ import (
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/schema/registry/state"
 	"github.com/karstlog/karst/security/acl"
@@ -82,8 +83,9 @@ type Options struct {
 	RevokedAt func(principal string) int64
 
 	Decide   func(acl.Request) acl.Decision
-	Audit    *audit.Logger   // may be nil
-	Refusals *refusal.Ledger // may be nil
+	Audit    *audit.Logger       // may be nil
+	Refusals *refusal.Ledger     // may be nil
+	Record   func(private.Event) // adds a change to the history; may be nil
 	Memory   *memory.Budget
 	Wall     func() time.Time
 	Logger   *slog.Logger

@@ -142,6 +142,9 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 		result, err = u.trySendChange(ctx, &c)
 		return err
 	})
+	if c.Repeat {
+		u.recordWrite(c, result, err)
+	}
 	if err != nil && c.Repeat && state.AsError(err).Code == state.CodeNoLeader {
 		err = state.Errorf(state.CodeNoLeader, "%v. The change may still take effect.", err)
 	}

@@ -13,7 +13,7 @@ const hostile = [
 const pages = [
   "/", "/brokers", "/broker?id=1", "/topics", "/topic?name=orders", "/topic/messages?name=orders",
   "/topic/record?name=orders&partition=0&offset=1&as=json", "/topic/producers?name=orders", "/topic/settings?name=orders", "/groups",
-  "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum",
+  "/group?name=shipping", "/group/reset?name=billing&to=oldest", "/transactions", "/transaction?name=checkout", "/clients", "/quorum", "/events",
   "/storage", "/backups", "/moves", "/mirrors", "/config", "/doctor", "/users", "/acls", "/quotas", "/tokens", "/jump?q=o",
   "/moves/rebalance", "/schemas",
 ];

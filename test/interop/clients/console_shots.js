@@ -21,7 +21,7 @@ const pages = {
   record: "/topic/record?name=orders&partition=0&offset=1", producers: "/topic/producers?name=orders",
   settings: "/topic/settings?name=orders", groups: "/groups", group: "/group?name=shipping",
   reset: "/group/reset?name=billing&to=oldest", schemas: "/schemas", subject: "/schemas/subject?name=orders-value",
-  transactions: "/transactions", transaction: "/transaction?name=checkout", clients: "/clients", quorum: "/quorum",
+  transactions: "/transactions", transaction: "/transaction?name=checkout", clients: "/clients", quorum: "/quorum", events: "/events",
   storage: "/storage", backups: "/backups", moves: "/moves", rebalance: "/moves/rebalance",
   mirrors: "/mirrors", mirror: "/mirrors?mirror=old", config: "/config", doctor: "/doctor",
   skip: "/group/skip?name=billing&topic=orders&partition=0", "backup-now": "/backups/create",

@@ -1,0 +1,100 @@
+package broker
+
+import (
+	"fmt"
+	"hash/maphash"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/protocol"
+)
+
+// Kafka's protocol has no request that resets a group. A tool sends the same OffsetCommit as a
+// consumer that assigns its partitions itself. But such a consumer commits again and again, and its
+// group has usually never had members.
+
+// httpClientID is the client id of the HTTP API, whose commits are those of consumers.
+const httpClientID = "karst-http"
+
+// resetIf says when a commit counts as a reset.
+func (ch *Changes) resetIf(c *protocol.Call, id string, r *group.Commit) group.ResetIf {
+	switch {
+	case ch == nil || r.Generation >= 0 || r.MemberID != "" || c.ClientID() == httpClientID:
+		return group.NoReset
+	case isKctl(c):
+		return group.AlwaysReset
+	case ch.commits.repeats(c, id):
+		return group.NoReset
+	case isAdminTool(c):
+		return group.AlwaysReset
+	}
+	return group.ResetIfHadMembers
+}
+
+// watchCommit returns the function that takes the coordinator's answer in place of reply.
+func (ch *Changes) watchCommit(c *protocol.Call, id string, r *group.Commit, reply func(group.Answer, error),
+) func(group.Answer, error) {
+	if r.ResetIf = ch.resetIf(c, id, r); r.ResetIf == group.NoReset {
+		return reply
+	}
+	return func(answer group.Answer, err error) {
+		l := changeList{call: c}
+		a, _ := answer.(*group.CommitAnswer)
+		for i, o := range r.Offsets {
+			code, from := codeOf(err), ""
+			if err == nil && a.Replaced != nil {
+				code = codeOf(a.Errs[i])
+				if a.Replaced[i] >= 0 {
+					from = fmt.Sprint(" from ", a.Replaced[i])
+				}
+			} else if r.ResetIf != group.AlwaysReset {
+				break
+			}
+			l.add(code, ofGroup("group-reset", id, o.Topic, "got new offsets"),
+				fmt.Sprintf("partition %d%s to %d", o.Partition, from, o.Offset))
+		}
+		if err == nil {
+			ch.commits.add(c, id)
+		}
+		ch.record(&l)
+		reply(answer, err)
+	}
+}
+
+// recentCommits knows which connections have lately committed for a group without being members.
+type recentCommits struct {
+	mu   sync.Mutex
+	last map[committer]time.Time
+}
+
+type committer struct{ conn, group uint64 }
+
+var groupSeed = maphash.MakeSeed()
+
+func committerOf(c *protocol.Call, group string) committer {
+	return committer{c.Conn().ID, maphash.String(groupSeed, group)}
+}
+
+func (r *recentCommits) add(c *protocol.Call, group string) {
+	const most = 20_000
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.last == nil || len(r.last) >= most {
+		r.last = map[committer]time.Time{}
+	}
+	r.last[committerOf(c, group)] = c.Received()
+}
+
+// repeats reports whether a commit continues a series, and then prolongs that.
+func (r *recentCommits) repeats(c *protocol.Call, group string) bool {
+	const pause = 10 * time.Minute
+	key := committerOf(c, group)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if last, ok := r.last[key]; !ok || c.Received().Sub(last) > pause {
+		return false
+	}
+	r.last[key] = c.Received()
+	return true
+}

@@ -1,0 +1,200 @@
+// Package eventscmd is `kctl events`, which prints the cluster's history.
+package eventscmd
+
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/timetext"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Command returns `kctl events`.
+func Command(s *ui.Session) *cli.Command {
+	return cmdline.Reports.Command(&cli.Command{
+		Name:  "events",
+		Usage: "show what has happened: findings, changes, starts and stops",
+		Description: cmdline.Describe("Prints the history of the cluster, the oldest event first. Each broker keeps "+
+			"its own part for 30 days, and a warning names the parts that are missing. It needs no controller. The "+
+			"table folds equal findings, and lists effects below their cause. All other formats have every event.",
+			"kctl events",
+			"kctl events --since 7d --until 1d",
+			"kctl events --since 2h -o jsonl"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "since", Value: "24h", Usage: "begin at `TIME`: an age such as 2h, or a date"},
+			&cli.StringFlag{Name: "until", Usage: "end before `TIME`"},
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns(), list),
+	})
+}
+
+// row is an event, or a gap.
+type row struct {
+	private.Event
+	effect bool // of the row above
+}
+
+func list(s *ui.Session, c *cli.Context) ([]row, error) {
+	if err := cmdline.NeedArgs(c, 0, 0, ""); err != nil {
+		return nil, err
+	}
+	since, until, err := spanOf(c, s.Now())
+	if err != nil {
+		return nil, err
+	}
+	p, err := output.NewPrinter(s, c)
+	if err != nil {
+		return nil, err
+	}
+	l, _, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	history, err := l.Ops().Events(c.Context, since, until)
+	if err != nil {
+		return nil, err
+	}
+	var rows []row
+	for _, n := range health.GapNotes(history.Gaps) {
+		if n.Expected {
+			s.Say("%s", n.Text)
+			continue
+		}
+		s.Warn("%s", n.Text)
+		rows = append(rows, row{Event: private.Event{
+			ID: string(n.Reason), Kind: "gap", Time: since, Broker: -1, Name: string(n.Reason), Text: n.Text,
+		}})
+	}
+	if p.Format == "table" {
+		return folded(history.Events), nil
+	}
+	for _, e := range slices.Backward(history.Events) {
+		rows = append(rows, row{Event: e})
+	}
+	return rows, nil
+}
+
+func folded(events []private.Event) (rows []row) {
+	for _, in := range slices.Backward(health.FoldEvents(events)) {
+		rows = append(rows, row{Event: in.Event})
+		for _, e := range slices.Backward(in.Effects) {
+			rows = append(rows, row{e, true})
+		}
+	}
+	return rows
+}
+
+func spanOf(c *cli.Context, now time.Time) (since, until time.Time, err error) {
+	if since, err = timeOf(c, "since", now); err == nil && c.IsSet("until") {
+		until, err = timeOf(c, "until", now)
+	}
+	switch {
+	case err != nil:
+	case since.After(now.Add(time.Minute)):
+		err = exit.Usagef("--since lies in the future; a date without a zone is in UTC")
+	case !until.IsZero() && !until.After(since):
+		err = exit.Usagef("--until must be later than --since, which is %s", humanize.Timestamp(since.UnixMilli()))
+	}
+	return since, until, err
+}
+
+func timeOf(c *cli.Context, flag string, now time.Time) (time.Time, error) {
+	text := strings.TrimSpace(c.String(flag))
+	if age, err := timetext.Duration(text); err == nil && strings.Trim(text, "+0123456789") != "" {
+		return now.Add(-age.Abs()), nil
+	}
+	t, err := timetext.Time(text, now)
+	switch {
+	case err != nil:
+		return t, exit.Usagef("--%s: %s", flag, err)
+	case t.Year() == 1970 && t.UnixMilli() > 0:
+		return t, exit.Usagef("--%s: %.40s is in 1970, because a number counts milliseconds; an age needs a unit, "+
+			"as in 2h", flag, text)
+	}
+	return t, nil
+}
+
+func (r row) line() string {
+	text := health.EventText(r.Event)
+	if r.effect {
+		text = "- " + text
+	}
+	if who := health.OrderedBy(r.Event); who != "" {
+		text += " (by " + who + ")"
+	}
+	return text
+}
+
+func (r row) label() string {
+	if r.Kind == private.EventBegan {
+		return r.Severity
+	}
+	return string(r.Kind)
+}
+
+func timestamp(t time.Time) string {
+	if t.IsZero() {
+		return ""
+	}
+	return humanize.Timestamp(t.UnixMilli())
+}
+
+// detail is a key that tables leave out. It is null where it does not apply.
+func detail(key, doc string, text func(row) string) output.Column[row] {
+	return output.Column[row]{Key: key, Head: "-", Doc: doc, Value: func(r row) any {
+		if text(r) == "" {
+			return nil
+		}
+		return text(r)
+	}}
+}
+
+func columns() []output.Column[row] {
+	return []output.Column[row]{
+		detail("id", "the same for a finding's beginning and its end", func(r row) string { return r.ID }),
+		{
+			Key: "time", Doc: "when it happened, by the clock of the broker that has recorded it",
+			Value: func(r row) any { return timestamp(r.Time) },
+			Text:  func(r row) string { return r.Time.UTC().Format(time.RFC3339) },
+		},
+		{
+			Key: "kind", Doc: "began or ended for a finding, change, broker, or gap for a missing part of the history",
+			Value: func(r row) any { return string(r.Kind) }, Text: row.label,
+		},
+		{
+			Key: "broker", Wide: true, Right: true, Doc: "the broker that has recorded it; -1 for a gap",
+			Value: func(r row) any { return r.Broker },
+		},
+		detail("name", "the id of a finding, or a name such as topic-deleted", func(r row) string { return r.Name }),
+		detail("severity", "critical, warning or info", func(r row) string { return r.Severity }),
+		detail("subject", "what it is about", func(r row) string { return r.Subject }),
+		{
+			Key: "text", Head: "EVENT", Doc: "what has happened, or a finding's evidence",
+			Value: func(r row) any { return r.Text }, Text: row.line,
+		},
+		detail("topic", "the topic that it is about", func(r row) string { return r.Topic }),
+		detail("group", "the group that it is about", func(r row) string { return r.Group }),
+		detail("mirror", "the mirror that it is about", func(r row) string { return r.Mirror }),
+		detail("cause", "what a finding has followed from", func(r row) string { return r.Cause }),
+		detail("fix", "what a finding advised at that time", func(r row) string { return r.Fix }),
+		detail("since", "when the finding began that has ended", func(r row) string { return timestamp(r.Since) }),
+		detail("user", "the principal that has ordered a change", func(r row) string { return r.User }),
+		detail("address", "the IP address of that user", func(r row) string { return r.Address }),
+		detail("client_id", "the client id of that user", func(r row) string { return r.ClientID }),
+		{
+			Key: "outcome_unknown", Head: "-", Doc: "the request timed out, so the change may or may not have been made",
+			Value: func(r row) any { return r.Unconfirmed },
+		},
+	}
+}

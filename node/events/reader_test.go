@@ -1,0 +1,25 @@
+package events
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestAnEventOfTwoBrokersIsToldOnceAndAWrongClockIsNamed(t *testing.T) {
+	withLog(t, func(r *rig) {
+		r.shift = time.Hour
+		r.restart()
+		r.log.Append(private.Event{ID: "x", Kind: private.EventBegan, Text: "again"})
+		r.log.Append(private.Event{ID: "x", Kind: private.EventEnded, Text: "ended"})
+		own := private.Event{ID: "x", Kind: private.EventBegan, Time: time.Now(), Text: "began"}
+		all := private.MergeEvents(pageFromWire(1, r.log.answer(&wire.PbReadEvents{}), time.Now()),
+			private.Events{Events: []private.Event{own}})
+		if textsOf(all) != "began ended" || !slices.Equal(reasonsOf(all), []private.GapReason{private.GapClock}) {
+			r.Errorf("%+v", all)
+		}
+	})
+}

@@ -1,0 +1,71 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
+	var events []private.Event
+	add := func(second int64, kind private.EventKind, f Finding) {
+		e := private.Event{ID: fmt.Sprint(len(events)), Kind: kind, Time: time.Unix(second, 0)}
+		events = slices.Insert(events, 0, f.Into(e))
+	}
+	late := func(topic string) Finding {
+		return Finding{ID: "under-replicated", Subject: topic, Topic: topic, Cause: "broker 12"}
+	}
+	add(0, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 12"})
+	add(1, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 1"})
+	add(2, private.EventBegan, Finding{ID: "disk-full", Subject: "broker 12"})
+	for _, topic := range strings.Fields("a b c d e") {
+		add(3, private.EventBegan, late(topic))
+	}
+	add(9, private.EventEnded, late("a"))
+	add(900, private.EventBegan, late("f"))
+	var got []string
+	for _, in := range slices.Backward(FoldEvents(events)) {
+		got = append(got, in.Subject)
+		for _, e := range in.Effects {
+			got = append(got, "- "+e.Subject)
+		}
+	}
+	want := []string{"broker 12", "- 5 topics: a, b, c and 2 more", "broker 1", "broker 12", "a", "f"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestEventsShowNothingThatTheReaderMayNotDescribe(t *testing.T) {
+	reader := func(op acl.Operation, _ acl.ResourceType, name string) acl.Decision {
+		return acl.Decision{Allowed: op == acl.Describe && name != "secret"}
+	}
+	const change, began = private.EventChange, private.EventBegan
+	names := []private.EventName{{Type: int8(acl.Topic), Name: "secret"}}
+	for i, c := range []struct {
+		shown bool
+		private.Event
+	}{
+		{false, private.Event{Kind: change, Topic: "secret"}},
+		{false, private.Event{Kind: change, Topic: "t", Group: "secret"}},
+		{false, private.Event{Kind: change, Topic: "secret", Group: "g"}},
+		{false, private.Event{Kind: change, Setting: true}},
+		{false, private.Event{Kind: "of a later release"}},
+		{true, private.Event{Kind: change, Topic: "t", Setting: true}},
+		{true, private.Event{Kind: change, Mirror: "m", Setting: true}},
+		{true, private.Event{Kind: change, Mirror: "m", Names: names}},
+		{true, private.Event{Kind: began, Name: leaderlessID, Subject: "secret", Topic: "secret", Fix: "secret"}},
+		{true, private.Event{Kind: began, Name: brokerDown, Subject: "broker 1", Names: names}},
+	} {
+		c.Text = "it has changed: secret"
+		got := RedactEvents([]private.Event{c.Event}, reader)
+		if len(got) == 1 != c.shown || strings.Contains(fmt.Sprint(got), "secret") {
+			t.Errorf("case %d: %+v", i, got)
+		}
+	}
+}
