@@ -20,8 +20,9 @@ func TestParseBrokerDefaults(t *testing.T) {
 		Listeners: []Listener{local}, Advertised: []Listener{local},
 		HTTPAddr:      "127.0.0.1:9644",
 		Notify:        Notify{After: time.Minute},
-		RegistryTopic: "_schemas", Console: true, Metrics: Metrics{HistoryBytes: 64 << 20, TelemetryMaxBytes: 1 << 20, FindingsInterval: 10 * time.Second},
-		Data: "./karst-data", LogDirs: []string{"./karst-data/log"},
+		RegistryTopic: "_schemas", Console: true,
+		Metrics: Metrics{HistoryBytes: 64 << 20, TelemetryMaxBytes: 1 << 20, FindingsInterval: 10 * time.Second},
+		Data:    "./karst-data", LogDirs: []string{"./karst-data/log"},
 		Network: Network{
 			MaxRequestBytes: 100 << 20, QueuedMaxRequestBytes: -1, MaxConnections: 1<<31 - 1,
 			MaxConnectionsPerIP: 1<<31 - 1, IdleTimeout: 10 * time.Minute,

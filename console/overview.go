@@ -115,7 +115,8 @@ func leadWithHealth(v *visit, c health.Cluster, r health.Result) {
 	const sound = "brokers report, and every partition has a leader and all replicas in sync"
 	first, bad := health.Worst(r.Findings)
 	if !bad {
-		if r.Known() && !slices.ContainsFunc(r.Findings, func(f health.Finding) bool { return f.ID == health.NotChecked }) {
+		isGap := func(f health.Finding) bool { return f.ID == health.NotChecked }
+		if r.Known() && !slices.ContainsFunc(r.Findings, isGap) {
 			v.Lead(page.Good, "Healthy: all "+sound+".")
 		} else {
 			v.Lead(page.Info, "All "+sound+", but not everything was checked.")

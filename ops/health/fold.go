@@ -119,7 +119,7 @@ func joinedFix(all []Finding) string {
 	// All findings of these checks have the same fix, so their id selects no topic too many.
 	uniform := []string{"low-min-isr", "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
 	if len(list) > maxTargetBytes && slices.Contains(uniform, first.ID) {
-		list = "-- $(kctl doctor --only " + first.ID + " -o 'go={{.target}}')"
+		list = "-- $(kctl doctor --only " + first.ID + " -o 'go={{.target}}' 2>/dev/null)"
 	} else if strings.Contains(" "+list, " -") {
 		list = "-- " + list
 	}

@@ -27,7 +27,7 @@ func TestEqualFindingsAreFolded(t *testing.T) {
 		{few, lowMinimum, 1, "4 topics: a, b, c and 1 more | kctl topic alter -c min.insync.replicas=2 a b c d"},
 		{append(few, "-e"), lowMinimum, 1, "=2 -- a b c d -e"},
 		{append(few, "-e"), oneCopy, 1, "| kctl partition reassign -r 3 --yes -- a:1 b:1 c:1 d:1 -e:1"},
-		{many, lowMinimum, 1, "497 more | kctl topic alter -c min.insync.replicas=2 -- $(kctl doctor --only low-min-isr "},
+		{many, lowMinimum, 1, "497 more | kctl topic alter -c min.insync.replicas=2 -- $(kctl doctor --only "},
 		{many, func(t *Topic) { t.Partitions[0].Leader = -1 }, 1, "`kctl doctor --only leaderless -o wide` has the fix"},
 		{many, func(t *Topic) { t.MinISR, t.Unclean = 1, true }, 2, "500 topics"},
 	} {

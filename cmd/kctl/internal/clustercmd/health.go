@@ -28,9 +28,9 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Name:  "health",
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
-			"again until that is so, or --timeout is over (status 6). It also prints the other warnings of `kctl doctor`, "+
-			"which do not change the exit status. It looks at groups only in a healthy cluster, and not with --wait. "+
-			waitWhileHelp,
+			"again until that is so, or --timeout is over (status 6). It also prints the other warnings of "+
+			"`kctl doctor`, which do not change the exit status. It looks at groups only in a healthy cluster, "+
+			"and not with --wait. "+waitWhileHelp,
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),

@@ -52,7 +52,8 @@ func findingColumns() []output.Column[health.Finding] {
 			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
 		},
 		{
-			Key: "target", Head: "-", Doc: "the TOPIC[:P,P] that the fix changes, if one command can change many; else empty",
+			Key: "target", Head: "-",
+			Doc:   "the TOPIC[:P,P] that the fix changes, if one command can change many; else empty",
 			Value: func(f health.Finding) any { return f.Target() },
 		},
 	}
