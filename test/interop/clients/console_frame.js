@@ -80,7 +80,7 @@ async function settingsAndCharts(page, { submit, inspect, plain }) {
   const { width } = await plot.boundingBox();
   const x = Number(await plot.locator(".mark").first().getAttribute("data-x"));
   await plot.hover({ position: { x: Math.min(width - 2, Math.max(2, (width * x) / 600)), y: 50 } });
-  assert.match(await page.innerText(".tip"), /^\d\d:\d\d · (.*B\/s|unknown)\n[^]*the settings of topic live changed/);
+  assert.match(await page.innerText(".tip"), /^\d\d:\d\d · (.*B\/s|unknown)\n[^]*topic live got new settings/);
   await page.getByRole("button", { name: "Change retention" }).click();
   await inspect(page, "dialog");
   await submit(page, "Change retention", { retention: "30 ms" });
