@@ -350,7 +350,6 @@ func (s *stage) play(u use) {
 	}
 	s.wantJSON(u.line+" --yes", exit.OK)
 	told := newLines(history, s.changes(u, command))
-	s.Logf("kctl %s: %q", u.line, told)
 	if history != nil && u.idle == "" && len(told) == 0 {
 		s.Errorf("kctl %s is done, but is not in the history", u.line)
 	}
@@ -368,7 +367,8 @@ func (s *stage) play(u use) {
 // changes returns the changes in the history, or nil for a command that works on files.
 func (s *stage) changes(u use, command *cli.Command) []string {
 	connects := slices.ContainsFunc(command.Flags, func(f cli.Flag) bool { return slices.Contains(f.Names(), "b") })
-	if !connects || strings.Contains(u.line, "--data") || strings.HasPrefix(u.line, "profile ") {
+	if !connects || strings.Contains(u.line, "--data") || strings.Contains(u.line, "--dir") ||
+		strings.HasPrefix(u.line, "profile ") {
 		return nil
 	}
 	stdout, stderr, status := s.run("events -o go={{if(.user)}}{{.id}},{{.text}}{{end}}")

@@ -102,8 +102,8 @@ type Incident struct {
 	Effects []private.Event
 }
 
-// together is how close in time findings must begin, or end, to be told as one incident.
-const together = 2 * time.Minute
+// incidentSpan is how close in time findings must begin, or end, to be told as one incident.
+const incidentSpan = 2 * time.Minute
 
 // FoldEvents joins equal findings that began or ended together, as Fold does, and puts effects
 // under their causes. The newest come first, in the argument and in the result.
@@ -133,7 +133,7 @@ func joinEqualEvents(events []private.Event) (out []Incident) {
 			continue
 		}
 		shape := string(e.Kind) + findingOf(e).shape()
-		if i, ok := latest[shape]; !ok || e.Time.Sub(bursts[i][0].Time) > together {
+		if i, ok := latest[shape]; !ok || e.Time.Sub(bursts[i][0].Time) > incidentSpan {
 			latest[shape], bursts = len(bursts), append(bursts, nil)
 		}
 		bursts[latest[shape]] = append(bursts[latest[shape]], e)
@@ -173,7 +173,7 @@ func isOutage(id string) bool {
 
 // causeOf returns the nearest incident that the finding at i names as its cause, or nil.
 func causeOf(all []Incident, i int) (cause *Incident) {
-	effect, nearest := &all[i].Event, together
+	effect, nearest := &all[i].Event, incidentSpan
 	if !findingOf(*effect).Below() {
 		return nil
 	}
