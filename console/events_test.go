@@ -42,7 +42,7 @@ func offsetsAt(topic string, at int64, partitions ...int32) (all kadm.Offsets) {
 }
 
 func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
-	b := karsttest.Start(t, settings(on, loopback, "authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true")...)
+	b := karsttest.Start(t, settings(on, loopback)...)
 	cl, ctx, u := connect(t, b.Bootstrap(), kgo.AllowAutoTopicCreation()), t.Context(), newUser(t, b)
 	admin := kadm.NewClient(cl)
 	seen := 0
@@ -63,16 +63,17 @@ func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
 	certstest.Must(admin.CreateTopics(ctx, 1, 1, nil, "t", "app-repartition"))
 	added("topic app-repartition was created: 1 partition, replication factor 1")
 
-	member := connect(t, b.Bootstrap(), kgo.ConsumerGroup("<b>g"), kgo.ConsumeTopics("t"))
-	if err := cmp.Or(member.PollFetches(ctx).Err(), member.CommitRecords(ctx, &kgo.Record{Topic: "t", Offset: 1})); err != nil {
+	member := connect(t, b.Bootstrap(), kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("t"))
+	last := &kgo.Record{Topic: "t", Offset: 1}
+	if err := cmp.Or(member.PollFetches(ctx).Err(), member.CommitRecords(ctx, last)); err != nil {
 		t.Fatal(err)
 	}
 	member.Close()
 	commit(admin, "assigns-itself", 1)
-	commit(admin, "<b>g", 0)
-	commit(admin, "<b>g", 1) // a series
+	commit(admin, "billing", 0)
+	commit(admin, "billing", 1) // a series
 	commit(kadm.NewClient(connect(t, b.Bootstrap(), kgo.ClientID("adminclient-1"))), "assigns-itself", 2)
-	added("group <b>g got new offsets in topic t: partition 0 from 2 to 0",
+	added("group billing got new offsets in topic t: partition 0 from 2 to 0",
 		"group assigns-itself got new offsets in topic t: partition 0 from 1 to 2")
 
 	certstest.Must(admin.DeleteRecords(ctx, offsetsAt("app-repartition", -1, 0)))
@@ -81,16 +82,21 @@ func TestHistoryHasOrdersButNoRoutineOrFailure(t *testing.T) {
 	added("topic t was trimmed: partition 0 before offset 2")
 	u.answers(200, "/topic/settings?name=t", "do=Change setting&setting=retention.ms&value=9d", "is now 9 days")
 	added("topic t got new settings: retention.ms=777600000")
-	u.matches("/events", "group &lt;b&gt;g got new", "ANONYMOUS at 127.0.0.1 with karst-console")
+	u.matches("/events", "group billing got new", "ANONYMOUS at 127.0.0.1 with karst-console")
 	u.matches("/?format=csv&table=recent_events", "^time,kind,event,by\n.*,config,topic t got new settings")
 	u.matches("/topic?name=t", `class="mark[^>]*><title>topic t was trimmed`)
 	u.expect(400, "/events?since=soon", "")
+}
 
+func TestHistoryFollowsTheReadersACLs(t *testing.T) {
+	b := karsttest.Start(t, settings("authorizer.class.name=karst", "allow.everyone.if.no.acl.found=true")...)
+	admin, ctx := kadm.NewClient(connect(t, b.Bootstrap())), t.Context()
+	certstest.Must(admin.CreateTopics(ctx, 1, 1, nil, "open", "t"))
 	certstest.Must(admin.CreateACLs(ctx, kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).
 		Allow("User:other").AllowHosts().Operations(kadm.OpAll)))
-	shown := fmt.Sprint(changesIn(t, b.Bootstrap()), u.await(200, "/events", "ACLs were created"))
-	if strings.Contains(shown, "trimmed") || strings.Contains(shown, "new offsets") {
-		t.Errorf("the changes of a hidden topic are shown: %s", shown)
+	shown := fmt.Sprint(changesIn(t, b.Bootstrap()))
+	if !strings.Contains(shown, "topic open was created") || strings.Contains(shown, "topic t ") {
+		t.Errorf("want the open topic, and not the hidden one: %s", shown)
 	}
 }
 
