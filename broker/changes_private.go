@@ -76,7 +76,8 @@ func drained(l *changeList, q private.DrainRequest, a private.Done) {
 }
 
 func decommissioned(l *changeList, q private.DecommissionRequest, a private.Progress) {
-	switch code := l.outcome(a.Failure); {
+	code := l.outcome(a.Failure)
+	switch {
 	case q.DryRun || q.Status:
 	case q.Cancel:
 		l.add(code, ofBroker("broker-decommission-cancelled", q.Broker, "had its decommission cancelled"), "")

@@ -146,11 +146,11 @@ func chartMarks(v *visit, of readmodel.Series, start time.Time) (all []page.Mark
 }
 
 func mayExplain(e private.Event, of readmodel.Series) bool {
-	switch kind := eventKind(e); {
+	switch {
 	case e.IsFinding() && (e.Weakness || e.Severity == string(health.Info)):
 		return false
 	case of.Cluster || e.Topic == "" && e.Group == "":
-		return slices.Contains([]string{"finding", "broker", "config", "quota"}, kind)
+		return slices.Contains([]string{"finding", "broker", "config", "quota"}, eventKind(e))
 	case of.Of == readmodel.Lag:
 		return e.Group == of.Name
 	}
