@@ -12,11 +12,13 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/refusal"
 	"github.com/karstlog/karst/schema/registry/validation"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
 )
@@ -52,7 +54,7 @@ func (h Refusals) Count(c *protocol.Call, found []protocol.Refusal) {
 			Caller: c.Caller(), Request: request, Error: errorName(f.Code), Reason: reasonOf(f), Waited: waited,
 			Topic: f.Topic, Partition: f.Partition, Group: f.Group, TxnID: f.TxnID, Name: f.Name,
 		}
-		r.Class = refusal.ClassOf(request, errorName(meaningOf(c, f, waited)))
+		r.Class = refusal.ClassOf(request, errorName(h.meaningOf(c, f, waited)))
 		if !r.Class.BlamesCluster() && isOwnProbe(c, request) {
 			r.Class = refusal.Step
 		}
@@ -82,7 +84,7 @@ const fairTimeout = 2 * time.Second
 
 // meaningOf returns the code by which a refusal is judged. The code that is sent is chosen for what
 // clients do with it, and may blame the wrong side.
-func meaningOf(c *protocol.Call, f protocol.Refusal, waited time.Duration) int16 {
+func (h Refusals) meaningOf(c *protocol.Call, f protocol.Refusal, waited time.Duration) int16 {
 	switch err := f.Err; {
 	case c.Ctx().Err() != nil && waited < fairTimeout && refusal.ClassOf("", errorName(f.Code)).BlamesCluster():
 		return codeNotAttempted // the client has hung up
@@ -92,6 +94,8 @@ func meaningOf(c *protocol.Call, f protocol.Refusal, waited time.Duration) int16
 		return f.Code
 	case c.Key() == kmsg.InitProducerID.Int16() && errors.As(err, new(*metadata.PreconditionError)):
 		return codeUnknown // the handler has validated the request, so a fixed limit is reached
+	case f.Code == codeNoCoordinator && h.precedesCoordinator(kmsg.Key(c.Key())):
+		return codeNotCoordinator
 	case errors.Is(err, txn.ErrBusy), errors.Is(err, errVerifyLater), errors.As(err, new(*producer.OpenTxnError)):
 		return codeConcurrentTxns
 	case errors.As(err, new(*batch.TooLargeError)): // also for the members that wait for such a write
@@ -107,6 +111,19 @@ func meaningOf(c *protocol.Call, f protocol.Refusal, waited time.Duration) int16
 		return codeOf(err)
 	}
 	return f.Code
+}
+
+// precedesCoordinator reports whether a request is for a coordinator of groups that does not exist
+// yet. Its client has skipped FindCoordinator, which creates the coordinator's topic.
+func (h Refusals) precedesCoordinator(key kmsg.Key) bool {
+	topic := metadata.OffsetsTopic
+	if key >= kmsg.InitializeShareGroupState && key <= kmsg.ReadShareGroupStateSummary || key == kmsg.ShareFetch {
+		topic = store.Topic
+	} else if _, ofGroup := permissions[key.Int16()].needs[acl.Group]; !ofGroup || key == kmsg.FindCoordinator {
+		return false
+	}
+	_, exists := h.Image().Topic(topic)
+	return !exists
 }
 
 func hasOwnTimeout(key int16) bool {

@@ -26,7 +26,7 @@ func (c *call) count(err error) {
 	}
 	r.Class = ledger.ClassOf(r.Request, r.Error)
 	switch {
-	case !c.routed && e.status != http.StatusNotImplemented: // as from a port check
+	case !c.routed && c.r.ContentLength == 0: // as from a port check
 		r.Class = ledger.Step
 	case e.text == errNoMemory.text: // karst.memory.limit, which one client's uploads can reach
 		r.Class = ledger.Client

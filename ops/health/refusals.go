@@ -22,7 +22,7 @@ const requestsFailingID, clientsRefusedID, connectionsRefusedID = "requests-fail
 	"connections-refused"
 
 // maxTold is how many kinds of refusals, and how many clients of each, one finding names.
-const maxTold = 3
+const maxTold = 4
 
 // refused is one kind of refusal, over all brokers.
 type refused struct {
@@ -95,7 +95,8 @@ func subjectOfRefusal(r private.Refused) Finding {
 
 func mergeRefusal(kinds []refused, broker int32, r private.Refused) []refused {
 	i := slices.IndexFunc(kinds, func(k refused) bool {
-		return k.Request == r.Request && k.Error == r.Error && k.Hidden == r.Hidden
+		return k.Request == r.Request && k.Error == r.Error && k.Hidden == r.Hidden &&
+			(r.Error != "LOGIN_FAILED" || k.Reason == r.Reason) // it has many causes
 	})
 	if i < 0 {
 		r.Clients = slices.Clone(r.Clients)
@@ -202,7 +203,7 @@ func refusalAdvice(k refused) string {
 		return "correct the client's credentials and security settings, or close the port to it"
 	case strings.HasSuffix(e, "_AUTHORIZATION_FAILED"):
 		return "grant the user that permission if it should have it (docs/security.md), or stop the client"
-	case k.Group != "" && k.Request != "JoinGroup" && (e == "MESSAGE_TOO_LARGE" || e == "COORDINATOR_NOT_AVAILABLE"):
+	case k.Group != "" && k.Request != "JoinGroup" && strings.Contains(k.Reason, "bytes exceeds the limit"):
 		return "the group's state does not fit into one batch: " + raiseBatchLimit(metadata.OffsetsTopic)
 	case e == "MESSAGE_TOO_LARGE" && k.Topic != "":
 		return "let the client send smaller batches, or " + raiseBatchLimit(k.Topic)

@@ -1,11 +1,13 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -13,7 +15,7 @@ func refusing(all ...private.Refused) fault {
 	return onBroker2(func(n *private.Node) {
 		n.Refusals = &private.Refusals{}
 		for _, r := range all {
-			r.Count, r.ForMs, r.Reason = 250, 60_000, "why"
+			r.Count, r.ForMs, r.Reason = 250, 60_000, cmp.Or(r.Reason, "why")
 			r.Clients = []private.Client{{ClientID: "shop", User: "User:alice", Host: "192.0.2.1"}}
 			n.Refusals.Lasting = append(n.Refusals.Lasting, r)
 		}
@@ -32,7 +34,9 @@ var refusalFaults = []example{
 	},
 	{
 		id: "clients-refused", text: "`kctl config set topic __consumer_offsets max.message.bytes=BYTES`",
-		cause: refusing(private.Refused{Request: "SyncGroup", Error: "MESSAGE_TOO_LARGE", Group: "g", Current: true}),
+		cause: refusing(private.Refused{
+			Request: "SyncGroup", Error: "MESSAGE_TOO_LARGE", Group: "g", Current: true, Reason: new(batch.TooLargeError).Error(),
+		}),
 	},
 	{
 		id: "connections-refused", text: "250 connections",

@@ -59,12 +59,13 @@ type Refusal struct {
 	Waited   time.Duration // for the answer
 }
 
-// streakKey is what the refusals of one streak have in common. It lacks client ids, addresses and
-// transactional ids, which many applications take anew at each attempt.
+// streakKey is what the refusals of one streak have in common. After a login it lacks client ids,
+// addresses and transactional ids, which many applications take anew at each attempt.
 type streakKey struct {
-	request, error          string
-	class                   Class
-	principal, topic, group string
+	request, error string
+	class          Class
+	who            Caller
+	topic, group   string
 }
 
 // owner is who is charged for an entry: a login, or else an address.
@@ -166,26 +167,27 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 		return s
 	}
 	key := streakKey{request: r.Request, error: r.Error, class: r.Class}
-	if r.Request != Connect { // before a login, a name proves nothing
-		if own = l.namedLocked(key, r); own != nil && add(own).Count > 1 {
-			return own, began
-		}
-		// Each failover has steps for many names, and each topic is unknown before it is created.
-		if r.Class == Stuck || r.Error == unknownTopic {
-			return own, began
-		}
+	own = l.namedLocked(key, r)
+	continues := own != nil && add(own).Count > 1
+	// Each failover has steps for many names, and each topic is unknown before it is created.
+	if continues || r.Class == Stuck || r.Error == unknownTopic {
+		return own, began
 	}
 	if l.unnamed[key] == nil {
 		l.unnamed[key] = &streak{}
 	}
-	add(l.unnamed[key]).Various = r.Request != Connect
+	add(l.unnamed[key]).Various = true
 	return own, began
 }
 
 // namedLocked finds or makes the streak for a refusal's names. It returns nil if there is no room.
 func (l *Ledger) namedLocked(key streakKey, r *Refusal) *streak {
-	key.principal, key.topic, key.group = r.Principal, r.Topic, r.Group
-	if o := r.owner(); l.named[key] == nil && l.shares[o] < maxOwnStreaks && len(l.named) < maxStreaks {
+	key.who.Principal, key.topic, key.group = r.Principal, r.Topic, r.Group
+	o := r.owner()
+	if r.Request == Connect { // only the client tells these apart, and anybody can cause them
+		key.who, o = r.Caller, owner{}
+	}
+	if l.named[key] == nil && l.shares[o] < maxOwnStreaks && len(l.named) < maxStreaks {
 		l.named[key] = &streak{owner: o}
 		l.shares[o]++
 	}

@@ -115,7 +115,7 @@ func TestAFloodOfNamesIsBoundedAndHidesNobodyElse(t *testing.T) {
 	}
 	r.Wrote(new(Cache), alice, Write{At: r.at, Topic: orders})
 	writers, partial := r.Writers(func(uuid.UUID) bool { return true })
-	if len(r.named) != maxOwnStreaks+1 || len(writers) != maxOwnWriters+1 || !partial {
+	if len(r.named) != 2*maxOwnStreaks+1 || len(writers) != maxOwnWriters+1 || !partial {
 		t.Errorf("%d streaks and %d writers; partial: %t", len(r.named), len(writers), partial)
 	}
 	var got []string
@@ -126,7 +126,7 @@ func TestAFloodOfNamesIsBoundedAndHidesNobodyElse(t *testing.T) {
 		}
 	}
 	slices.Sort(got)
-	if want := []string{"Connect false 18300", "Metadata true 18300", "Produce false 61"}; !slices.Equal(got, want) {
+	if want := []string{"Connect true 18300", "Metadata true 18300", "Produce false 61"}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 
@@ -164,5 +164,18 @@ func TestWritersHaveRatesAndAWriteShowsACure(t *testing.T) {
 	twoTopics := func() { write(0); r.Wrote(cache, alice, Write{At: r.at, Topic: uuid.UUID{2}}) }
 	if n := testing.AllocsPerRun(10, twoTopics); n != 0 {
 		t.Errorf("writes allocate %v times", n)
+	}
+}
+
+func TestOnlyAClientThatWaitsForAMissingTopicIsReported(t *testing.T) {
+	for pause, want := range map[int]int{5: 1, 20: 0} {
+		r := newRig()
+		for range 20 {
+			r.pass(pause)
+			r.Add(refused("Metadata", unknownTopic))
+		}
+		if got := len(r.Lasting()); got != want {
+			t.Errorf("every %d s: %d streaks, want %d", pause, got, want)
+		}
 	}
 }

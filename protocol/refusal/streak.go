@@ -33,7 +33,7 @@ type Streak struct {
 	Count   int64
 	For     time.Duration // from the first refusal to the last
 	Ago     time.Duration // since the last
-	// Various says that the refusals were about various topics or groups.
+	// Various says that the refusals were about various topics, groups or logins.
 	Various bool
 	// Current says that nothing suggests a cure: the next refusal is not overdue, and the refused
 	// partition has taken no write since.
@@ -63,6 +63,8 @@ func (s *streak) over(now time.Time) bool {
 		allowed = min(max(3*s.pause, minSilence), maxSilence)
 	case s.Class == Passing || s.Class == Stuck:
 		allowed = retryPause + s.Waited
+	case s.Error == unknownTopic && s.Request == "Metadata":
+		allowed = retryPause // a client that does not wait for a deleted topic still names it at each refresh
 	case s.Various:
 		allowed = newNamesPause + s.Waited
 	case s.Request == produce:

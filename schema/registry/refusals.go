@@ -34,8 +34,10 @@ func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time
 	}
 	r.Class = refusal.ClassOf(r.Request, r.Error)
 	switch {
-	case e.Code == state.CodeNoRoute, e.Code == state.CodeNoMethod, e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode:
-		r.Class = refusal.Step // a port check, or the answer that a subject has no setting of its own
+	case (e.Code == state.CodeNoRoute || e.Code == state.CodeNoMethod) && u.method != http.MethodPost: // a port check
+		r.Class = refusal.Step
+	case e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode: // the subject has no setting of its own
+		r.Class = refusal.Step
 	case e.Message == state.Busy().Error(): // karst.memory.limit, which one client's calls can reach
 		r.Class = refusal.Client
 	}

@@ -115,6 +115,17 @@ func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
 	r.mustKctl("cluster health")
 }
 
+func TestAskingAboutGroupsBeforeTheFirstDoesNotBlameTheCluster(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	cl := r.client()
+	r.forAMinute(func() {
+		r.send(cl, &kmsg.DescribeGroupsRequest{Groups: []string{"g"}})
+		r.send(cl, &kmsg.ListGroupsRequest{})
+	})
+	r.must(has(r.doctor(), "COORDINATOR_NOT_AVAILABLE", "!requests-failing"))
+}
+
 func TestPortChecksAreNoFinding(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
@@ -145,7 +156,9 @@ func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
 		_ = write(t, cl, "cards", "\x00\x00\x00\x00\x01"+record)
 		r.call(http.MethodPost, "/registry/subjects/pay-value/versions", `{"schema": "nonsense"}`)
 		r.get("/v1/topics/missing/records")
+		r.call(http.MethodPost, "/v1/misspelt", record)
 	})
+	r.must(has(r.doctor(), "no such path"))
 	r.must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
 }
 
@@ -182,10 +195,12 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	r.forAMinute(func() {
 		r.send(app, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("salaries")}}})
 		_ = guess.Ping(t.Context())
+		_ = r.client().Ping(t.Context())
 		r.get("/registry/subjects")
 	})
 	all := r.doctor()
 	r.must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
+	r.must(has(all, "before the SASL login", "password"))
 	r.must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
 	as("watch")
 	r.must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
