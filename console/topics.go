@@ -23,7 +23,7 @@ import (
 func healthCell(v *visit, t *readmodel.Topic, r health.Result, found []health.Finding) any {
 	state := replicationBadge(v, t)
 	switch worst, bad := health.Worst(found); {
-	case state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
+	case v.view.Controller < 0, state.Tone == page.Bad, state.Tone == page.Warn && worst.Severity != health.Critical:
 	case bad:
 		return badge(tones[worst.Severity], worst.ID)
 	case state.Tone != page.Good:

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -19,7 +20,11 @@ import (
 // makes only its own parts fail.
 func (c Client) BundleCluster(ctx context.Context, b *Bundle, s *health.Snapshot) {
 	first := *s
-	first.Later = nil
+	first.Later, first.Nodes = nil, maps.Clone(s.Nodes)
+	for id, n := range first.Nodes {
+		n.Refusals = nil // they name users
+		first.Nodes[id] = n
+	}
 	AddPart(b, "cluster.json", "brokers, quorum, disks, partitions, problems of logs", first, nil)
 	b.Missing = append(b.Missing, s.Gaps...)
 	for _, m := range s.Members() {

@@ -66,6 +66,7 @@ func (c Client) bundleEvents(ctx context.Context) (*private.Events, error) {
 	all.Events = health.RedactEvents(all.Events, onlyDescribes)
 	for i := range all.Events {
 		all.Events[i].User, all.Events[i].Address, all.Events[i].ClientID = "", "", ""
+		all.Events[i].Text = health.WithoutUsers(all.Events[i].Name, all.Events[i].Text)
 	}
 	return &all, nil
 }

@@ -209,7 +209,10 @@ func (t topicProgress) sentences() (all []Sentence) {
 	if t.Lag == 0 {
 		return all
 	}
-	if s, ok := t.stopped(); ok {
+	s, isStopped := t.stopped()
+	if crashing, ok := t.keepsCrashing(); ok && s.Severity != Warning {
+		return append(all, crashing)
+	} else if isStopped {
 		return append(all, s)
 	}
 	// After the last member has left, the rate of reading is that of the past, or of a reset.

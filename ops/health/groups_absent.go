@@ -44,6 +44,27 @@ func (t topicProgress) stopped() (s Sentence, ok bool) {
 	return s, true
 }
 
+// crashLoopPause outlasts the five minutes for which Kubernetes delays a crashing container.
+const crashLoopPause = 6 * time.Minute
+
+// keepsCrashing tells of a service whose consumers keep coming back, and leave again without having
+// read the records that waited for them. It is never away for long, and never there long enough to
+// count as stuck.
+func (t topicProgress) keepsCrashing() (s Sentence, ok bool) {
+	a := t.activity
+	away := t.now.Sub(time.UnixMilli(a.LastMs))
+	returns := a.Joined && max(away, time.Duration(a.PauseMs)*time.Millisecond) < crashLoopPause
+	if t.members > 0 || t.replaced || !returns || !a.Established() ||
+		t.Read > 0 || t.Arrived == 0 || t.timeLag() < away+deploymentTime {
+		return s, false
+	}
+	s = t.unreadTopicSentence()
+	s.check, s.Severity, s.Advice = groupStoppedID, Warning, "read the logs of its consumers"
+	s.Text += fmt.Sprintf(" Its consumers have left without reading a record that has waited for %s.",
+		roundedDuration(t.timeLag().Seconds()))
+	return s, true
+}
+
 // missed tells of deleted records that the group has gone past.
 func (t topicProgress) missed() []Sentence {
 	records := max(t.Missed.Records, t.Queue.Deleted)

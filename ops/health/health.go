@@ -47,6 +47,8 @@ type Finding struct {
 	Loss bool
 	// For is how long the problem is known to have lasted. It is 0 if the check cannot tell.
 	For time.Duration
+	// Pause is about how long a problem that shows only now and then has been seen to stay away.
+	Pause time.Duration
 
 	unhealthy bool      // see Reasons
 	brokers   []int32   // the finding follows from these, if each has a root finding; may hold badLinks

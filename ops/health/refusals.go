@@ -119,6 +119,9 @@ func refusalFinding(kinds []refused) Finding {
 	var evidence, fixes []string
 	for i, k := range kinds {
 		f.For = max(f.For, time.Duration(k.ForMs)*time.Millisecond)
+		if k.Current {
+			f.Pause = max(f.Pause, time.Duration(max(k.ForMs/max(1, k.Count), k.AgoMs))*time.Millisecond)
+		}
 		if k.ByCluster {
 			f.Severity, f.unhealthy = Critical, f.unhealthy || k.Current
 		}
@@ -174,6 +177,14 @@ func (k refused) sentence(of Finding) string {
 	return text
 }
 
+// WithoutUsers cuts the reasons and the clients from the evidence of a finding about refusals.
+func WithoutUsers(id, evidence string) string {
+	if id == requestsFailingID || id == clientsRefusedID || id == connectionsRefusedID {
+		evidence, _, _ = strings.Cut(evidence, " (")
+	}
+	return evidence
+}
+
 func clientText(c private.Client) string {
 	text := "a client"
 	if c.ClientID != "" {
@@ -220,9 +231,12 @@ func raiseBatchLimit(topic string) string {
 	return "raise the limit with " + commandOn("`kctl config set topic %s max.message.bytes=BYTES`", topic)
 }
 
-// knownCauses lists the findings that explain an error, the most exact first.
-func knownCauses(name string) []string {
-	switch name {
+// knownCauses lists the findings that can explain the refusals, the most exact first.
+func (k refused) knownCauses() []string {
+	if !k.ByCluster && !k.BeforeLogin && !strings.HasPrefix(k.Error, "NOT_") {
+		return nil
+	}
+	switch k.Error {
 	case "KAFKA_STORAGE_ERROR", "NOT_LEADER_OR_FOLLOWER": // old clients get the second for the first
 		return []string{
 			"dir-full", "dir-offline", "dir-stalled", "log-damaged", "archive-lost", "readers-stuck", "log-unopened",
@@ -241,12 +255,15 @@ func knownCauses(name string) []string {
 	return nil
 }
 
+// MayOutlast reports whether the finding is about refusals that a past finding would have explained.
+func (f Finding) MayOutlast(past Finding) bool {
+	unexplained := func(k refused) bool { return !slices.Contains(k.knownCauses(), past.ID) }
+	return len(f.refusals) > 0 && !slices.ContainsFunc(f.refusals, unexplained)
+}
+
 // causeAmong returns the index of the finding that explains the refusals, or -1.
 func (k refused) causeAmong(found []Finding, byID map[string][]int) int {
-	if !k.ByCluster && !k.BeforeLogin && !strings.HasPrefix(k.Error, "NOT_") {
-		return -1
-	}
-	for _, id := range knownCauses(k.Error) {
+	for _, id := range k.knownCauses() {
 		for _, i := range byID[id] {
 			f := found[i]
 			broker, ofBroker := f.Broker()

@@ -1,9 +1,14 @@
 package refusals
 
 import (
+	"bytes"
+	"compress/gzip"
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 func write(t *testing.T, cl *kgo.Client, topic, value string) error {
@@ -202,6 +208,18 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	r.must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
 	r.must(has(all, "before the SASL login", "password"))
 	r.must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
+	testkit.AwaitCostly(t, func() error { return has(r.mustKctl("events"), "User:app") })
+	file := filepath.Join(t.TempDir(), "bundle")
+	r.must(exec.Command(proc.Binary(t), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
+	packed, err := os.ReadFile(file)
+	r.must(err)
+	unpacked, err := gzip.NewReader(bytes.NewReader(packed))
+	r.must(err)
+	bundle, err := io.ReadAll(unpacked)
+	r.must(err)
+	r.must(has(string(bundle), "TOPIC_AUTHORIZATION_FAILED", "!User:app", "!mallory"))
+
 	as("watch")
+	r.must(has(r.mustKctl("events"), "clients-refused", "!salaries", "!User:app", "!mallory"))
 	r.must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
 }

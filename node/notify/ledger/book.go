@@ -17,6 +17,7 @@ const (
 	lingers    = 2  // how long an effect may outlast a cause that has been told
 	catchesUp  = 5  // how long replicas may take to catch up after their broker is back
 	flapsFor   = 5  // the time that a finding which never lasts must add up to
+	doubts     = 11 // the most for entry.Doubt
 	holdsEnd   = 30 // how long a finding that keeps returning must be gone before its end is told
 	remembered = 60 // how long a finding must be gone before its returns are counted anew
 )
@@ -60,6 +61,9 @@ type entry struct {
 	Lasted  time.Duration // present without a break, and without a cause
 	Flapped time.Duration // present without a cause, less what its absences have taken back
 	Gone    time.Duration
+	// Doubt is how much longer the finding may be missing without having ended. A broker that has
+	// restarted, or leads anew, learns of rare refusals only when the next ones come.
+	Doubt time.Duration
 	// Excused says that this appearance has had a cause, or has seen a broker restart. Covered says
 	// that the cause has been told.
 	Excused, Covered bool
@@ -108,14 +112,19 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 	restarted, isRolling := l.noteRestarts()
 	failed := keyOf(failedExamination(""))
 	for _, e := range b.Entries {
-		f, isPresent := present[e.Key]
-		switch {
+		switch _, isPresent := present[e.Key]; {
 		case isPresent:
-			l.see(now, step, e, f)
 		case !e.isPresent():
 			l.miss(step, e)
+		case e.Doubt > step:
+			e.Doubt -= step
 		case r.Err == nil && (e.Key == failed || r.Checked(e.Finding)):
 			l.end(now, e)
+		}
+	}
+	for _, e := range b.Entries { // after the ends, because a finding may outlast one of them
+		if f, isPresent := present[e.Key]; isPresent {
+			l.see(now, step, e, f)
 		}
 		if e.Finding.ID == "broker-down" && slices.Contains(restarted, e.Finding.Subject) {
 			e.Lasted = 0 // it was up between two examinations
@@ -202,9 +211,13 @@ func (l *Ledger) see(now time.Time, step time.Duration, e *entry, f health.Findi
 	if e.isPresent() && e.Finding.Severity != f.Severity {
 		l.end(now, e)
 	} else if !e.isPresent() {
-		e.Excused, e.Covered = false, false
+		e.Excused, e.Doubt = false, 0
+		// Nobody examines without a quorum, so its effects may first be seen when it is back.
+		e.Covered = slices.ContainsFunc(l.state.Book.Entries, func(past *entry) bool {
+			return past.Told != "" && !past.isPresent() && past.Gone < l.o.After && f.MayOutlast(past.Finding)
+		})
 	}
-	e.Finding = clipFinding(f)
+	e.Finding, e.Doubt = clipFinding(f), max(e.Doubt, min(2*f.Pause, doubts*l.o.After))
 	if !e.isPresent() {
 		l.begin(now, e)
 		l.revise()

@@ -3,11 +3,13 @@ package ledger
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 var (
@@ -188,4 +190,32 @@ func TestAnAddressThatIsSetLaterGetsOnlyWhatIsOpen(t *testing.T) {
 	s.restart(b)
 	s.run(2*time.Minute, disk)
 	s.wantShown("began disk")
+}
+
+func TestRefusalsOfALostQuorumAreNoNewsWhenItIsBack(t *testing.T) {
+	var c health.Cluster
+	c.Brokers = []private.Broker{{State: "alive"}}
+	c.Nodes = map[int32]private.Node{0: {Refusals: &private.Refusals{Lasting: []private.Refused{
+		{Request: "FindCoordinator", Error: "COORDINATOR_NOT_AVAILABLE", Group: "g", ByCluster: true, ForMs: 100_000},
+	}}}}
+	found := slices.DeleteFunc(health.QuickLook(c, time.Time{}), func(f health.Finding) bool { return f.Group == "" })
+	s := newSite(t, 3)
+	s.controller = nobody
+	s.run(100 * time.Second)
+	s.controller = 0
+	s.run(90*time.Second, found...)
+	s.wantShown("began the cluster", "ended the cluster")
+	s.run(time.Minute, found...)
+	s.wantShown("began group g")
+}
+
+func TestRareRefusalsDoNotEndWithTheirCount(t *testing.T) {
+	s, rare := newSite(t, 1), lasting(refused, 3*time.Minute)
+	rare.Pause = 45 * time.Second
+	s.run(time.Minute, rare)
+	s.restart(s.brokers[0])
+	s.run(80 * time.Second)
+	s.wantShown("began app")
+	s.run(time.Minute)
+	s.wantShown("ended app")
 }

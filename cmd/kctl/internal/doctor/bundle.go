@@ -74,6 +74,9 @@ func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) 
 	if err != nil {
 		return err
 	}
+	for i, f := range found {
+		found[i].Evidence = health.WithoutUsers(f.ID, f.Evidence)
+	}
 	ops.AddPart(b, "findings.json", "the findings of kctl doctor", found, ctx.Err())
 	l.Ops().BundleCluster(c.Context, b, snapshot)
 	return nil
