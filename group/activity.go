@@ -59,6 +59,7 @@ func (a *attendance) extend(nowMs int64) {
 // is still a service after a deployment, while the short runs of a job never add up.
 func (a *attendance) resume(nowMs int64) {
 	if pause := nowMs - a.LastMs; a.LastMs != 0 && pause > 0 {
+		a.OnceLong = a.RanLong()
 		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - pause
 		if a.RanMs < 0 {
 			a.RanMs, a.PauseMs = 0, max(a.PauseMs, pause)
@@ -120,20 +121,27 @@ func (s *Step) Activity() codec.Writer {
 
 const activitySize = 5*8 + 1
 
+const flagJoined, flagOnceLong = 1, 2
+
 func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
-	var joined int8
+	var flags int8
 	if a.Joined {
-		joined = 1
+		flags |= flagJoined
 	}
-	return w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(joined)
+	if a.OnceLong {
+		flags |= flagOnceLong
+	}
+	return w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(flags)
 }
 
 func decodeActivity(data []byte) private.Activity {
 	r := codec.ReadTag(data)
-	return private.Activity{
-		FirstMs: r.Int64(), LastMs: r.Int64(), RanMs: r.Int64(), PauseMs: r.Int64(),
-		DismissedMs: r.Int64(), Joined: r.Int8() != 0,
+	a := private.Activity{
+		FirstMs: r.Int64(), LastMs: r.Int64(), RanMs: r.Int64(), PauseMs: r.Int64(), DismissedMs: r.Int64(),
 	}
+	flags := r.Int8()
+	a.Joined, a.OnceLong = flags&flagJoined != 0, flags&flagOnceLong != 0
+	return a
 }
 
 // activityOfAssignment reads the record of an assignment epoch. Without an Activity, its time shows

@@ -121,7 +121,7 @@ func TestStreamsResetLeavesARunningApplicationAlone(t *testing.T) {
 		filepath.Join(dir, "log/__consumer_offsets-0/00000000000000000000.log"))
 	for _, want := range []string{
 		`key: {"type":"1","data":{"group":"app","topic":"t","partition":0}} payload: {"version":"4","data":{"offset":2,`,
-		`key: {"type":"2","data":{"group":"app"}} payload: {"version":"3","data":{"protocolType":"consumer","generation":2,`,
+		`key: {"type":"2","data":{"group":"app"}} payload: {"version":"4","data":{"protocolType":"consumer","generation":2,`,
 	} {
 		if !strings.Contains(stdout, want) {
 			t.Errorf("no %s in:\n%s%s", want, stdout, stderr)

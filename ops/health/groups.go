@@ -373,6 +373,10 @@ func (t topicProgress) unreadTopicSentence() Sentence {
 	left := humanize.Count(t.Lag, "record")
 	if t.members > 0 {
 		s.Text = fmt.Sprintf("No member reads %s, which has %s to read.", t.Topic, left)
+		if t.Arrived > 0 && t.timeLag() >= deploymentTime { // no warning, since it may have unsubscribed
+			s.check = groupStoppedID
+			s.Advice = "start the consumer of that topic, unless the group no longer needs it"
+		}
 	} else {
 		s.Text = fmt.Sprintf("Has no members, and %s%s to read.", left, t.topicPhrase("of"))
 	}

@@ -36,7 +36,9 @@ func (t topicProgress) stopped() (s Sentence, ok bool) {
 		commandOn("`kctl group delete %s --yes`", groupArgument(t.group))
 	// The producers of a test may end a little after its consumers.
 	grows := t.ArrivalMs-a.LastMs >= troubleFrom.Milliseconds()
-	if away.Milliseconds() <= 2*a.PauseMs {
+	// A short return that has left most of the pause's records unread was no run of a job.
+	looked := a.RanMs < troubleFrom.Milliseconds() && t.TimeLagMs > away.Milliseconds()+a.PauseMs/2
+	if away.Milliseconds() <= 2*a.PauseMs && !looked {
 		s.Text += fmt.Sprintf(" It has paused for %s before.", roundedDuration(float64(a.PauseMs)/1000))
 	} else if a.RanLong() && grows && waited >= deploymentTime {
 		s.Severity = Warning

@@ -34,13 +34,15 @@ type Activity struct {
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
 	// Joined says that the last consumer was a member. Others show only by their commits.
 	Joined bool `json:"joined,omitempty"`
+	// OnceLong says that RanLong held before a pause was taken off RanMs.
+	OnceLong bool `json:"once_long,omitempty"`
 }
 
 // CommitGapMs is how long after its last commit a consumer that is no member counts as running.
 const CommitGapMs = 6 * 60_000
 
-// RanLong reports whether the consumers have run for longer than an experiment does: ten minutes.
-func (a Activity) RanLong() bool { return a.RanMs >= 10*60_000 }
+// RanLong reports whether the consumers have ever run for longer than an experiment: ten minutes.
+func (a Activity) RanLong() bool { return a.OnceLong || a.RanMs >= 10*60_000 }
 
 // Established reports whether the consumers have run for long, or have come back over half a day.
 func (a Activity) Established() bool { return a.RanLong() || a.LastMs-a.FirstMs >= 12*3_600_000 }

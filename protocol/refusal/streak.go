@@ -67,7 +67,7 @@ func (s *streak) over(now time.Time) bool {
 		allowed = retryPause // a client that does not wait for a deleted topic still names it at each refresh
 	case s.Various:
 		allowed = newNamesPause + s.Waited
-	case s.Request == produce:
+	case s.Request == produce || !s.WritesTo.IsZero():
 		allowed = writePause
 	}
 	return now.Sub(s.last) > allowed

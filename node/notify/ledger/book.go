@@ -210,6 +210,7 @@ func (l *Ledger) see(now time.Time, step time.Duration, e *entry, f health.Findi
 	warned, before := e.warns(), e.Lasted
 	if e.isPresent() && e.Finding.Severity != f.Severity {
 		l.end(now, e)
+		now, f.For = now.Add(time.Millisecond), 0 // so that the history's last word is not that end
 	} else if !e.isPresent() {
 		e.Excused, e.Doubt = false, 0
 		// Nobody examines without a quorum, so its effects may first be seen when it is back.
