@@ -43,7 +43,7 @@ func backupsPage(v *visit) error {
 	v.Tile("Backups", archiveops.Schedule(status.Backups()))
 	v.Tile("Local", page.Bytes(upload.LocalBytes))
 	uploadTiles(v, archived, upload)
-	showFindingsAbout(v, health.Store, func(f health.Finding) bool { return f.Needs()&health.Store != 0 })
+	showFindingsAbout(v, health.Store, func(f health.Finding) bool { return f.Inputs()&health.Store != 0 })
 	showRestore(v, status.Restore(), now)
 	var topics [][]any
 	for _, t := range status.Topics() {

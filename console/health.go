@@ -198,7 +198,7 @@ func doctorPage(v *visit) error {
 		}}
 		c := v.healthCluster()
 		r := health.Result{Findings: slices.DeleteFunc(v.examination().Findings, func(f health.Finding) bool {
-			return f.Needs()&(health.Mirrors|health.Store) == 0 && !f.LeavesUnchecked(health.Mirrors|health.Store)
+			return f.Inputs()&(health.Mirrors|health.Store) == 0 && !f.LeavesUnchecked(health.Mirrors|health.Store)
 		})}
 		r.Findings = r.With(v.redact(health.QuickLook(c, time.Now())))
 		showFindings(v, c, r)

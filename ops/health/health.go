@@ -91,7 +91,7 @@ func Checks() []Check {
 		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, brokersAlone, nil},
 		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, otherCluster, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
-		{NotifyDiffers, "addresses for notifications that only some brokers have", 0, notifyDiffers, nil},
+		{"notify-differs", "addresses for notifications that only some brokers have", 0, notifyDiffers, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
 		{"certificate-expiring", "listeners whose certificate ends soon", 0, certificates(Expiring), nil},
@@ -229,8 +229,8 @@ func Worst(found []Finding) (_ Finding, ok bool) {
 	return Finding{}, false
 }
 
-// Needs returns the parts from which the finding's check makes it.
-func (f Finding) Needs() Parts { return checksByID()[f.ID].Needs }
+// Inputs returns the parts from which the finding's check makes it.
+func (f Finding) Inputs() Parts { return checksByID()[f.ID].Needs }
 
 // Reasons returns the findings that make a cluster unhealthy: a broker, a disk or a replica does
 // not do its work. Rolling restarts wait until these are gone, so risks that need an operator's

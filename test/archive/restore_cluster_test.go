@@ -23,6 +23,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/inproc"
 )
@@ -291,7 +292,7 @@ func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	if !strings.Contains(fmt.Sprint(err), "none of the topics") {
 		t.Errorf("after a cancelled take-over, a claim gave %v", err)
 	}
-	found := s.describe("").Findings(time.Now())
+	found := health.Archive(s.describe("")).Findings(time.Now())
 	_, err = askController(s, private.CreateBackup, private.CreateBackupRequest{Ticket: "cancelled"})
 	for _, said := range []string{fmt.Sprint(found), fmt.Sprint(err)} {
 		if !strings.Contains(said, "kctl backup restore --take-over") || strings.Contains(said, "recovered") {

@@ -404,6 +404,9 @@ func (w *wire) classicBeat(member string, generation int32) {
 // varying matches the hash, time and metadata version at the end of the records that have them.
 var varying = regexp.MustCompile(`^(record [36] .*010008).{16}$|^(record 16 .*).{32}(00)$`)
 
+// ownTag matches an assignment epoch with group.TagActivity, which Kafka skips, as its second tag.
+var ownTag = regexp.MustCompile(`^(record 6 .*)02(0008.{16})6629.{82}$`)
+
 // records logs the newest value of each key of the group, for the given record types or all.
 func (w *wire) records(types ...int16) {
 	const topic = "__consumer_offsets"
@@ -418,7 +421,8 @@ func (w *wire) records(types ...int16) {
 			next = raw.Offset + 1
 			decoded, _ := group.DecodeRecord(raw.Key, raw.Value) // fails for transaction markers
 			if r, ok := decoded.(*group.KindRecord); ok && r.Group == w.group && (types == nil || slices.Contains(types, r.Type)) {
-				newest[r.Key] = varying.ReplaceAllString(fmt.Sprintf("record %d %x %x", r.Type, raw.Key, raw.Value), "$1$2...$3")
+				line := ownTag.ReplaceAllString(fmt.Sprintf("record %d %x %x", r.Type, raw.Key, raw.Value), "${1}01$2")
+				newest[r.Key] = varying.ReplaceAllString(line, "$1$2...$3")
 				if r.Tombstone() {
 					delete(newest, r.Key)
 				}
