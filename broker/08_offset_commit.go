@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -56,6 +57,8 @@ func (o *offsetCommit) queueTopicOffsets(t *kmsg.OffsetCommitRequestTopic) {
 	out := kmsg.NewOffsetCommitResponseTopic()
 	name, missing := o.set.authorizedTopicName(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
+	out.Partitions = slices.Grow(out.Partitions, len(t.Partitions))
+	o.set.reserve(len(t.Partitions))
 	for _, p := range t.Partitions {
 		a := kmsg.NewOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition

@@ -252,9 +252,12 @@ func (f *offsetFetch) resultIfStable(
 	return f.partitionResult(index, o)
 }
 
+// noMetadata is shared by all responses, which only read it.
+var noMetadata string
+
 func (f *offsetFetch) partitionResult(index int32, o *group.Offset) kmsg.OffsetFetchResponseGroupTopicPartition {
 	a := kmsg.NewOffsetFetchResponseGroupTopicPartition()
-	a.Partition, a.Offset, a.LeaderEpoch, a.Metadata = index, -1, -1, new(string)
+	a.Partition, a.Offset, a.LeaderEpoch, a.Metadata = index, -1, -1, &noMetadata
 	if o != nil {
 		a.Offset, a.LeaderEpoch, a.Metadata = o.Offset, o.LeaderEpoch, &o.Metadata
 	}

@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -82,6 +83,8 @@ func (o *txnOffsetCommit) queueTopicOffsets(t *kmsg.TxnOffsetCommitRequestTopic)
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	name, missing := o.set.authorizedTopicName(o.call, t.Topic, t.TopicID)
 	out.Topic, out.TopicID = name, t.TopicID
+	out.Partitions = slices.Grow(out.Partitions, len(t.Partitions))
+	o.set.reserve(len(t.Partitions))
 	for _, p := range t.Partitions {
 		a := kmsg.NewTxnOffsetCommitResponseTopicPartition()
 		a.Partition = p.Partition

@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"slices"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
@@ -31,6 +33,12 @@ func (s *commitSet) authorizedTopicName(c *protocol.Call, topic string, id [16]b
 		return topic, err
 	}
 	return topic, s.guard.check(c, acl.Read, acl.Topic, topic)
+}
+
+// reserve makes room for n more offsets, within a bound, since they may all be refused.
+func (s *commitSet) reserve(n int) {
+	n = min(n, 1024)
+	s.at, s.offsets = slices.Grow(s.at, n), slices.Grow(s.offsets, n)
 }
 
 // add accepts an offset if its topic and partition exist, and otherwise returns an error code. missing is the error of the
