@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"slices"
 	"strings"
 	"sync"
 
@@ -87,7 +88,7 @@ func (l *changeList) add(code int16, e private.Event, details string) {
 	if len(l.events) > 0 && l.head == e.Text && details != "" {
 		last := &l.events[len(l.events)-1]
 		if last.Unconfirmed == e.Unconfirmed && len(last.Text)+len(details) < maxText {
-			last.Text += "; " + details
+			last.Text, last.Names = last.Text+"; "+details, slices.Compact(append(last.Names, e.Names...))
 			return
 		}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/quota"
 	"github.com/karstlog/karst/security/scram"
@@ -284,9 +285,16 @@ func deletedShareOffsets(l *changeList, q *kmsg.DeleteShareGroupOffsetsRequest,
 	}
 }
 
+func (l *changeList) addACL(code int16, e private.Event, b acl.Binding) {
+	if b.Name != acl.Wildcard && (b.Type == acl.Topic || b.Type == acl.Group || b.Type == acl.TransactionalID) {
+		e = naming(e, b.Type, b.Name)
+	}
+	l.add(code, e, b.String())
+}
+
 func createdACLs(l *changeList, q *kmsg.CreateACLsRequest, a *kmsg.CreateACLsResponse) {
 	for in, r := range inOrder(q.Creations, a.Results) {
-		l.add(r.ErrorCode, withSettings(ofSubject("acl-created", "ACLs", "were created")), bindingOf(&in).String())
+		l.addACL(r.ErrorCode, withSettings(ofSubject("acl-created", "ACLs", "were created")), bindingOf(&in))
 	}
 }
 
@@ -295,10 +303,10 @@ func deletedACLs(l *changeList, _ *kmsg.DeleteACLsRequest, a *kmsg.DeleteACLsRes
 	for _, r := range a.Results {
 		l.addIfUnknown(r.ErrorCode, e)
 		for _, m := range r.MatchingACLs {
-			l.add(m.ErrorCode, e, bindingOf(&kmsg.CreateACLsRequestCreation{
+			l.addACL(m.ErrorCode, e, bindingOf(&kmsg.CreateACLsRequestCreation{
 				ResourceType: m.ResourceType, ResourceName: m.ResourceName, ResourcePatternType: m.ResourcePatternType,
 				Principal: m.Principal, Host: m.Host, Operation: m.Operation, PermissionType: m.PermissionType,
-			}).String())
+			}))
 		}
 	}
 }

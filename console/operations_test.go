@@ -193,11 +193,13 @@ func TestConsoleMeasuresManyWideGroups(t *testing.T) {
 		retry(t, func() error { return kadm.NewClient(client).CommitAllOffsets(t.Context(), fmt.Sprint(i), offsets) })
 	}
 	retry(t, func() error {
-		if n := strings.Count(newUser(t, b).await(200, "/groups?format=json", ""), `"lag":1,`); n != groups {
-			return fmt.Errorf("%d groups have the right lag", n)
-		}
-		return nil
+		const withinBudget = 40
+		list := newUser(t, b).await(200, "/groups?format=json", "")
+		right, unknown := strings.Count(list, `"lag":1,`), strings.Count(list, `"lag":null,`)
+		return testkit.Unless(right == withinBudget && right+unknown == groups,
+			"%d groups have the right lag, and %d an unknown one", right, unknown)
 	})
+	newUser(t, b).await(200, "/group?name=0&format=json", `"lag":1,`) // the oldest is measured on request
 }
 
 func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
