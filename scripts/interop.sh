@@ -56,8 +56,10 @@ export KAFKA_PYTHON_2=$BUILD/venv-2.0/bin/python
 
 mkdir -p "$BUILD/node"
 cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"
+# The date pins the indirect dependencies. Move it when package.json gets a newer version.
 cmp -s "$BUILD/node/package.json" "$BUILD/node/.complete" ||
-  (cd "$BUILD/node" && npm install --silent --no-audit --no-fund && cp package.json .complete)
+  (cd "$BUILD/node" && npm install --before=2026-12-08 --loglevel=error --no-audit --no-fund &&
+    cp package.json .complete)
 export NODE_CLIENTS=$BUILD/node
 
 # jars DIR POM [RELEASE] downloads the libraries that a file in test/interop/clients names.
