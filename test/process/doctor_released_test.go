@@ -118,7 +118,7 @@ func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
 
 	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
 	demandText(t, settings, "broker 1 log.cleaner.backoff.ms")
-	policies := awaitKctl(t, c, "an earlier release imported it", "doctor", "--only=policy-unknown")
+	policies := awaitKctl(t, c, "an earlier release imported it", "doctor", "--only=policy-unknown", "-o", "wide")
 	if !regexp.MustCompile(`policy-unknown +plain `).MatchString(policies) || strings.Contains(policies, " own ") {
 		t.Errorf("want the imported topics only:\n%s", policies)
 	}
