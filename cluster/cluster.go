@@ -22,6 +22,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -66,6 +67,10 @@ type Options struct {
 	// of records that this broker has handled. Either may be nil.
 	TimeSync func() time.Duration
 	Load     func() impair.Load
+	// Others returns the other brokers' defaults, and WrongClocks is agree.State.WrongClocks. Both
+	// may be nil.
+	Others      agree.Source
+	WrongClocks func() map[metadata.BrokerID]time.Duration
 	// Lacks reports, after log recovery, whether a log lacks records that another replica may have.
 	// MarkBehind is replica.Set.MarkBehind. Either may be nil.
 	Lacks      func() bool

@@ -115,6 +115,9 @@ func (t *controllerTerm) judge() (heir metadata.BrokerID) {
 		Self: v.Self, Brokers: v.Image.Brokers(),
 		DisksOnly: v.Image.Level() < metadata.ZonesLevel, NamedOnly: !layers.BrokerBool(metadata.AvoidImpaired),
 	}
+	if m.o.WrongClocks != nil {
+		c.WrongClocks = m.o.WrongClocks()
+	}
 	servers, _ := t.quorum.Servers()
 	for _, s := range servers {
 		if s.Suffrage == quorum.Voter {

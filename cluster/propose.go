@@ -7,6 +7,7 @@ import (
 	"maps"
 	"time"
 
+	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -28,13 +29,14 @@ type metadataLog struct {
 	alone       bool // there is no other broker that could be ahead
 	static      map[string]string
 	defaults    config.Topics
+	others      agree.Source
 	impairments *impairments
 }
 
 func newMetadataLog(o Options) *metadataLog {
 	return &metadataLog{
 		quorum: o.Quorum, self: o.BrokerID, alone: o.Peers == nil, static: o.Static, defaults: o.Config.Topics,
-		impairments: newImpairments(),
+		impairments: newImpairments(), others: o.Others,
 	}
 }
 
@@ -42,7 +44,7 @@ func newMetadataLog(o Options) *metadataLog {
 func (l *metadataLog) view() controller.View {
 	return controller.View{
 		Image: l.quorum.Image(), Self: l.self, Static: l.static, Defaults: l.defaults,
-		Impaired: *l.impairments.state.Load(),
+		Impaired: *l.impairments.state.Load(), Others: l.others.Get(),
 	}
 }
 

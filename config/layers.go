@@ -33,6 +33,8 @@ type Layers struct {
 	// Brokers is the number of registered brokers, or 0 if unknown. The default replication factor
 	// is min(3, Brokers).
 	Brokers int
+	// Peers returns the other brokers' layers; see Compared. It may be nil.
+	Peers func() []Peer
 }
 
 // Value is an option's effective value and where it came from.
@@ -113,7 +115,7 @@ func (l *Layers) BrokerValue(name string) (v Value, ok bool) {
 	if base, isListeners := baseName(name); isListeners {
 		names = []string{name, base}
 	}
-	v.Value, v.Null, v.Source = l.effectiveValue(&o)
+	v.Value, v.Null, v.Source = l.inheritedValue(&o)
 	v.Synonyms = l.brokerSynonyms(names)
 	for len(v.Synonyms) > 0 && v.Synonyms[0].Name != name {
 		v.Synonyms = v.Synonyms[1:] // less specific names appear only below the requested one
@@ -187,6 +189,14 @@ func (l *Layers) effectiveValue(o *Option) (value string, null bool, src Source)
 			return o.canonicalOrRaw(raw), false, ownSource(o.Scope)
 		}
 	}
+	if longer, source, found := l.longerAtPeer(o); found {
+		return longer, false, source
+	}
+	return l.inheritedValue(o)
+}
+
+// inheritedValue returns the value that this broker's own layers give an option.
+func (l *Layers) inheritedValue(o *Option) (value string, null bool, src Source) {
 	for _, layer := range l.brokerLayers() {
 		if raw, set := l.valueInLayer(o, layer.values); set {
 			return raw, false, layer.source

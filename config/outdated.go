@@ -62,6 +62,11 @@ func (p *parser) isLegacyZero(name string) bool {
 	return p.int64(name) == 0 && p.storedSetting(name).Value != exactZero
 }
 
+// hasLegacyZeros reports whether two zeros stand for a retention without limits.
+func (p *parser) hasLegacyZeros() bool {
+	return p.isLegacyZero("retention.bytes") && p.isLegacyZero("retention.ms")
+}
+
 // maxBatchBytes reads max.message.bytes. It never returns 0, which package batch takes for no
 // limit: a literal 0 becomes 1, into which no batch fits either.
 func (p *parser) maxBatchBytes() int32 {
@@ -78,7 +83,7 @@ func (p *parser) retentionLimits() (bytes int64, age time.Duration) {
 	switch {
 	case bytes != 0 || age != 0:
 		return bytes, age
-	case p.isLegacyZero("retention.bytes") && p.isLegacyZero("retention.ms"):
+	case p.hasLegacyZeros():
 		return -1, -1
 	}
 	return 0, time.Millisecond

@@ -21,7 +21,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 		n.log.Warn(o.Reason+"; "+o.Fix, "resource", o.Resource, "options", o.Name)
 	}
 	for {
-		im, delta, err := sub.Next(ctx)
+		_, delta, err := sub.Next(ctx)
 		if err != nil {
 			if ctx.Err() != nil {
 				return nil
@@ -32,8 +32,8 @@ func (n *Node) followSettings(ctx context.Context) error {
 			n.restores.Changed()
 		}
 		for _, r := range delta.Configs {
-			if r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(n.id))) {
-				n.applySettings(im)
+			if r.Type == metadata.ResourceBroker {
+				n.applySettings()
 				break
 			}
 		}
@@ -41,7 +41,10 @@ func (n *Node) followSettings(ctx context.Context) error {
 }
 
 // applySettings applies the settings that can change at run time.
-func (n *Node) applySettings(im *metadata.Image) {
+func (n *Node) applySettings() {
+	n.applying.Lock()
+	defer n.applying.Unlock()
+	im := n.quorum.Image()
 	if b, err := n.loginSettings(im); err == nil { // an error is met again, and reported, below
 		n.logins.Apply(b)
 	}

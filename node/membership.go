@@ -41,9 +41,10 @@ func (n *Node) openMembership() error {
 		Confirm:    n.confirmStart,
 		LogEnd:     func(topic uuid.UUID, p int32) (controller.LogEnd, bool) { return n.set.LogEnd(topic, p) },
 		MarkBehind: func(topic uuid.UUID, p int32) error { return n.set.MarkBehind(topic, p) },
-		TimeSync:   n.timeSync,
-		Load:       func() impair.Load { return replica.Load(n.set) },
-		Applied:    func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
+		Others:     n.agreement.Defaults, WrongClocks: n.agreement.WrongClocks,
+		TimeSync: n.timeSync,
+		Load:     func() impair.Load { return replica.Load(n.set) },
+		Applied:  func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
 		o.Peers = n.member.Link()
@@ -90,7 +91,7 @@ func (n *Node) confirmStart() error {
 
 func (n *Node) replicaOptions() replica.Options {
 	o := replica.Options{
-		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static,
+		BrokerID: n.id, Dirs: n.dirs, Static: n.o.Static, Others: n.agreement.Defaults,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Logger: n.log, Registry: n.registry,
 		Failures:    n.failures,
 		Incarnation: n.cluster.Incarnation, Departures: n.departures, CountLoss: n.cluster.CountLoss,
@@ -140,8 +141,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 		apis = append(apis, n.archive.backups.API())
 	}
 	apis = append(apis, peers.APIs()...)
-	apis = append(apis, n.notify.PeerAPI())
-	apis = append(apis, n.events.PeerAPI())
+	apis = append(apis, n.notify.PeerAPI(), n.events.PeerAPI(), n.agreement.PeerAPI())
 	apis = append(apis, n.schemas.PeerAPIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,6 +29,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/agreement"
 	"github.com/karstlog/karst/node/events"
 	"github.com/karstlog/karst/node/findings"
 	"github.com/karstlog/karst/node/kctlapi"
@@ -88,6 +90,7 @@ type Node struct {
 	member      *member.Member // nil: this broker is alone
 	peers       peerapi.Client
 	quorum      *quorum.Quorum
+	agreement   *agreement.Service
 	dirs        *storage.Dirs
 	departures  *replica.Departures
 	set         *replica.Set
@@ -117,6 +120,7 @@ type Node struct {
 	findings    *findings.Examiner
 	notify      *notify.Service
 	api         httpAPI
+	applying    sync.Mutex             // held by applySettings
 	phase       atomic.Pointer[string] // why the node is not ready; nil once it is ready
 }
 
@@ -220,8 +224,8 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	// The console starts before the partitions, so that /readyz can explain a long recovery. It starts after the data lock,
 	// so that a second process reports the locked directory and not a port in use.
 	for _, step := range []func(context.Context, *stages) error{
-		n.openCluster, n.openMetadata, n.openLogs, n.openHistory, n.openGuard, n.openLogins, n.openConsole,
-		n.listen, n.recoverAndRegister, n.openAccounts, n.createInitialTopics, n.serve,
+		n.openCluster, n.openMetadata, n.openAgreement, n.openLogs, n.openHistory, n.openGuard, n.openLogins,
+		n.openConsole, n.listen, n.recoverAndRegister, n.openAccounts, n.createInitialTopics, n.serve,
 	} {
 		if err := step(ctx, parts); err != nil {
 			if cause := context.Cause(ctx); cause != nil && errors.Is(err, context.Canceled) {
@@ -288,7 +292,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	var err error
 	parts.start("retries of failed loads", n.failures.Run, nil)
 	n.groups, n.share = n.newGroups(coordinator.Options{
-		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.agreement.Now, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure, Static: n.o.Static,
 		Failures: n.failures,
 	})
@@ -301,8 +305,8 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	n.handlers = broker.New(broker.Options{
 		CheckSettings: n.checkLoginChange, Changes: changes,
 		Share: n.share, Txns: n.txns, Transactions: c.Transactions, Guard: n.guard, Quotas: n.quotas, Tokens: c.Tokens,
-		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs, Wall: n.o.Wall,
-		Logger: n.log, Level: n.o.Level, Registry: n.registry,
+		ID: n.id, Groups: n.groups, GroupConfig: c.Groups, Set: n.set, IDs: n.cluster, Admin: n.cluster, Dirs: n.dirs,
+		Wall: n.agreement.Stamp, Logger: n.log, Level: n.o.Level, Registry: n.registry,
 		FetchMaxBytes: int(c.Fetch.MaxBytes), SessionSlots: c.Fetch.SessionSlots, Topics: c.Topics, Telemetry: pushes,
 		SessionBytes: n.budget.SessionBytes, AfterCut: n.archive.afterBackup, Schemas: n.schemas,
 	})
@@ -315,7 +319,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Security:      n.securityFacts,
 		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Config:        c, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
-		Failures: n.failures, Ledger: n.refusals,
+		Failures: n.failures, Ledger: n.refusals, Agreement: n.agreement.Describe,
 	})
 	n.registry.MustRegister(n.archiveGauges(kctl))
 	n.model = n.newReadModel(kctl, pushes)

@@ -41,7 +41,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },
 		OnVerified:            func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) { n.set.Compare(ctx, l, s) },
 		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
-		Cleaner: cleanerOptions(c.Cleaner), JournalLogs: c.JournalLogs, Ballast: 16 << 20,
+		Cleaner: cleanerOptions(c.Cleaner), JournalLogs: c.JournalLogs, Ballast: 16 << 20, Expiry: n.agreement.Now,
 		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},
 	})
 	if err != nil {
@@ -131,6 +131,7 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	if err := n.finishImport(ctx, parts, last); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
+	parts.start("agreement on clocks and defaults", n.agreement.Run, nil)
 	parts.start("partitions", n.set.Run, nil)
 	if !known { // a restarted broker may lead partitions, and must not keep their clients waiting
 		limited, cancel := context.WithTimeout(ctx, levelTimeout)
@@ -140,9 +141,10 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	if err := n.set.WaitApplied(ctx, n.quorum.Image().Index()); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
+	n.awaitAgreement(ctx)
 	parts.start("groups", n.groups.Run, nil)
 	parts.startShare(n.share)
-	n.applySettings(n.quorum.Image())
+	n.applySettings()
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)
 	// The image is up to date, so a partition that it lacks was deleted.

@@ -22,7 +22,7 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		BrokerID: n.id, Quorum: n.txnQuorum(), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
-		Wall: n.o.Wall, Steady: n.dirs.SteadyNow, Logger: n.log, Registry: n.registry,
+		Wall: n.o.Wall, Steady: n.agreement.Now, Logger: n.log, Registry: n.registry,
 		IntactSince: n.cluster.IntactSince,
 		Failures:    n.failures,
 	})

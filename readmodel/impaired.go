@@ -71,7 +71,7 @@ func countBlocked(l impair.Link, im *metadata.Image) (n int) {
 var (
 	impairedDesc = desc("karst_cluster_broker_impaired",
 		"1 while a broker is impaired, by cause: unreachable, behind, packet-loss, slow-disk, slow-network, starved, "+
-			"unwritable, metadata-log. Only the controller reports it.", "broker", "cause")
+			"unwritable, metadata-log, clock. Only the controller reports it.", "broker", "cause")
 	linksDesc = desc("karst_cluster_links_impaired",
 		"A broker's bad links to other brokers that no impaired broker explains, by cause: unreachable, packet-loss. "+
 			"Each link counts at both ends. Only the controller reports it.", "broker", "cause")
@@ -83,7 +83,7 @@ func impairmentGauges(s impair.State, im *metadata.Image, gauge func(*prometheus
 	ofBrokers := []impair.Cause{impair.Unwritable, impair.Stuck}
 	if im.Level() >= metadata.ZonesLevel {
 		ofLinks = []impair.Cause{impair.Unreachable, impair.Lossy}
-		ofBrokers = append(ofBrokers,
+		ofBrokers = append(ofBrokers, impair.WrongClock,
 			impair.Unreachable, impair.Lossy, impair.Behind, impair.SlowDisk, impair.SlowNetwork, impair.Starved)
 	}
 	verdict := DescribeImpairments(s, im, time.Time{})

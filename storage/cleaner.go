@@ -107,7 +107,7 @@ func (c *cleaner) run(ctx context.Context) {
 // among those above min.cleanable.dirty.ratio.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
-	maximum, largest, now := 0.0, 0.0, c.clock.checkedNow()
+	maximum, largest, now := 0.0, 0.0, c.o.Expiry()
 	for _, dir := range c.dirs {
 		for _, l := range c.table.logsOf(dir) {
 			if ctx.Err() != nil {
@@ -136,7 +136,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOptions) {
 	began := c.o.Mono()
 	stats, err := l.Compactor().Run(ctx, commitlog.CompactOptions{
-		Now: c.clock.checkedNow(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
+		Now: c.o.Expiry(), MaxBytes: o.DedupeBytes / int64(max(1, o.Threads)), LoadFactor: o.LoadFactor,
 		Throttle: c.limiter.Wait,
 	})
 	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)

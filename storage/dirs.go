@@ -43,7 +43,6 @@ type env struct {
 	o           DirsOptions
 	limits      atomic.Pointer[DirsLimits]
 	incarnation uuid.UUID // the random id of this run of the process
-	clock       *steadyClock
 	metrics     *dirsMetrics
 	dirs        []*directory
 	table       slotTable
@@ -88,7 +87,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		return nil, errors.New("no log directory is configured")
 	}
 	d := &Dirs{
-		env:           env{o: o, incarnation: o.Incarnation, clock: newSteadyClock(o.Wall, o.Uptime, o.Logger)},
+		env:           env{o: o, incarnation: o.Incarnation},
 		cache:         commitlog.NewFileCache(o.MaxOpenFiles),
 		unaccounted:   map[files.TopicPartition]bool{},
 		limitsChanged: make(chan struct{}, 1),

@@ -106,16 +106,6 @@ func TestPauseOfTheProcessIsNoStall(t *testing.T) {
 	})
 }
 
-func TestSuspendIsNoClockJump(t *testing.T) {
-	r := newRig(t, 1)
-	now := fixture.T0
-	r.o.Wall, r.o.Uptime, r.o.Mono = func() time.Time { return now }, func() time.Time { return now }, func() time.Time { return fixture.T0 }
-	d := r.start()
-	if now = now.Add(8 * time.Hour); !d.SteadyNow().Equal(now) || d.ClockJump() != 0 {
-		t.Errorf("%v, jump %v", d.SteadyNow(), d.ClockJump())
-	}
-}
-
 func TestDirectoryThatCannotBeRenamed(t *testing.T) {
 	for _, names := range []bool{true, false} { // whether its files can
 		for _, suffix := range []string{files.SuffixDelete, files.SuffixStray} {

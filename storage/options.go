@@ -38,9 +38,8 @@ type DirsOptions struct {
 	Registered uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is
-	// used, or the system's clock if Mono is nil too.
-	Uptime     func() time.Time
+	// Expiry is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
+	Expiry     func() time.Time
 	Logger     *slog.Logger // nil discards
 	Failures   *failing.Tracker
 	Registerer prometheus.Registerer
@@ -125,11 +124,8 @@ func (o *DirsOptions) setDefaults() {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
-	if o.Uptime == nil {
-		o.Uptime = o.Mono
-	}
-	if o.Uptime == nil {
-		o.Uptime = func() time.Time { return time.Now().Add(timeSuspended()) }
+	if o.Expiry == nil {
+		o.Expiry = o.Wall
 	}
 	if o.Mono == nil {
 		o.Mono = time.Now

@@ -67,7 +67,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 			if ctx.Err() != nil || dir.offline() != nil {
 				return
 			}
-			finished(l, l.ApplyRetention(dir.clock.checkedNow()))
+			finished(l, l.ApplyRetention(dir.o.Expiry()))
 		}
 	}
 	for dir.offline() == nil {
@@ -102,5 +102,5 @@ func (dir *directory) unlinkDueFiles(l *commitlog.Log) error {
 	if l.Err() != nil {
 		return nil // the files were removed with the log, or the next Open removes them
 	}
-	return l.Trash().Unlink(dir.clock.checkedNow())
+	return l.Trash().Unlink(dir.o.Expiry())
 }

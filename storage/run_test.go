@@ -442,11 +442,12 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 	})
 }
 
-func TestClockStepForwardDeletesNothing(t *testing.T) {
+func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
 		var step atomic.Int64
 		r.o.Wall = func() time.Time { return time.Now().Add(time.Duration(step.Load())) }
+		r.o.Expiry = time.Now
 		d := r.start()
 		l := r.log(d, orders, 1)
 		c := small()
@@ -465,18 +466,9 @@ func TestClockStepForwardDeletesNothing(t *testing.T) {
 		if l.Start() != 0 {
 			t.Errorf("start %d", l.Start())
 		}
-		if jump, _ := d.clock.detectJump(); jump < 364*24*time.Hour {
-			t.Errorf("jump of %s is noticed", jump)
-		}
-		step.Store(0)
-		after(time.Hour)
-		if jump, _ := d.clock.detectJump(); jump != 0 {
-			t.Errorf("jump of %s when the clock is back", jump)
-		}
-		step.Store(int64(365 * 24 * time.Hour))
-		after(25 * time.Hour)
+		after(7 * 24 * time.Hour)
 		if l.Start() != 50 {
-			t.Errorf("start %d: a clock that stays is believed after a day", l.Start())
+			t.Errorf("start %d after a week", l.Start())
 		}
 		stop()
 		r.close(d)

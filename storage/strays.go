@@ -116,7 +116,7 @@ func (dir *directory) addStray(path string, from *slot) {
 // strayAge returns how long ago the stray at path was set aside, according to its strayFile. If
 // that file is missing, it writes it and returns 0.
 func (dir *directory) strayAge(path string) time.Duration {
-	now, note := dir.clock.now(), filepath.Join(path, strayFile)
+	now, note := dir.o.Wall(), filepath.Join(path, strayFile)
 	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
 	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
 		return now.Sub(time.UnixMilli(ms))

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"syscall"
+	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -25,3 +26,6 @@ func diskFault(err error) bool {
 		syscall.ENOTCONN, // a FUSE server that died
 	}, func(e syscall.Errno) bool { return errors.Is(err, e) })
 }
+
+// Uptime is a monotonic clock that also runs while the machine is suspended.
+func Uptime() time.Time { return time.Now().Add(timeSuspended()) }

@@ -13,8 +13,7 @@
 package controller
 
 import (
-	"strconv"
-
+	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
@@ -31,6 +30,8 @@ type View struct {
 	Self metadata.BrokerID
 	// Static are this broker's settings from file, environment and flags.
 	Static map[string]string
+	// Others are those of the other brokers.
+	Others agree.Defaults
 	// Defaults apply where a request to create a topic gives no value.
 	Defaults config.Topics
 	// Impaired brokers lead only where no other replica is fitter, and get new partitions only if
@@ -56,11 +57,4 @@ type Draw struct {
 
 // Layers returns the layers of settings that a resource inherits. The caller fills in the
 // resource's own settings.
-func (v View) Layers() config.Layers {
-	return config.Layers{
-		Broker:         v.Image.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(v.Self))}),
-		ClusterDefault: v.Image.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
-		Static:         v.Static,
-		Brokers:        len(v.Image.Brokers()),
-	}
-}
+func (v View) Layers() config.Layers { return v.Others.Layers(v.Image, v.Self, v.Static) }

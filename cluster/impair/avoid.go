@@ -72,7 +72,7 @@ func (s *State) Excludes(leader metadata.BrokerID, f Replica, isr []Replica, min
 		return false
 	}
 	blocks, cause := s.blocks(leader, f.ID), s.avoided(f.ID).Cause
-	if !blocks && (cause == "" || cause == Unwritable) && !s.AvoidsLink(leader, f.ID) {
+	if !blocks && (cause == "" || cause == Unwritable || cause == WrongClock) && !s.AvoidsLink(leader, f.ID) {
 		return false
 	}
 	rest := slices.DeleteFunc(slices.Clone(isr), func(r Replica) bool { return r.ID == f.ID })

@@ -36,6 +36,8 @@ type Cluster struct {
 	// DisksOnly is set below metadata.ZonesLevel, where only full and stalled disks count.
 	DisksOnly bool
 	NamedOnly bool // see State
+	// WrongClocks says how far each clock that impairs its broker is ahead of most brokers' clocks.
+	WrongClocks map[metadata.BrokerID]time.Duration
 }
 
 // Judge turns the brokers' reports into a State. Every broker has one, because any may become the
@@ -167,6 +169,7 @@ func (j *Judge) Tick(c Cluster, now time.Time) (s State, heir metadata.BrokerID)
 	suspicions := p.fullDisks()
 	if !c.DisksOnly {
 		suspicions = slices.Concat(suspicions, p.cuts(), p.slowness())
+		suspicions = append(suspicions, p.wrongClocks()...)
 	}
 	j.decide(p, suspicions, now)
 	j.state = j.verdict(p, now)

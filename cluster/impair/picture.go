@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // picture is what the reports show at one moment.
@@ -95,6 +96,27 @@ func (p *picture) fullDisks() (found []suspicion) {
 		}
 	}
 	return found
+}
+
+// clockPatience is longer than it takes to measure the clocks again after one has been set.
+const clockPatience = 5 * time.Second
+
+func (p *picture) wrongClocks() (found []suspicion) {
+	for _, b := range p.Brokers {
+		if skew, wrong := p.WrongClocks[b.ID]; wrong {
+			evidence := "its clock is " + SkewText(skew) + " those of most brokers"
+			found = append(found, suspicion{between(b.ID, b.ID), WrongClock, evidence, clockPatience})
+		}
+	}
+	return found
+}
+
+// SkewText says how far a clock is off, as in "2h behind" and "2h ahead of".
+func SkewText(ahead time.Duration) string {
+	if ahead < 0 {
+		return humanize.Duration(-ahead.Round(time.Second)) + " behind"
+	}
+	return humanize.Duration(ahead.Round(time.Second)) + " ahead of"
 }
 
 // DiskEvidence returns the Broker.Evidence of a cause for which TakesNoWrites is true.

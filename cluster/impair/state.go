@@ -23,6 +23,7 @@ const (
 	SlowDisk    Cause = "slow-disk"
 	SlowNetwork Cause = "slow-network" // it answers far later than the other brokers of its rack
 	Starved     Cause = "starved"      // its process gets too little CPU time
+	WrongClock  Cause = "clock"        // by its clock, records with the right time are out of bounds
 )
 
 // Broker is an impaired broker. It may be fenced too, if the controller cannot hear it.

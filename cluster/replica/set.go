@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -33,6 +34,7 @@ type Options struct {
 	BrokerID  metadata.BrokerID
 	Dirs      *storage.Dirs
 	Static    map[string]string // the broker's settings from file, flags and environment
+	Others    agree.Source      // the other brokers' defaults
 	Subscribe func() Subscription
 	Logger    *slog.Logger
 	Failures  *failing.Tracker
@@ -98,6 +100,7 @@ type Set struct {
 	self      metadata.BrokerID
 	dirs      *storage.Dirs
 	static    map[string]string
+	others    agree.Source
 	sub       func() Subscription
 	owned     func() bool
 	logger    *slog.Logger
@@ -133,6 +136,7 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
+		others: o.Others,
 		byName: newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 		countLoss: o.CountLoss,
 	}

@@ -3,7 +3,6 @@ package replica
 import (
 	"math"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -23,34 +22,33 @@ type Settings struct {
 	leaderThrottled, followerThrottled throttledReplicas
 }
 
-// Layers returns the layers of settings that the image and the broker's own configuration give a topic.
+// Layers returns the layers of settings that the image and the brokers' configurations give a topic.
 func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
-	self := strconv.Itoa(int(s.self))
-	return config.Layers{
-		Topic:          im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic}),
-		Broker:         im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: self}),
-		ClusterDefault: im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
-		Static:         s.static,
-		Brokers:        len(im.Brokers()),
-	}
+	l := s.others.Get().Layers(im, s.self, s.static)
+	l.Topic = im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
+	return l
 }
 
 // settings parses a topic's effective settings. Values were validated when they were set. If one still fails to parse, the topic's
-// overrides are ignored.
+// overrides are ignored, and nothing is deleted.
 func (s *Set) settings(im *metadata.Image, topic string) *Settings {
+	keepAll := s.others.Get().Unsettled
 	l := s.Layers(im, topic)
 	c, err := config.ParseTopic(l)
 	if err != nil {
 		s.logger.Error("topic settings are not usable, going on without them", "topic", topic, "err", err)
 		tiered := strings.EqualFold(strings.TrimSpace(l.Topic["remote.storage.enable"]), "true")
-		l.Topic = nil
+		l.Topic, keepAll = nil, true
 		if c, err = config.ParseTopic(l); err != nil {
 			c, _ = config.ParseTopic(config.Layers{})
 		}
 		if tiered { // the default settings would discard the topic's archive
 			c.Archive = config.TopicArchive{Tiered: true, LocalAge: -1, LocalBytes: -1}
-			c.Retention.Age, c.Retention.Bytes, c.Retention.Compact = -1, -1, false
+			c.Retention.Compact = false
 		}
+	}
+	if keepAll {
+		c.Retention.Age, c.Retention.Bytes, c.Compaction.MinLag = -1, -1, math.MaxInt64
 	}
 	return newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
 }
@@ -67,10 +65,7 @@ func newSettings(c *config.TopicConfig, producerExpiry time.Duration) *Settings 
 // reconfigure replaces the settings of the topics that the changed resources affect. The new
 // settings apply at once to the logs and to the validation of batches.
 func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
-	all := slices.ContainsFunc(changed, func(r metadata.Resource) bool {
-		return r.Type == metadata.ResourceBroker && (r.Name == "" || r.Name == strconv.Itoa(int(s.self)))
-	})
-	if all {
+	if slices.ContainsFunc(changed, func(r metadata.Resource) bool { return r.Type == metadata.ResourceBroker }) {
 		s.applyThrottleRates(im)
 		for t := range s.byID.all() {
 			s.reloadSettings(im, t)
@@ -85,6 +80,13 @@ func (s *Set) reconfigure(im *metadata.Image, changed []metadata.Resource) {
 			s.reloadSettings(im, t)
 		}
 	}
+}
+
+// ReloadSettings applies a change of Options.Others.
+func (s *Set) ReloadSettings() {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	s.reconfigure(s.Image(), []metadata.Resource{{Type: metadata.ResourceBroker}})
 }
 
 func (s *Set) reloadSettings(im *metadata.Image, t *topic) {

@@ -42,6 +42,8 @@ type Options struct {
 	Restores Restores
 	Failures *failing.Tracker
 	Ledger   *refusal.Ledger
+	// Agreement describes the brokers' clocks and defaults.
+	Agreement func() *private.Agreement
 	// Bound returns the address on which a client listener listens; nil for an unknown name.
 	Bound func(listener string) net.Addr
 	// UnknownPolicy lists the imported topics whose cleanup and retention settings are unknown and

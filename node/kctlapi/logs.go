@@ -23,7 +23,10 @@ const maxProblems = 1000
 
 // describeLogs tells kctl what is wrong with logs on this broker, the worst first.
 func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private.Empty) private.Logs {
-	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, ClockJumpMs: h.o.Dirs.ClockJump().Milliseconds()}
+	a := private.Logs{Broker: int32(h.o.ID), Logs: []private.Log{}, Agreement: h.o.Agreement()}
+	if !a.Agreement.LeapAtStart {
+		a.ClockJumpMs = a.Agreement.LeapMs
+	}
 	a.Settings, a.Strays = h.outdatedSettings(), h.sumStrays()
 	a.Losses = h.losses()
 	a.Losses = a.Losses[:min(len(a.Losses), maxProblems)]

@@ -52,6 +52,7 @@ func hideLogs(a *private.Logs, who caller) {
 	}
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
 		a.Security = nil
+		hideValues(a.Agreement)
 	}
 	for i, s := range a.Settings {
 		kind, name := acl.Cluster, acl.ClusterName
@@ -64,6 +65,12 @@ func hideLogs(a *private.Logs, who caller) {
 				Fix: "ask a user who has that permission",
 			}
 		}
+	}
+}
+
+func hideValues(a *private.Agreement) {
+	for i := 0; a != nil && i < len(a.Differences); i++ {
+		a.Differences[i] = private.Difference{Names: a.Differences[i].Names, ForMs: a.Differences[i].ForMs}
 	}
 }
 

@@ -91,6 +91,8 @@ func Checks() []Check {
 		{"broker-alone", "a broker is a cluster of its own, although it expects others", 0, brokersAlone, nil},
 		{"foreign-cluster", "another cluster answers at a join address, or gossips to this one", 0, otherCluster, nil},
 		{"cluster-level", "brokers that hold the cluster level back", 0, levelHeldBack, nil},
+		{"settings-differ", "defaults for what is kept or promised that differ among brokers", Logs, settingsDiffer, nil},
+		{"clock-skew", "brokers whose clocks are more than 5 s off those of most brokers", Logs, clockSkew, nil},
 		{"notify-differs", "addresses for notifications that only some brokers have", 0, notifyDiffers, nil},
 		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
 		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},

@@ -59,6 +59,17 @@ func advertising(host string) fault { return func(s *Snapshot) { s.Live[1].Host 
 
 func logs(reports ...private.Logs) fault { return func(s *Snapshot) { s.Logs = reports } }
 
+// differing is a difference that only the second broker to report it has seen for a while.
+func differing(age time.Duration) fault {
+	report := func(broker int32, age time.Duration) private.Logs {
+		return private.Logs{Broker: broker, Agreement: &private.Agreement{Differences: []private.Difference{{
+			Names: []string{"log.retention.ms"}, Values: map[int32]string{1: "-1", 2: "5", 3: "-1"},
+			Deletes: true, InForce: "-1", ForMs: age.Milliseconds(),
+		}}}}
+	}
+	return logs(report(1, 0), report(2, age))
+}
+
 func logFault(l private.Log) fault { return logs(private.Logs{Broker: 2, Logs: []private.Log{l}}) }
 
 func placed(leader int32, replicas, isr []int32) fault {
@@ -112,6 +123,11 @@ var faults = []example{
 	})},
 	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{"settings-differ", "info log.retention.ms: it is -1 on brokers 1 and 3, but 5 on broker 2", false, differing(0)},
+	{"settings-differ", "warning log.retention.ms", false, differing(rollingChange)},
+	{"clock-skew", "warning broker 2: its clock is 2h behind", false, logs(private.Logs{
+		Agreement: &private.Agreement{SkewMs: map[int32]int64{2: -7_200_000}},
+	})},
 	{"notify-differs", "set on broker 1, but not on broker 2", false, func(s *Snapshot) {
 		for id, has := range map[int32]bool{1: true, 2: false} {
 			n := s.Nodes[id]

@@ -131,6 +131,8 @@ func (s *Snapshot) adviceForImpaired(m Member, cause impair.Cause) string {
 			paths = append(paths, d.Path)
 		}
 		return "check the disks of " + strings.Join(paths, " and ") + " for errors, other users and a used-up I/O quota"
+	case impair.WrongClock:
+		return setClock
 	case impair.Starved:
 		return "give its process more CPU time: raise its container's limit, or stop other work and swapping there"
 	}

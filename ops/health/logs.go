@@ -166,16 +166,7 @@ func logsHeld(s *Snapshot) []Finding {
 		}
 		return f
 	})
-	for _, a := range s.Logs {
-		if jump := time.Duration(a.ClockJumpMs) * time.Millisecond; jump != 0 {
-			out = append(out, Finding{
-				Severity: Warning, Subject: BrokerSubject(a.Broker), Fix: "run chrony or ntpd; if the new time is right, nothing",
-				Evidence: fmt.Sprintf("its wall clock jumped by %s, so retention by time uses the monotonic clock for a day",
-					jump.Round(time.Second)),
-			})
-		}
-	}
-	return out
+	return append(out, deletionsWaiting(s)...)
 }
 
 func unknownPolicies(s *Snapshot) (out []Finding) {

@@ -14,6 +14,7 @@ func ProductionChecks() []Check {
 	return []Check{
 		{"small-cluster", "fewer than three brokers", 0, smallCluster, nil},
 		{"rack-missing", "brokers without a rack", 0, rackMissing, nil},
+		{"settings-changing", "defaults that have only just come to differ among brokers", Logs, settingsChanging, nil},
 		{"no-memory-limit", "brokers without a memory limit", 0, noMemoryLimit, nil},
 		{"no-backups", "a cluster that does not back itself up", Store, noBackups, nil},
 		{"topic-without-backup", "topics that are left out of backups", Topics | Store, topicsWithoutBackup, nil},

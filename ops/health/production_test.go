@@ -38,9 +38,10 @@ func TestChecklistForProduction(t *testing.T) {
 		cause fault
 		want  []string // the id of each finding, and a part of its texts
 	}{
-		"ready":       {func(*Snapshot) {}, nil},
-		"two brokers": {inRacks("a", "b"), []string{"small-cluster add 1 broker "}},
-		"no racks":    {inRacks("a", "", ""), []string{"rack-missing brokers 2 and 3"}},
+		"ready":            {func(*Snapshot) {}, nil},
+		"two brokers":      {inRacks("a", "b"), []string{"small-cluster add 1 broker "}},
+		"no racks":         {inRacks("a", "", ""), []string{"rack-missing brokers 2 and 3"}},
+		"a new difference": {differing(0), []string{"settings-changing default log.retention.ms=-1"}},
 		"no memory limit": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = new(false) }), []string{"no-memory-limit broker 2"},
 		},

@@ -22,6 +22,8 @@ type Logs struct {
 	More   int   `json:"more"` // how many more logs have a problem but are not listed
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
 	ClockJumpMs int64 `json:"clock_jump_ms"`
+	// Agreement is nil from releases up to level 5.
+	Agreement *Agreement `json:"agreement,omitempty"`
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
 	Settings []Setting `json:"settings,omitempty"`

@@ -117,7 +117,7 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 		s.restart(2)
 	})
 	s.AwaitHealth()
-	s.FollowAdvice("backup-differs")
+	s.FollowAdvice("settings-differ")
 	s.kctl("topic create t -r 2 -c min.insync.replicas=1")
 	s.write("t", "a")
 	s.await("backup create", "complete")

@@ -79,6 +79,7 @@ func procedures() []step {
 		{name: "restore a good backup after a loss", when: atMain, take: (*world).loseObjects, alone: true},
 
 		{name: "a disk comes back empty", when: atMain, take: (*world).loseDisk, alone: true},
+		{name: "a broker lacks its settings", when: atMain, take: (*world).forgetSettings, alone: true},
 		{name: "a disk comes back older", when: atMain, take: (*world).ageDisk, alone: true},
 		{name: "maintenance ends with an older disk", when: atMain, take: (*world).maintain, alone: true},
 		{name: "the site loses power", when: atMain, take: (*world).blackOut, alone: true, needsRoot: true},

@@ -1,21 +1,80 @@
 package life
 
 import (
+	"cmp"
+	"context"
+	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // These steps begin with a healthy site, because a second fault could lose records.
 
 func (w *world) loseDisk() {
 	w.makeHealthy(w.main)
-	b := pick(w.faultDice, w.main.brokers...)
+	w.replace(pick(w.faultDice, w.main.brokers...))
+}
+
+func (w *world) replace(b *broker) {
 	w.tell("FAULT lost disk: %s", b)
 	b.Kill()
 	w.check(os.RemoveAll(b.Data))
 	w.setFlags(b)
+	w.start(b)
+}
+
+// Only the brokers' own default keeps the records of the annals.
+const annals, longRetention, defaultRetention = "annals", "log.retention.hours=8760", "log.retention.hours=168"
+
+// forgetSettings replaces the leader of the annals with a broker that has Kafka's default retention.
+func (w *world) forgetSettings() {
+	w.makeHealthy(w.main)
+	w.kctl(w.main, "config", "unset", "topic", annals, "retention.ms", "--yes") // a mirror may have stored it
+	var old *kgo.Record
+	var p kadm.PartitionDetail
+	look := func(ctx context.Context, cl *kgo.Client) error {
+		topics, err := kadm.NewClient(cl).ListTopics(ctx, annals)
+		p = topics[annals].Partitions[0]
+		return cmp.Or(err, topics.Error())
+	}
+	w.until(usable, func() error {
+		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+			old = &kgo.Record{Topic: annals, Timestamp: time.Now().AddDate(0, -1, 0)}
+			return cmp.Or(cl.ProduceSync(ctx, old).FirstErr(), look(ctx, cl))
+		})
+	})
+	b := w.main.brokers[slices.IndexFunc(w.main.brokers, func(b *broker) bool { return int32(b.id) == p.Replicas[0] })]
+	b.AddSettings(defaultRetention)
+	w.replace(b)
+	w.makeHealthy(w.main)
+	w.until(recovers, func() error {
+		w.run(w.main, "partition", "elect", annals)
+		return cmp.Or(w.as(w.main, admin, look), unless(p.Leader == p.Replicas[0], "the annals' first replica never leads"))
+	})
+	w.pass(5 * time.Second) // several rounds of retention
+	w.until(keeps, func() error {
+		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
+			starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, annals)
+			return cmp.Or(err, starts.Error(),
+				unless(starts[annals][0].Offset <= old.Offset, "%s has deleted what the other brokers would keep", b))
+		})
+	})
+	w.until(alarms, func() error {
+		found := decode[[]proc.Finding](w, w.run(w.main, "doctor", "--production", "-o", "json"))
+		return unless(slices.ContainsFunc(found, func(f proc.Finding) bool {
+			return f.Subject == "log.retention.ms" && strings.Contains(f.Evidence, fmt.Sprint("on broker ", b.id))
+		}), "doctor does not name the retention of %s", b)
+	})
+	w.stop(b)
+	b.AddSettings(longRetention)
 	w.start(b)
 }
 

@@ -109,6 +109,7 @@ func (w *world) setUp() {
 	}
 	w.kctl(w.main, "topic", "create", probeTopic, "-p", fmt.Sprint(probePartitions), "-c", "retention.ms=30000",
 		"-c", "segment.ms=10000", "-c", "karst.backup=false")
+	w.kctl(w.main, "topic", "create", annals, "-p", "1", "-c", "karst.backup=false")
 	w.kctl(w.main, "config", "set", "group", shareGroup, "share.auto.offset.reset=earliest")
 	w.until(usable, func() error { return w.registerAt(w.main) })
 	for i := range secrets {

@@ -118,6 +118,7 @@ var commonSettings = []string{
 	"karst.metrics.public=true", "karst.log.format=json", "auto.create.topics.enable=false",
 	"offsets.topic.num.partitions=2", "share.coordinator.state.topic.num.partitions=1",
 
+	longRetention,
 	"log.retention.check.interval.ms=1000", "log.segment.delete.delay.ms=1000", "log.cleaner.backoff.ms=1000",
 	"log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.delete.retention.ms=" + ms(tombstonesLast),
 	"producer.id.expiration.ms=" + ms(producersLast), "transactional.id.expiration.ms=20000",

@@ -25,6 +25,7 @@ var wrongBinaries = []struct {
 	requires string
 }{
 	{"trims-another-topic-too", keeps, "trim,drain a broker"},
+	{"mutant-own-default-in-force", keeps, "a broker lacks its settings"},
 	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes"},
 
 	{"always-caught-up", truthful, "pause the mirror"},

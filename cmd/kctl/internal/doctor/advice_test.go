@@ -75,6 +75,7 @@ var noCommand = map[string]string{
 
 // notTried has the findings whose rule has a command that no test runs for them, with the reason.
 var notTried = map[string]string{
+	"backup-differs":      "only brokers of earlier releases cause it; settings-differ has the same command",
 	"requests-failing":    "the user removes the cause; the command in its rule is that of clients-refused",
 	"connections-refused": "the user corrects the client; the command in its rule is that of clients-refused",
 	"dir-offline":         "the user repairs the disk; the commands in its rule are those of dir-full",

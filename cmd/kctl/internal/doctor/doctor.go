@@ -71,7 +71,7 @@ func localChecks() []localCheck {
 	return []localCheck{
 		{"listener-unreachable", "an advertised address cannot be reached from here", false, checkReachable},
 		{"listener-loopback", "an advertised address is this machine only", false, checkLoopback},
-		{"clock-skew", "the clocks of brokers and of this machine differ by more than 500 ms", false, checkClockSkew},
+		{"clock-skew", "this machine's clock is more than 500 ms off the controller's", false, checkClockSkew},
 		{"descriptor-limit", "few open files allowed", true, checkDescriptors},
 		{"map-count", "few mappings allowed", true, checkMapCount},
 		{"swap", "memory that may be swapped out", true, checkSwap},
@@ -177,7 +177,17 @@ type checks struct {
 	local   []localCheck
 }
 
-func (k checks) count() int { return len(k.cluster) + len(k.local) }
+// count returns the number of different ids.
+func (k checks) count() int {
+	ids := map[string]bool{}
+	for _, c := range k.cluster {
+		ids[c.ID] = true
+	}
+	for _, c := range k.local {
+		ids[c.id] = true
+	}
+	return len(ids)
+}
 
 // list has a line for each check, for the command's help.
 func (k checks) list() string {
@@ -246,10 +256,14 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 			})
 		})
 	}
+	ofCluster := found
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
 			f.ID = cmp.Or(f.ID, check.id) // a gap has its own
-			found = append(found, f)
+			same := func(o health.Finding) bool { return o.ID == f.ID && o.Subject == f.Subject }
+			if !slices.ContainsFunc(ofCluster, same) { // both kinds of check compare clocks
+				found = append(found, f)
+			}
 		}
 	}
 	health.Sort(found)

@@ -1,0 +1,140 @@
+package agree
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+const day, year = 24 * time.Hour, 365 * 24 * time.Hour
+
+type settings = map[string]string
+
+// rig is a cluster in which every broker votes.
+type rig struct {
+	*testing.T
+	now     time.Time // the right time, and every machine's uptime
+	im      *metadata.Image
+	brokers []*broker
+}
+
+type broker struct {
+	*State  // nil while it is down
+	member  metadata.Member
+	static  settings
+	skew    time.Duration
+	stored  Message
+	earlier bool
+}
+
+func newRig(t *testing.T, statics ...settings) *rig {
+	r := &rig{T: t, now: time.Unix(1.8e9, 0), im: metadata.Empty()}
+	for i, static := range statics {
+		r.brokers = append(r.brokers, &broker{member: metadata.Member{Broker: metadata.BrokerID(i + 1)}, static: static})
+	}
+	r.start(r.brokers...)
+	r.round()
+	return r
+}
+
+func (r *rig) apply(c metadata.Command) {
+	im, _, err := r.im.Apply(r.im.Index()+1, c)
+	if err != nil {
+		r.Fatal(err)
+	}
+	r.im = im
+}
+
+func (r *rig) read(b *broker) Reading { return Reading{r.now.Add(b.skew), r.now} }
+
+func (r *rig) start(brokers ...*broker) {
+	for _, b := range brokers {
+		b.member.Incarnation = uuid.UUID{byte(b.member.Broker), b.member.Incarnation[1] + 1}
+		if _, known := r.im.Broker(b.member.Broker); !known {
+			r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: b.member.Broker, Incarnation: b.member.Incarnation}})
+		}
+		b.State = New(b.member, b.static, b.stored, r.read(b))
+	}
+	r.track()
+}
+
+func (r *rig) stop(brokers ...*broker) {
+	for _, b := range brokers {
+		b.stored, b.State = b.Message(r.read(b)), nil
+	}
+}
+
+func (r *rig) running() (up []*broker) {
+	for _, b := range r.brokers {
+		if b.State != nil && !b.earlier {
+			up = append(up, b)
+		}
+	}
+	return up
+}
+
+func (r *rig) track() {
+	for _, b := range r.running() {
+		c, up := Cluster{Peers: map[metadata.BrokerID]Peer{}, IsVoter: true}, 0
+		for _, o := range r.brokers {
+			c.Peers[o.member.Broker] = Peer{o.member.Incarnation, o.State == nil, true, o.earlier}
+			if o.State != nil {
+				up++
+			}
+		}
+		delete(c.Peers, b.member.Broker)
+		c.HasController = 2*up > len(r.brokers)
+		b.Track(c)
+	}
+}
+
+// round lets every broker call every other.
+func (r *rig) round() {
+	r.track()
+	for _, b := range r.running() {
+		for _, o := range r.running() {
+			if o != b {
+				o.Hear(b.Message(r.read(b)))
+				b.Answered(o.member.Broker, o.Message(r.read(o)), r.read(b), r.read(b))
+			}
+		}
+		b.Tick(r.read(b))
+	}
+}
+
+func (r *rig) pass(d time.Duration) {
+	for end := r.now.Add(d); r.now.Before(end); r.round() {
+		r.now = earlier(end, r.now.Add(time.Minute))
+	}
+}
+
+// wantNow demands that a broker deletes by a time that is this far from the right one.
+func (r *rig) wantNow(b *broker, off time.Duration) {
+	r.Helper()
+	if got := b.Now(r.read(b)).Sub(r.now); got != off {
+		r.Errorf("broker %d deletes by a time that is %s off, want %s", b.member.Broker, got, off)
+	}
+}
+
+func (r *rig) wantExpired(stamp time.Time, term time.Duration, want bool) {
+	r.Helper()
+	for _, b := range r.running() {
+		if cutoff := b.Cutoff(term, r.read(b)); stamp.Before(cutoff) != want {
+			r.Errorf("broker %d: the stamp is %s after the cutoff, want expired %t", b.member.Broker, stamp.Sub(cutoff), want)
+		}
+	}
+}
+
+func (r *rig) wantRetention(want time.Duration) {
+	r.Helper()
+	for _, b := range r.running() {
+		c, err := config.ParseTopic(b.Defaults().Layers(r.im, b.member.Broker, b.static))
+		if err != nil || c.Retention.Age != want || !b.Settled() {
+			r.Errorf("broker %d keeps records for %s, want %s; settled %t, %v", b.member.Broker, c.Retention.Age, want,
+				b.Settled(), err)
+		}
+	}
+}

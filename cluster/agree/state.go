@@ -1,0 +1,155 @@
+// Package agree keeps one broker's file or clock from deleting what the other brokers would keep.
+//
+// Every few seconds, each broker exchanges a Message with each other one. From those it learns:
+//
+//   - Their defaults. config.Layers puts the longest life among them in force. The brokers store
+//     these reports and pass them on, so a broker that is down still counts, also for a new one.
+//   - Their clocks. Whatever is deleted for its age goes by State.Now.
+//   - When the cluster did not run. That time does not count against an idle group or id.
+//
+// None of this is in the metadata log, which brokers of earlier releases must still be able to read.
+// Such a broker reports nothing, and is left out.
+package agree
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// Reading is this machine's two clocks at one moment. Uptime is monotonic, and also runs while the
+// machine is suspended.
+type Reading struct{ Wall, Uptime time.Time }
+
+// Report holds the static settings of one run of a broker, as far as they are compared.
+type Report struct {
+	Incarnation uuid.UUID
+	Static      map[string]string
+}
+
+// Message is what a broker tells the others. It also stores its last one, for its next start.
+type Message struct {
+	Reports map[metadata.BrokerID]Report // its own, and all that it has got
+	Wall    time.Time
+	Steady  time.Time // its wall clock without the leaps that it does not believe yet
+	Ran     time.Time // when it last knew the cluster to run
+	Pauses  []Pause
+}
+
+// Peer is another broker of the cluster.
+type Peer struct {
+	Incarnation   uuid.UUID // as registered; zero for a voter that has yet to register
+	Fenced, Voter bool
+	Earlier       bool // it is known to run a release that takes no part
+}
+
+// Cluster is what a State needs to know of the metadata.
+type Cluster struct {
+	Peers         map[metadata.BrokerID]Peer
+	IsVoter       bool
+	HasController bool
+}
+
+// State is one broker's knowledge. It is not safe for concurrent use.
+type State struct {
+	self    metadata.BrokerID
+	cluster Cluster
+	settled bool
+	reports map[metadata.BrokerID]Report
+	steady  steadyClock
+	samples map[metadata.BrokerID]sample
+	running runningTime
+	since   map[string]lasting // by the name of the setting
+}
+
+// New returns the state of a broker that starts. last is the Message that it has stored, or zero.
+func New(self metadata.Member, static map[string]string, last Message, now Reading) *State {
+	s := &State{
+		self: self.Broker, reports: map[metadata.BrokerID]Report{}, samples: map[metadata.BrokerID]sample{},
+		steady:  newSteadyClock(last.Steady, now),
+		running: runningTime{ran: last.Ran, pauses: slices.Clone(last.Pauses), away: true},
+	}
+	maps.Copy(s.reports, last.Reports)
+	s.reports[s.self] = Report{self.Incarnation, config.ComparedOf(static)}
+	return s
+}
+
+// Track follows the cluster's members. Call it before each use of Hear, Answered and Tick.
+func (s *State) Track(c Cluster) {
+	s.cluster = c
+	maps.DeleteFunc(s.reports, func(id metadata.BrokerID, _ Report) bool { return id != s.self && !s.takesPart(id) })
+	maps.DeleteFunc(s.samples, func(id metadata.BrokerID, _ sample) bool { return !s.takesPart(id) })
+	s.running.away = s.running.away || !c.HasController
+	s.settle()
+}
+
+func (s *State) takesPart(id metadata.BrokerID) bool {
+	p, member := s.cluster.Peers[id]
+	return member && !p.Earlier
+}
+
+// Message returns what this broker tells another, as a call or as the answer to one.
+func (s *State) Message(now Reading) Message {
+	return Message{
+		Reports: maps.Clone(s.reports), Wall: now.Wall, Steady: s.steady.read(now),
+		Ran: s.running.ran, Pauses: slices.Clone(s.running.pauses),
+	}
+}
+
+// Hear takes in another broker's call. Its clock is left out, since the call may have waited long.
+func (s *State) Hear(m Message) {
+	for id, r := range m.Reports {
+		if _, has := s.reports[id]; s.takesPart(id) && (!has || r.Incarnation == s.cluster.Peers[id].Incarnation) {
+			s.reports[id] = r
+		}
+	}
+	s.running.merge(m.Ran, m.Pauses)
+	s.settle()
+}
+
+// Answered takes in the answer to a call that this broker has sent at the time sent.
+func (s *State) Answered(from metadata.BrokerID, m Message, sent, now Reading) {
+	if s.takesPart(from) && now.Uptime.Sub(sent.Uptime) <= CallTimeout {
+		s.samples[from] = newSample(m, sent, now)
+		s.steady.confirm(m.Steady, now)
+	}
+	s.Hear(m)
+}
+
+// Tick ends a round of calls. Only then can a broker that was away tell whether the others were too.
+func (s *State) Tick(now Reading) {
+	if s.settled && s.cluster.HasController {
+		s.running.advance(s.steadyOfMost(now), s.steady.doubts())
+	}
+}
+
+// settle ends the wait of a starting broker. It has then heard the clocks of most voters, which
+// must be running, and knows the present defaults of every live broker.
+func (s *State) settle() {
+	if s.settled {
+		return
+	}
+	lead := 0 // the voters that are accounted for, less the others
+	if s.cluster.IsVoter {
+		lead++
+	}
+	for id, p := range s.cluster.Peers {
+		_, heard := s.samples[id]
+		switch {
+		case !p.Earlier && !p.Fenced && (s.reports[id].Incarnation != p.Incarnation || len(s.samples) == 0):
+			return
+		case p.Voter && (heard || p.Earlier):
+			lead++
+		case p.Voter:
+			lead--
+		}
+	}
+	s.settled = lead > 0
+}
+
+// Settled reports whether this broker has heard enough since its start to delete by itself.
+func (s *State) Settled() bool { return s.settled }

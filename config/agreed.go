@@ -1,0 +1,146 @@
+package config
+
+import (
+	"math"
+	"slices"
+	"strings"
+)
+
+// Each broker has a file of its own, so brokers can have different defaults. Where a default
+// decides what is deleted, Layers gives the value of the broker that keeps most. One forgotten line
+// then deletes nothing.
+
+// Compared is a default that should be the same on all brokers.
+type Compared struct {
+	Scope Scope
+	Name  string
+	// Deletes says that the value decides what is deleted, so that the longest life is in force.
+	// Otherwise it decides what is promised, and each broker goes by its own.
+	Deletes bool
+}
+
+const policyOption = "cleanup.policy"
+
+var compared = []Compared{
+	{ScopeTopic, policyOption, true},
+	{ScopeTopic, "retention.ms", true},
+	{ScopeTopic, "retention.bytes", true},
+	{ScopeTopic, "delete.retention.ms", true},
+	{ScopeTopic, "min.compaction.lag.ms", true},
+	{ScopeTopic, "max.compaction.lag.ms", true},
+	{ScopeBroker, "offsets.retention.minutes", true},
+	{ScopeBroker, "producer.id.expiration.ms", true},
+	{ScopeBroker, "transactional.id.expiration.ms", true},
+	{ScopeBroker, "karst.backup.retention.ms", true},
+	{ScopeBroker, backupOption, true},
+	{ScopeBroker, "log.cleaner.enable", true},
+	{ScopeBroker, "karst.mirror.delete.delay.ms", true},
+	{ScopeTopic, "min.insync.replicas", false},
+	{ScopeTopic, "unclean.leader.election.enable", false},
+	{ScopeTopic, "karst.durability", false},
+	{ScopeTopic, "flush.messages", false},
+	{ScopeTopic, "flush.ms", false},
+	{ScopeTopic, "max.message.bytes", false},
+	{ScopeTopic, "message.timestamp.type", false},
+	{ScopeTopic, "message.timestamp.after.max.ms", false},
+	{ScopeTopic, "message.timestamp.before.max.ms", false},
+	{ScopeBroker, "default.replication.factor", false},
+	{ScopeBroker, "offsets.topic.replication.factor", false},
+	{ScopeBroker, "num.partitions", false},
+	{ScopeBroker, "auto.create.topics.enable", false},
+	{ScopeBroker, "delete.topic.enable", false},
+	{ScopeBroker, "karst.delete.grace", false},
+	{ScopeBroker, "delegation.token.expiry.time.ms", false},
+	{ScopeBroker, "delegation.token.max.lifetime.ms", false},
+	{ScopeBroker, "transaction.max.timeout.ms", false},
+	{ScopeBroker, "group.share.delivery.count.limit", false},
+	{ScopeBroker, "karst.flush.interval.ms", false},
+	{ScopeBroker, "karst.backup.interval.ms", false},
+}
+
+// ComparedDefaults lists the defaults that should be the same on all brokers.
+func ComparedDefaults() []Compared { return slices.Clone(compared) }
+
+// BrokerNames returns the names under which a broker can set the default. The first has the unit
+// of Value.
+func (c Compared) BrokerNames() []string {
+	if c.Scope == ScopeBroker {
+		return []string{c.Name}
+	}
+	return mustFind(c.Scope, c.Name).Synonyms
+}
+
+// Value returns the value that l gives the default, in one spelling for each meaning, and its layer.
+func (c Compared) Value(l Layers) (string, Source) {
+	o := mustFind(c.Scope, c.Name)
+	value, _, source := l.effectiveValue(o)
+	switch {
+	case c.Name == policyOption:
+		value = sortedList(value)
+	case c.Deletes && l.life(o) == endless:
+		value = "-1"
+	}
+	return value, source
+}
+
+// ComparedOf returns the part of a broker's static settings that the other brokers need.
+func ComparedOf(static map[string]string) map[string]string {
+	part := map[string]string{}
+	for _, c := range compared {
+		for _, name := range c.BrokerNames() {
+			if value, set := static[name]; set {
+				part[name] = value
+			}
+		}
+	}
+	return part
+}
+
+// Peer holds the layers that another broker does not share with this one.
+type Peer struct{ Broker, Static map[string]string }
+
+// longerAtPeer returns the value that is in force if another broker would keep more than this one.
+func (l *Layers) longerAtPeer(o *Option) (value string, src Source, found bool) {
+	if l.Peers == nil || !slices.ContainsFunc(compared, func(c Compared) bool { return c.Deletes && c.Name == o.Name }) {
+		return "", 0, false
+	}
+	best := *l
+	best.Peers = nil
+	for _, peer := range l.Peers() {
+		other := best
+		other.Broker, other.Static = peer.Broker, peer.Static
+		if o.Name == policyOption {
+			own, _, ownSource := best.effectiveValue(o)
+			if its, _, source := other.effectiveValue(o); sortedList(its) != sortedList(own) {
+				return "", min(source, ownSource), true // each policy removes what the other keeps
+			}
+		} else if other.life(o) > best.life(o) {
+			best, found = other, true
+			value, src = Compared{o.Scope, o.Name, true}.Value(other)
+		}
+	}
+	return value, src, found
+}
+
+// endless is the life of a setting without a limit.
+const endless = math.MaxUint64
+
+// life returns a number that is larger the more an option's value keeps.
+func (l *Layers) life(o *Option) uint64 {
+	p := parser{layers: l, scope: o.Scope}
+	if o.Type == TypeBoolean { // backups keep more if they are on, the cleaner if it is off
+		if p.bool(o.Name) == (o.Name == backupOption) {
+			return 1
+		}
+		return 0
+	}
+	n := p.int64(o.Name)
+	if n < 0 || n == 0 && strings.HasPrefix(o.Name, "retention.") && p.hasLegacyZeros() {
+		return endless
+	}
+	return uint64(n)
+}
+
+func sortedList(list string) string {
+	return strings.Join(slices.Compact(slices.Sorted(strings.SplitSeq(strings.ReplaceAll(list, " ", ""), ","))), ",")
+}

@@ -1,0 +1,60 @@
+package agreement
+
+import (
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Describe returns what this broker knows of the brokers' clocks and defaults.
+func (s *Service) Describe() *private.Agreement {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.read()
+	leap, atStart := s.state.Doubt(now)
+	skews, sure := s.state.Skews()
+	a := &private.Agreement{
+		Unsettled: !s.state.Settled(), LeapMs: leap.Milliseconds(), LeapAtStart: atStart,
+		SkewMs: map[int32]int64{}, NoMajority: !sure,
+	}
+	for id, skew := range skews {
+		if skew.Abs() > agree.MaxSkew {
+			a.SkewMs[int32(id)] = skew.Milliseconds()
+		}
+	}
+	for _, d := range s.state.Differences(s.o.Image(), now) {
+		out := private.Difference{
+			Names: d.BrokerNames(), Deletes: d.Deletes, InForce: d.InForce, ForMs: d.For.Milliseconds(),
+			Values: map[int32]string{},
+		}
+		for id, value := range d.Values {
+			out.Values[int32(id)] = value
+		}
+		for _, id := range d.Dynamic {
+			out.Dynamic = append(out.Dynamic, int32(id))
+		}
+		a.Differences = append(a.Differences, out)
+	}
+	return a
+}
+
+// warnings returns the lines for the broker's log. Each stays the same while its cause lasts.
+func warnings(a *private.Agreement) (lines []string) {
+	switch {
+	case a.LeapMs == 0 || a.Unsettled:
+	case a.LeapAtStart:
+		lines = append(lines, "the broker starts after a long pause: it waits five minutes for its clock to be "+
+			"corrected before it deletes what has expired meanwhile")
+	default:
+		lines = append(lines, "the wall clock jumped: retention follows the monotonic clock until it is corrected, "+
+			"for at most a day")
+	}
+	for id := range a.SkewMs {
+		lines = append(lines, fmt.Sprintf("the clock of broker %d differs from those of other brokers", id))
+	}
+	for _, d := range a.Differences {
+		lines = append(lines, "the brokers differ in "+d.Names[0]+"; `kctl doctor` shows their values")
+	}
+	return lines
+}

@@ -1,0 +1,39 @@
+package agreement
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+)
+
+func encode(m agree.Message) *wire.PbAgree {
+	p := &wire.PbAgree{
+		Reports: map[int32]*wire.PbAgree_Report{},
+		Wall:    m.Wall.UnixMilli(), Steady: m.Steady.UnixMilli(), Ran: m.Ran.UnixMilli(),
+	}
+	for id, r := range m.Reports {
+		p.Reports[int32(id)] = &wire.PbAgree_Report{Incarnation: r.Incarnation[:], Static: r.Static}
+	}
+	for _, pause := range m.Pauses {
+		p.Pauses = append(p.Pauses, &wire.PbAgree_Pause{From: pause.From.UnixMilli(), To: pause.To.UnixMilli()})
+	}
+	return p
+}
+
+func decode(p *wire.PbAgree) agree.Message {
+	m := agree.Message{
+		Reports: map[metadata.BrokerID]agree.Report{},
+		Wall:    time.UnixMilli(p.GetWall()), Steady: time.UnixMilli(p.GetSteady()), Ran: time.UnixMilli(p.GetRan()),
+	}
+	for id, r := range p.GetReports() {
+		report := agree.Report{Static: r.GetStatic()}
+		copy(report.Incarnation[:], r.GetIncarnation())
+		m.Reports[metadata.BrokerID(id)] = report
+	}
+	for _, pause := range p.GetPauses() {
+		m.Pauses = append(m.Pauses, agree.Pause{From: time.UnixMilli(pause.GetFrom()), To: time.UnixMilli(pause.GetTo())})
+	}
+	return m
+}

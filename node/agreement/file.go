@@ -1,0 +1,73 @@
+package agreement
+
+import (
+	"context"
+	"encoding/json"
+	"maps"
+	"path/filepath"
+	"time"
+
+	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+const (
+	// fileName holds the broker's last agree.Message.
+	fileName = "agreement.json"
+	// saveInterval is how often the file is written if only the time has changed.
+	saveInterval = time.Minute
+)
+
+// load returns what the last run has stored. A run of Kafka or of an earlier release has stored
+// nothing, but its checkpoints show about when it ended.
+func (s *Service) load() agree.Message {
+	var stored, guessed agree.Message
+	b, found, err := vfs.ReadFile(s.o.FS, filepath.Join(s.o.Dir, fileName))
+	if found && err == nil {
+		err = json.Unmarshal(b, &stored)
+	}
+	switch {
+	case err != nil:
+		s.o.Logger.Warn("cannot read when this broker last ran; assuming a long pause", "file", fileName, "err", err)
+		return agree.Message{Steady: time.Unix(0, 0), Ran: time.Unix(0, 0)}
+	case found:
+		return stored
+	}
+	for _, dir := range s.o.LogDirs {
+		if f, err := s.o.FS.Stat(filepath.Join(dir, files.RecoveryPointFile)); err == nil && f.ModTime().After(guessed.Ran) {
+			guessed.Steady, guessed.Ran = f.ModTime().Round(0), f.ModTime().Round(0)
+		}
+	}
+	return guessed
+}
+
+// runSaves writes the file when wake finds it outdated, and once more when ctx ends.
+func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
+	var saved agree.Message
+	sameRun := func(a, b agree.Report) bool { return a.Incarnation == b.Incarnation }
+	for ended := false; !ended; {
+		select {
+		case <-ctx.Done():
+			ended = true
+		case <-wake:
+		}
+		s.mu.Lock()
+		m := s.state.Message(s.read())
+		s.mu.Unlock()
+		if m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
+			maps.EqualFunc(m.Reports, saved.Reports, sameRun) {
+			continue
+		}
+		b, err := json.Marshal(m)
+		if err == nil {
+			err = vfs.WriteAtomic(s.o.FS, filepath.Join(s.o.Dir, fileName), b)
+		}
+		if err == nil {
+			saved = m
+		}
+		// A full disk has its own finding, and an older file only makes the next start more careful.
+		s.o.Failures.Report(failing.Work{Part: failing.Checkpoints, Name: fileName}, files.IgnoreDiskFull(err))
+	}
+}

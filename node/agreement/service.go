@@ -1,0 +1,223 @@
+// Package agreement runs package agree on a broker: it exchanges defaults and clocks with the other
+// brokers, and stores what it has learnt.
+package agreement
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol"
+)
+
+// The pause between two rounds of calls is shorter until the state is settled.
+const roundPause, firstPause = 2 * time.Second, 50 * time.Millisecond
+
+// Options configures a Service.
+type Options struct {
+	Self         metadata.Member
+	Static       map[string]string
+	FS           vfs.FS
+	Dir          string
+	LogDirs      []string
+	Wall, Uptime func() time.Time
+	Image        func() *metadata.Image
+	Cluster      func() agree.Cluster
+	// Link must not send a call to a broker that does not know it.
+	Link     wire.Caller
+	Changed  func() // is called from Run after the result of Defaults has changed
+	Failures *failing.Tracker
+	Logger   *slog.Logger
+}
+
+// Service is the broker's one clock for deletions, and its source of the other brokers' defaults.
+type Service struct {
+	o             Options
+	call, publish chan struct{} // capacity 1
+	settled       chan struct{} // closed once settled defaults are in force
+	defaults      atomic.Pointer[agree.Defaults]
+	wrong         atomic.Pointer[map[metadata.BrokerID]time.Duration]
+	checked       atomic.Pointer[checkedWall]
+
+	mu     sync.Mutex
+	state  *agree.State
+	logged []string // the warnings that still hold
+}
+
+// checkedWall is the wall clock after the last round of calls.
+type checkedWall struct {
+	wall, mono time.Time
+	right      bool
+}
+
+// Open reads what the broker's last run has stored.
+func Open(o Options) *Service {
+	s := &Service{o: o, call: make(chan struct{}, 1), publish: make(chan struct{}, 1), settled: make(chan struct{})}
+	s.state = agree.New(o.Self, o.Static, s.load(), s.read())
+	s.state.Track(o.Cluster())
+	s.defaults.Store(new(s.state.Defaults()))
+	s.endRound()
+	return s
+}
+
+// read drops the wall clock's monotonic part, which would hide its steps.
+func (s *Service) read() agree.Reading {
+	return agree.Reading{Wall: s.o.Wall().Round(0), Uptime: s.o.Uptime()}
+}
+
+// Now is agree.State.Now.
+func (s *Service) Now() time.Time { return s.tell((*agree.State).Now) }
+
+// Cutoff is agree.State.Cutoff.
+func (s *Service) Cutoff(term time.Duration) time.Time {
+	return s.tell(func(state *agree.State, now agree.Reading) time.Time { return state.Cutoff(term, now) })
+}
+
+// Stamp is agree.State.Stamp. It takes no lock while the wall clock is right.
+func (s *Service) Stamp() time.Time {
+	if wall, c := s.o.Wall(), s.checked.Load(); c.right && !c.hasStepped(wall) {
+		return wall
+	}
+	return s.tell((*agree.State).Stamp)
+}
+
+func (c *checkedWall) hasStepped(wall time.Time) bool {
+	return (wall.Sub(c.wall) - time.Since(c.mono)).Abs() > agree.MaxSkew
+}
+
+// tell reads one of the state's clocks. After a step of the wall clock, it has the others asked at
+// once whether theirs have stepped too.
+func (s *Service) tell(clock func(*agree.State, agree.Reading) time.Time) time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := s.read()
+	if s.checked.Load().hasStepped(now.Wall) {
+		tick.Wake(s.call)
+	}
+	return clock(s.state, now)
+}
+
+// Defaults returns the other brokers' defaults. It takes no lock.
+func (s *Service) Defaults() agree.Defaults { return *s.defaults.Load() }
+
+// WrongClocks is agree.State.WrongClocks after the last round of calls.
+func (s *Service) WrongClocks() map[metadata.BrokerID]time.Duration { return *s.wrong.Load() }
+
+// Await returns when the state is settled, or ctx has ended.
+func (s *Service) Await(ctx context.Context) {
+	select {
+	case <-s.settled:
+	case <-ctx.Done():
+	}
+}
+
+// Run calls the other brokers until ctx ends.
+func (s *Service) Run(ctx context.Context) error {
+	var g sync.WaitGroup
+	defer g.Wait()
+	save := make(chan struct{}, 1)
+	g.Go(func() { s.runSaves(ctx, save) })
+	g.Go(func() { s.runPublishing(ctx, save) })
+	for {
+		s.round(ctx)
+		pause := roundPause
+		if s.Defaults().Unsettled {
+			pause = firstPause
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-s.call:
+		case <-time.After(tick.Until(time.Now(), pause)):
+		}
+	}
+}
+
+func (s *Service) round(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, agree.CallTimeout)
+	defer cancel()
+	var q *wire.PbAgree
+	s.update(func(now agree.Reading) { q = encode(s.state.Message(now)) })
+	var calls sync.WaitGroup
+	for id := range s.o.Cluster().Peers {
+		calls.Go(func() {
+			sent := s.read()
+			if a, err := wire.Agree.Call(ctx, s.o.Link, id, q); err == nil {
+				s.update(func(now agree.Reading) { s.state.Answered(id, decode(a), sent, now) })
+			}
+		})
+	}
+	calls.Wait()
+	s.endRound()
+}
+
+func (s *Service) endRound() {
+	s.mu.Lock()
+	now := s.read()
+	s.state.Tick(now)
+	right := s.state.Settled() && s.state.Stamp(now).Equal(now.Wall)
+	s.checked.Store(&checkedWall{wall: now.Wall, mono: time.Now(), right: right})
+	s.wrong.Store(new(s.state.WrongClocks(s.o.Image())))
+	s.mu.Unlock()
+	before := s.logged
+	s.logged = warnings(s.Describe())
+	for _, w := range s.logged {
+		if !slices.Contains(before, w) {
+			s.o.Logger.Warn(w)
+		}
+	}
+}
+
+// update calls f under the lock, with the state brought up to date on the cluster's members.
+func (s *Service) update(f func(agree.Reading)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.state.Track(s.o.Cluster())
+	f(s.read())
+	tick.Wake(s.publish)
+}
+
+// runPublishing puts new defaults in force. It has a goroutine of its own, because that waits for
+// the replicas, and must not wait for a broker that does not answer.
+func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
+	settle := sync.OnceFunc(func() { close(s.settled) })
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.publish:
+		}
+		s.mu.Lock()
+		d := s.state.Defaults()
+		s.mu.Unlock()
+		if !d.Equal(s.Defaults()) {
+			s.defaults.Store(&d)
+			s.o.Changed()
+		}
+		if !d.Unsettled {
+			settle()
+		}
+		tick.Wake(save)
+	}
+}
+
+// PeerAPI answers the other brokers' calls.
+func (s *Service) PeerAPI() protocol.API {
+	return wire.Agree.Route(func(c *protocol.Call, q *wire.PbAgree) {
+		var a agree.Message
+		s.update(func(now agree.Reading) {
+			s.state.Hear(decode(q))
+			a = s.state.Message(now)
+		})
+		wire.Agree.Reply(c, encode(a))
+	})
+}

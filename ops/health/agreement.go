@@ -1,0 +1,173 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+const (
+	// rollingChange is how long a change of a setting may take from one broker to the next.
+	rollingChange = 30 * time.Minute
+	setClock      = "set its clock, and run a time service such as chrony or ntpd on every machine"
+)
+
+// agreement returns the view of the controller, or else of any broker that has one.
+func (s *Snapshot) agreement() (best private.Agreement) {
+	for _, a := range s.Logs {
+		if a.Agreement != nil && !a.Agreement.Unsettled {
+			best = *a.Agreement
+			if a.Broker == s.Controller {
+				break
+			}
+		}
+	}
+	return best
+}
+
+func clockSkew(s *Snapshot) (out []Finding) {
+	a := s.agreement()
+	for _, id := range slices.Sorted(maps.Keys(a.SkewMs)) {
+		off := impair.SkewText(time.Duration(a.SkewMs[id]) * time.Millisecond)
+		f := Finding{
+			Severity: Warning, Subject: BrokerSubject(id), Fix: setClock,
+			Evidence: "its clock is " + off + " those of most brokers; nothing is deleted early for that",
+		}
+		if a.NoMajority {
+			f.Evidence = "its clock is " + off + " another broker's, and too few clocks agree to say which is " +
+				"wrong; what expires goes by the time that most have reached"
+			f.Fix = "compare the clocks of all brokers, and run a time service such as chrony or ntpd on every machine"
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// deletionsWaiting names the brokers that do not delete by their wall clock.
+func deletionsWaiting(s *Snapshot) (out []Finding) {
+	for _, l := range s.Logs {
+		a := cmp.Or(l.Agreement, &private.Agreement{LeapMs: l.ClockJumpMs})
+		f := Finding{Severity: Warning, Subject: BrokerSubject(l.Broker)}
+		switch {
+		case a.Unsettled && s.Nodes[l.Broker].UptimeMs > time.Minute.Milliseconds():
+			f.Evidence = "since its start it has not heard the clocks and defaults of enough brokers, so it deletes nothing"
+			f.Fix = "start the other brokers, and let it reach their cluster ports"
+		case a.Unsettled || a.LeapMs == 0 || a.SkewMs[l.Broker] != 0:
+			continue
+		case a.LeapAtStart:
+			f.Severity, f.Fix = Info, "if it was not off for so long, "+setClock
+			f.Evidence = fmt.Sprintf("by its clock it was off for %s; what has expired meanwhile is deleted "+
+				"five minutes after its start", millisText(a.LeapMs))
+		default:
+			f.Evidence = fmt.Sprintf("its wall clock jumped by %s, so retention by time uses the monotonic clock for a day",
+				(time.Duration(a.LeapMs) * time.Millisecond).Round(time.Second))
+			f.Fix = "run chrony or ntpd; if the new time is right, nothing"
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func settingsDiffer(s *Snapshot) (out []Finding) {
+	for _, d := range s.agreement().Differences {
+		f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true, For: s.ageOf(d)}
+		f.Evidence, f.Fix = describeDifference(d)
+		if f.For < rollingChange {
+			f.Severity = Info
+			f.Fix = "nothing if you are changing it broker by broker; it becomes a warning after " +
+				humanize.Duration(rollingChange) + " without progress. Otherwise " + f.Fix
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// settingsChanging does not let a cluster pass as ready while a difference is too new for a warning.
+func settingsChanging(s *Snapshot) (out []Finding) {
+	for _, d := range s.agreement().Differences {
+		if s.ageOf(d) < rollingChange {
+			f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true}
+			f.Evidence, f.Fix = describeDifference(d)
+			out = append(out, f)
+		}
+	}
+	return out
+}
+
+// ageOf asks the broker that has seen a difference for longest, so that a restart does not renew it.
+func (s *Snapshot) ageOf(d private.Difference) (age time.Duration) {
+	for _, l := range s.Logs {
+		for _, o := range cmp.Or(l.Agreement, &private.Agreement{}).Differences {
+			if slices.Equal(o.Names, d.Names) && maps.Equal(o.Values, d.Values) {
+				age = max(age, time.Duration(o.ForMs)*time.Millisecond)
+			}
+		}
+	}
+	return age
+}
+
+func describeDifference(d private.Difference) (evidence, fix string) {
+	if d.Values == nil {
+		return "the brokers differ in settings that you may not describe", "ask a user who has that permission"
+	}
+	name, holders, values := d.Names[0], map[string][]int32{}, []string(nil)
+	for _, id := range slices.Sorted(maps.Keys(d.Values)) {
+		if holders[d.Values[id]] == nil {
+			values = append(values, d.Values[id])
+		}
+		holders[d.Values[id]] = append(holders[d.Values[id]], id)
+	}
+	var parts []string
+	for _, value := range values {
+		parts = append(parts, settingText(name, value)+" on "+BrokerList(holders[value]))
+	}
+	evidence = "it is " + strings.Join(parts, ", but ")
+	if len(d.Names) > 1 {
+		evidence += " (also set as " + strings.Join(d.Names[1:], " or ") + ")"
+	}
+	switch {
+	case !d.Deletes:
+		evidence += "; what clients get depends on which broker serves them"
+	case d.InForce == "":
+		evidence += "; until they agree, topics without a cleanup.policy of their own keep everything"
+	default:
+		evidence += "; all go by the value of " + BrokerList(holders[d.InForce]) + ", which keeps most"
+	}
+	return evidence, adviceForDifference(d)
+}
+
+// adviceForDifference prints a value only if that is in force already, so that it deletes nothing.
+func adviceForDifference(d private.Difference) string {
+	const files = "give it the same value in every broker's configuration, and restart those that you have changed, " +
+		"one at a time"
+	o, _ := config.Lookup(config.ScopeBroker, d.Names[0])
+	if o.Update == config.ReadOnly {
+		return files
+	}
+	fix := fmt.Sprintf("set one value for all brokers: `kctl config set broker default %s=%s`",
+		o.Name, cmp.Or(d.InForce, "VALUE"))
+	for _, id := range d.Dynamic {
+		fix += fmt.Sprintf(", then `kctl config unset broker %d %s --yes`", id, o.Name)
+	}
+	if len(d.Dynamic) > 0 {
+		return fix
+	}
+	return files + ". Or " + fix
+}
+
+func settingText(name, value string) string {
+	ms, err := strconv.ParseInt(value, 10, 43) // larger numbers stand for no limit
+	if err == nil && ms >= 1000 && strings.HasSuffix(name, ".ms") {
+		return value + " (" + millisText(ms) + ")"
+	}
+	return cmp.Or(value, "empty")
+}

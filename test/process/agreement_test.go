@@ -1,0 +1,162 @@
+package process
+
+import (
+	"errors"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const aDay, aYear = 24 * time.Hour, 365 * 24 * time.Hour
+
+// writeAged gives each of three partitions a record of an age.
+func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
+	t.Helper()
+	for p := range int32(3) {
+		r := &kgo.Record{Topic: topic, Partition: p, Timestamp: time.Now().Add(-age)}
+		if err := cl.ProduceSync(within(t), r).FirstErr(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// awaitKept waits until a topic serves this many records.
+func awaitKept(t *testing.T, cl *kgo.Client, topic string, want int64) {
+	t.Helper()
+	testkit.AwaitCostly(t, func() error {
+		starts, err := kadm.NewClient(cl).ListStartOffsets(within(t), topic)
+		ends, again := kadm.NewClient(cl).ListEndOffsets(within(t), topic)
+		var n int64
+		ends.Each(func(o kadm.ListedOffset) { n += o.Offset - starts[topic][o.Partition].Offset })
+		return errors.Join(err, again, starts.Error(), ends.Error(),
+			testkit.Unless(n == want, "%s has %d records, want %d", topic, n, want))
+	})
+}
+
+// demandRetention lets retention run twice on the topic "expired", and then counts the topic "kept".
+func demandRetention(t *testing.T, addr string, kept int64) {
+	t.Helper()
+	cl := client(t, addr)
+	for range 2 {
+		writeAged(t, cl, "expired", 2*aYear)
+		awaitKept(t, cl, "expired", 0)
+	}
+	awaitKept(t, cl, "kept", kept)
+}
+
+func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 3, "log.retention.hours=8760", "log.retention.check.interval.ms=100")
+	c.Start()
+	c.AwaitHealth()
+	for _, topic := range []string{"kept", "expired"} {
+		c.MustKctl("topic", "create", topic, "-p", "3")
+	}
+	b := c.Broker(3)
+	writeAged(t, client(t, b.Addr), "kept", 30*aDay)
+	b.Kill()
+	if err := os.RemoveAll(b.Data); err != nil {
+		t.Fatal(err)
+	}
+	b.AddSettings("log.retention.hours=168")
+	b.SetFlags("--id", "3", "--join", c.Seeds())
+	b.Start()
+	c.AwaitHealth()
+	c.MustKctl("partition", "elect", "--all")
+	demandRetention(t, b.Addr, 3)
+	demandText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
+	if _, status, _ := c.Findings("settings-differ"); status != 0 {
+		t.Error("what may be a rolling change is an alarm")
+	}
+
+	// The last broker with the long retention counts while it is down, also after restarts.
+	for _, b := range c.Brokers {
+		b.Stop()
+	}
+	c.Broker(2).AddSettings("log.retention.hours=168")
+	c.Broker(2).Launch()
+	b.Start()
+	demandRetention(t, b.Addr, 3)
+	c.Start()
+	c.AwaitHealth()
+	c.FollowAdvice("settings-changing")
+	c.MustKctl("config", "set", "broker", "2", "log.retention.ms=1000", "--yes")
+	demandRetention(t, b.Addr, 3)
+	c.FollowAdvice("settings-differ")
+	demandRetention(t, b.Addr, 3)
+}
+
+// inTurn is an option of karsttest that gives each broker the next of several.
+func inTurn[O ~func(*T), T any](options ...O) O {
+	return func(o *T) {
+		options[0](o)
+		options = options[1:]
+	}
+}
+
+// operatorOf runs kctl against embedded brokers.
+func operatorOf(t *testing.T, addrs []string) *proc.Cluster {
+	c := proc.NewCluster(t, len(addrs))
+	for i, addr := range addrs {
+		c.Brokers[i].Addr = addr
+	}
+	return c
+}
+
+func agingTopics(t *testing.T, clock karsttest.Option) []karsttest.Option {
+	return []karsttest.Option{
+		clock, karsttest.OnDisk(t.TempDir()), karsttest.Setting("log.retention.check.interval.ms", "100"),
+		karsttest.Topic("kept", 3), karsttest.Topic("expired", 3),
+	}
+}
+
+func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
+	testkit.SlowParallel(t)
+	var clock stepped
+	right := karsttest.Clock(time.Now)
+	brokers := karsttest.StartCluster(t, 3, agingTopics(t, inTurn(right, right, karsttest.Clock(clock.now)))...)
+	c, addr := operatorOf(t, brokers.Bootstrap()), brokers.Bootstrap()[0]
+	writeAged(t, client(t, addr), "kept", 0)
+	brokers.Broker(3).Stop()
+	clock.set(aYear)
+	brokers.Broker(3).Restart()
+	c.MustKctl("cluster", "health", "--wait", "--brokers", "3")
+	c.MustKctl("partition", "elect", "--all")
+	demandRetention(t, addr, 3)
+	if f := c.AwaitFinding("clock-skew"); f.Subject != "broker 3" || !strings.Contains(f.Evidence, "ahead") {
+		t.Errorf("%+v", f)
+	}
+
+	clock.set(-2 * time.Hour)
+	writeAged(t, client(t, addr), "kept", 0)
+	demandText(t, awaitKctl(t, c, "it leads no partition", "doctor", "--only", "broker-impaired"), "2h behind")
+	clock.set(0)
+	c.AwaitNoFinding("clock-skew")
+	c.AwaitNoFinding("retention-held")
+	demandRetention(t, addr, 6)
+}
+
+func TestALoneBrokerThatStartsAYearAheadDeletesNothing(t *testing.T) {
+	testkit.SlowParallel(t)
+	var clock stepped
+	b := karsttest.Start(t, agingTopics(t, karsttest.Clock(clock.now))...)
+	c, addr := operatorOf(t, b.Bootstrap()), b.Bootstrap()[0]
+	writeAged(t, client(t, addr), "kept", 0)
+	b.Stop()
+	clock.set(aYear)
+	b.Restart()
+	demandRetention(t, addr, 3)
+	demandText(t, c.AwaitFinding("retention-held").Evidence, "it was off for")
+	clock.set(0)
+	writeAged(t, client(t, addr), "kept", 0)
+	demandRetention(t, addr, 6)
+	c.AwaitNoFinding("retention-held")
+}
