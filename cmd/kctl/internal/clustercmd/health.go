@@ -29,8 +29,8 @@ func clusterHealthCommand(s *ui.Session) *cli.Command {
 		Usage: "exit with 0 if the cluster is healthy, else with 10 and one line per reason",
 		Description: cmdline.Describe("Healthy means that every broker, disk and replica does its work. With --wait it asks "+
 			"again until that is so, or --timeout is over (status 6). It also prints the other warnings of "+
-			"`kctl doctor`, which do not change the exit status. It looks at groups only in a healthy cluster, "+
-			"and not with --wait. "+waitWhileHelp,
+			"`kctl doctor`, which do not change the exit status. It looks at groups only in a healthy cluster. "+
+			waitWhileHelp,
 			"kctl cluster health",
 			"kctl cluster health --wait --timeout 2m",
 			"kctl cluster health --brokers 3 --wait"),
@@ -100,13 +100,13 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 			v.healthy = len(v.findings) == 0
 			if !c.Bool("wait") {
 				surveyed := time.Now()
-				v.findings = withOtherFindings(ctx, l, sn, v.findings, false)
+				v.findings = withOtherFindings(ctx, l, sn, v.findings, health.Checks())
 				if v.healthy && time.Since(surveyed) > time.Second {
 					sn, err = admin.TakeSnapshot(ctx, l)
 					v.confirm(sn, cmp.Or(err, ctx.Err()), c.Int("brokers"))
 				}
 			} else if v.healthy {
-				v.findings = withOtherFindings(ctx, l, sn, nil, true)
+				v.findings = findingsAfterWaiting(ctx, s, l, sn)
 			}
 		}
 		if v.healthy {
@@ -189,20 +189,35 @@ func healthReasons(sn health.Cluster, least int) []health.Finding {
 	})
 }
 
+// findingsAfterWaiting takes at most a second, because a rolling restart goes on with the verdict.
+// The groups come last, since their coordinators may still be loading.
+func findingsAfterWaiting(ctx context.Context, s *ui.Session, l *admin.Client, sn health.Cluster) []health.Finding {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	found := withOtherFindings(ctx, l, sn, nil, health.WithoutGroups(health.Checks()))
+	checks := slices.DeleteFunc(health.Checks(), func(c health.Check) bool { return c.Needs&health.Groups == 0 })
+	var ofGroups []health.Finding
+	groups, err := l.Ops().Gather(ctx, sn, checks)
+	if err == nil {
+		ofGroups = slices.DeleteFunc(health.Examine(groups, checks), isInfo)
+	}
+	isGap := func(f health.Finding) bool { return f.ID == health.NotChecked }
+	if err != nil || slices.ContainsFunc(ofGroups, isGap) {
+		s.Say("the groups are not checked; `kctl doctor` waits for them")
+	}
+	return append(found, slices.DeleteFunc(ofGroups, isGap)...)
+}
+
 // withOtherFindings returns the warnings and critical findings of `kctl doctor`, plus the findings
 // in reasons that those do not cover. It gathers the cluster's state only once, because probes wait
 // for the result. It also prints the status of the object store.
 func withOtherFindings(ctx context.Context, l *admin.Client, sn health.Cluster,
-	reasons []health.Finding, waited bool,
+	reasons []health.Finding, checks []health.Check,
 ) []health.Finding {
-	checks, limit := health.Checks(), ops.ResponseTimeout
-	if waited || len(reasons) > 0 { // coordinators may be loading
+	if len(reasons) > 0 { // coordinators may be loading
 		checks = health.WithoutGroups(checks)
 	}
-	if waited { // a rolling restart goes on with this verdict, so it must not get old
-		limit = time.Second
-	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	whole, err := l.Ops().Gather(ctx, sn, checks)
 	if err != nil {
