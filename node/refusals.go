@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/netip"
 
+	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/protocol/refusal"
 )
 
@@ -34,6 +35,9 @@ func (n *Node) countAtGate(r *http.Request, status int, reason string) {
 // peers that speak no TLS, and those that leave, as port checks and distrustful browsers do.
 func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
 	guarded := n.lobby.Guard(server, tcp, hasTLS)
+	if !hasTLS {
+		return plainListener{guarded, n.countHandshake}
+	}
 	next := server.ConnState
 	server.ConnState = func(nc net.Conn, state http.ConnState) {
 		next(nc, state)
@@ -46,8 +50,47 @@ func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net
 			errors.As(err, new(tls.RecordHeaderError)) {
 			return
 		}
-		from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
-		n.refusals.TurnedAway(refusal.Caller{Host: from.Addr().Unmap()}, refusal.LoginFailed, "HTTPS: "+err.Error())
+		n.countHandshake(nc, err.Error())
 	}
 	return guarded
+}
+
+func (n *Node) countHandshake(nc net.Conn, reason string) {
+	from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
+	n.refusals.TurnedAway(refusal.Caller{Host: from.Addr().Unmap()}, refusal.LoginFailed, "HTTPS: "+reason)
+}
+
+// plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
+// them away without calling any hook.
+type plainListener struct {
+	net.Listener
+	refused func(nc net.Conn, reason string)
+}
+
+func (l plainListener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if c, ok := nc.(*lobby.Conn); ok {
+		return &plainConn{Conn: c, refused: l.refused}, nil
+	}
+	return nc, err
+}
+
+type plainConn struct {
+	*lobby.Conn
+	refused func(nc net.Conn, reason string) // nil after the first bytes
+}
+
+// NetConn lets the lobby find its connection.
+func (c *plainConn) NetConn() net.Conn { return c.Conn }
+
+func (c *plainConn) Read(b []byte) (int, error) {
+	const handshakeRecord = 22
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.refused != nil {
+		if b[0] == handshakeRecord {
+			c.refused(c, "the port has no TLS")
+		}
+		c.refused = nil
+	}
+	return n, err
 }

@@ -3,6 +3,7 @@ package refusals
 import (
 	"bytes"
 	"compress/gzip"
+	"crypto/tls"
 	"io"
 	"net"
 	"net/http"
@@ -163,8 +164,9 @@ func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
 		r.call(http.MethodPost, "/registry/subjects/pay-value/versions", `{"schema": "nonsense"}`)
 		r.get("/v1/topics/missing/records")
 		r.call(http.MethodPost, "/v1/misspelt", record)
+		_, _ = tls.Dial("tcp", r.http, nil)
 	})
-	r.must(has(r.doctor(), "no such path"))
+	r.must(has(r.doctor(), "no such path", "the port has no TLS"))
 	r.must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
 }
 
