@@ -27,7 +27,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 	o.set.guard, o.set.denied = h.guard, h.guard.check(c, acl.Read, acl.Group, req.Group)
 	r := &group.Commit{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
-		Reset: req.Generation < 0 && c.Conn().ClientName == "kctl", // the console has that name too
+		Reset: req.Generation < 0 && isKctl(c),
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {
 		r.Retention = time.Duration(min(req.RetentionTimeMillis, maxRetentionMillis)) * time.Millisecond

@@ -22,7 +22,7 @@ func (ch *Changes) resetIf(c *protocol.Call, id string, r *group.Commit) group.R
 	switch {
 	case ch == nil || r.Generation >= 0 || r.MemberID != "" || c.ClientID() == httpClientID:
 		return group.NoReset
-	case isKctl(c):
+	case r.Reset:
 		return group.AlwaysReset
 	case ch.commits.repeats(c, id):
 		return group.NoReset

@@ -137,7 +137,7 @@ func isPrivate(key int16) bool { return strings.HasPrefix(permissions[key].name,
 // is refused. These tools tell their users of the refusals that matter.
 func isOwnProbe(c *protocol.Call, request string) bool {
 	switch info := c.Conn(); {
-	case info.ClientName != "kctl":
+	case !isKctl(c):
 		return false
 	case info.ClientVersion == "console" || info.ClientVersion == "mirror":
 		return true
