@@ -53,6 +53,7 @@ func (st *startup) run() error {
 		}
 		st.o.Logger.Error("log directory is offline", "err", err)
 	}
+	st.keepSecondLogs()
 	return nil
 }
 

@@ -157,6 +157,10 @@ func Empty(from, to int64, epoch int32) Batch {
 	return b
 }
 
+// IsFiller reports whether b was made by Empty to fill a gap in the offsets. A batch that compaction
+// has emptied has no records either, but it keeps its timestamp.
+func (b Batch) IsFiller() bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
+
 // Tail returns a new batch with the offsets of b from the given one on, which must lie within b.
 // Its records and its last sequence number are those of b.
 func Tail(b Batch, from int64) (Batch, error) {

@@ -188,20 +188,13 @@ func (r *recovery) archivedEpochs(stored []files.EpochStart) (*epochList, error)
 	return (&epochList{starts: starts}).truncateEnd(r.segs[0].base), err
 }
 
-// restoreArchivedMark writes karst.archived-below-N for a tiered log that begins above its start and
-// lacks that file: it comes from a copy that took only Kafka's kinds of files, or from a repair that
-// could not tell that it is tiered. The log would otherwise start at its first segment, and the
-// archive would follow that start and give up the older records.
+// restoreArchivedMark writes karst.archived-below-N again for a tiered log that has come without
+// Karst's own files, as from a copy that took only Kafka's kinds of files. The log would otherwise
+// start at its first segment, and the archive would follow that start and give up the older
+// records.
 func (r *recovery) restoreArchivedMark() error {
 	first := r.segs[0].base
-	switch {
-	case !r.o.Config.Archive.Tiered:
-		return nil
-	case r.gaps.lost.get() == first && r.gaps.archived.get() < first && r.recordedStart() < first:
-		if err := r.gaps.deleted.set(r.dir.fs, r.dir.path, r.recordedStart()); err != nil {
-			return err
-		}
-	case r.offsetsGuaranteed() || first <= r.requiredStart():
+	if r.offsetsGuaranteed() || !r.o.Config.Archive.Tiered || first <= r.requiredStart() {
 		return nil
 	}
 	return r.gaps.archived.raise(r.dir.fs, r.dir.path, first)

@@ -338,11 +338,12 @@ func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 //
 //   - the last batch of a producer, which holds its sequence and epoch;
 //   - the last batch of the pass, whose offset would otherwise be forgotten;
+//   - a filler, by which a mirror tells a hole from a gap that compaction has made;
 //   - the first batch of a leader epoch. A replica that copies this log learns from it where the
 //     previous epoch ended, and would otherwise accept a follower's uncommitted records of that
 //     epoch.
 func (p *compactionPass) needsHeader(b batch.Batch) bool {
-	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch {
+	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch || b.IsFiller() && b.ProducerID() < 0 {
 		return true
 	}
 	last, ok := p.lastOf[b.ProducerID()]

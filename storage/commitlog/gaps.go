@@ -31,6 +31,7 @@ type gapMarks struct {
 	// rewound is not an offset but the leader epoch of the last Log.Rewind. It is kept here because
 	// it is stored in the same way as the marks.
 	rewound gapMark
+	mended  gapMark // likewise the leader epoch of a mark.Break; see Holes
 
 	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
 }
@@ -49,7 +50,7 @@ type gapKind uint8
 func (k gapKind) prefix() string {
 	return [...]string{
 		"karst.deleted-below-", "karst.archived-below-", "karst.lost-below-", "karst.compacted-below-",
-		"karst.skipped-below-", "karst.rewound-in-epoch-",
+		"karst.skipped-below-", "karst.rewound-in-epoch-", "karst.mended-in-epoch-",
 	}[k]
 }
 
@@ -63,7 +64,7 @@ func newGapMarks() *gapMarks {
 
 // all lists the log's gap marks, in the order of their file name prefixes.
 func (g *gapMarks) all() []*gapMark {
-	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound}
+	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended}
 }
 
 // read loads the offsets of the gap marks from the file names in the listing of a partition's

@@ -65,6 +65,9 @@ func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*reco
 	if err := r.listSegments(); err != nil {
 		return r, err
 	}
+	if err := r.readFrontFromArchive(); err != nil {
+		return r, err
+	}
 	if err := r.restoreArchivedMark(); err != nil {
 		return r, err
 	}

@@ -320,7 +320,7 @@ func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err
 		case l.age < 0:
 			return x, nil
 		default:
-			if old, err := s.olderThan(l.age, now); err != nil || !old {
+			if old, err := r.hasExpired(segs[i:], end, l.age, now); err != nil || !old {
 				return x, err
 			}
 			reason = fmt.Sprintf("%s.ms=%d", l.name(), l.age.Milliseconds())

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -19,7 +20,7 @@ import (
 // Recovery stops at the first damage and trusts what lies below the recovery point. A survey does
 // neither: after damage it searches for the next valid batch and goes on, so that a repair gives up
 // only the records that cannot be read. Use NewSurvey, then Segment for each segment, then Finish.
-// Only MarkGaps changes files.
+// Only FillGaps changes files.
 type Survey struct {
 	completenessCheck
 	Entries  []fs.DirEntry
@@ -33,6 +34,13 @@ type Survey struct {
 	compacted      bool  // the log shows signs of compaction
 	lastSegmentGap int64 // base of the last segment with a legitimate gap before it
 	Found          []Finding
+	bounded        int // how many of Found have a valid batch after them
+
+	front mark.Range // the offsets that are lost before the first segment
+	// between has the gaps between segments that compaction explains. If the log has shrunk, any of
+	// them may be a lost segment instead.
+	between []Finding
+	shrunk  bool
 }
 
 // DamagedRange is a range of offsets whose records cannot be read.
@@ -47,9 +55,10 @@ type DamagedRange struct {
 // Finding is one damaged range, with what a repair needs to know about it.
 type Finding struct {
 	DamagedRange
-	Segment int64 // base offset of the segment that a repair must rewrite; -1 for none
-	At      int64 // position in that segment
-	Epoch   int32 // leader epoch of the batch before the damage
+	Segment   int64 // base offset of the segment that a repair must rewrite; -1 for none
+	At        int64 // position in that segment
+	Epoch     int32 // leader epoch of the batch before the damage
+	nextEpoch int32 // of the batch after it, or the highest that the log can have
 }
 
 // NewSurvey lists the partition's directory. absent says that it is known to be missing.
@@ -68,7 +77,8 @@ func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 		return nil, err
 	}
 	if bad := s.checkStart(); bad != nil && !s.swapping {
-		s.addDamage(bad, -1, tail{next: s.requiredStart()}, s.Bases[0], 0)
+		s.addDamage(bad, -1, tail{next: s.requiredStart(), epoch: -1}, s.Bases[0], 0)
+		s.front = mark.Range{From: s.requiredStart(), To: s.Bases[0]}
 	}
 	bad, err := s.checkArchivedProducers()
 	if bad != nil {
@@ -84,7 +94,13 @@ func (s *Survey) addDamage(bad *files.CorruptError, base int64, t tail, to, n in
 	if bad.Path != s.o.Dir {
 		r.File = filepath.Base(bad.Path)
 	}
-	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch})
+	highest := s.stored.at(noLimit)
+	if s.disputed {
+		highest = t.epoch
+	} else if s.o.CleanEnd != nil {
+		highest = s.o.CleanEnd.Epoch
+	}
+	s.Found = append(s.Found, Finding{r, base, t.pos, t.epoch, highest})
 }
 
 // mayHaveGaps reports whether compaction may have left offset gaps that no file records, as Kafka's
@@ -133,6 +149,8 @@ func (s *Survey) Segment(i int) error {
 		s.addDamage(bad, s.Bases[i], s.end, next, 0)
 	} else if s.end.next < next {
 		s.lastSegmentGap = next
+		gap := DamagedRange{From: s.end.next, To: next}
+		s.between = append(s.between, Finding{DamagedRange: gap, Epoch: s.end.epoch, nextEpoch: s.end.epoch})
 	}
 	return nil
 }
@@ -149,6 +167,9 @@ func (s *Survey) checkBatches(i int, sc *scan) error {
 			}
 			s.compacted = s.compacted || b.BaseOffset() > sc.next
 			s.end.epoch = max(s.end.epoch, b.LeaderEpoch())
+			for ; s.bounded < len(s.Found); s.bounded++ {
+				s.Found[s.bounded].nextEpoch = b.LeaderEpoch()
+			}
 			sc.skip(b)
 		case err == io.EOF:
 			return nil
@@ -246,28 +267,70 @@ func (s *Survey) Finish() {
 	}
 	if bad != nil {
 		s.addDamage(bad, last, s.end, to, 0)
+		if last < 0 {
+			s.front = mark.Range{From: s.requiredStart(), To: to}
+		}
 	} else if bad := s.checkSize(); bad != nil && len(s.Found) == 0 {
 		s.addDamage(bad, -1, s.end, 0, 0)
+		s.shrunk = true
 	}
 }
 
 // End returns the offset up to which the survey has read the log.
 func (s *Survey) End() int64 { return s.end.next }
 
-// MarkGaps records the offset gaps that remain after a repair, so that Open accepts them. first is
-// the base offset of the first segment.
-func (s *Survey) MarkGaps(first int64) error {
-	mark := &s.gaps.deleted
+// Fillers returns the empty batches that take the offsets of a finding. They get the leader epochs
+// of the lost records, as far as the epoch file tells them. A backup or a mirror compares epochs,
+// and would take others for a log that has diverged.
+func (s *Survey) Fillers(f Finding) (batches []byte) {
+	for from := f.From; from < f.To; {
+		to := f.To
+		for _, e := range s.stored.starts {
+			if e.Start > from {
+				to = min(to, e.Start)
+			}
+		}
+		f.Epoch = max(f.Epoch, min(s.stored.at(from), f.nextEpoch))
+		batches, from = append(batches, batch.Empty(from, to, f.Epoch)...), to
+	}
+	return batches
+}
+
+// fillSegments writes the fillers of a finding as segments of their own. It begins with the last,
+// so that an interruption leaves a shorter gap in the same place.
+func (s *Survey) fillSegments(f Finding) error {
+	for from := f.From; from < f.To; f.To = f.From {
+		f.From = max(from, f.To-files.MaxRelOffset)
+		if err := vfs.WriteAtomic(s.o.FS, s.path(f.From), s.Fillers(f)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// FillGaps puts fillers in the place of lost segments, and records the offset gaps that remain, so
+// that Open accepts them. first is the base offset of the first segment that is left.
+func (s *Survey) FillGaps(first int64) error {
+	var lost []Finding
 	var err error
-	// A tiered log keeps its start, or the archive would delete records that it may still have. If no
-	// file shows that the log is tiered, restoreArchivedMark finds out.
+	if s.shrunk {
+		lost = s.between
+	}
+	if first > s.requiredStart() { // see readFrontFromArchive
+		err = errors.Join(s.ensureSnapshot(first), s.gaps.lost.set(s.o.FS, s.o.Dir, first))
+	}
+	if !s.front.Empty() {
+		f := s.Found[0]
+		f.From, first = s.front.From, s.front.From
+		lost = append(lost, f)
+	}
 	if s.gaps.archived.get() > 0 {
-		mark, err = &s.gaps.archived, s.ensureSnapshot(first)
+		err = errors.Join(err, s.ensureSnapshot(first))
 	}
-	if first > s.requiredStart() {
-		err = errors.Join(err, s.ensureSnapshot(first), s.gaps.lost.set(s.o.FS, s.o.Dir, first))
+	for i := 0; err == nil && i < len(lost); i++ {
+		err = s.fillSegments(lost[i])
 	}
-	err = errors.Join(err, mark.raise(s.o.FS, s.o.Dir, first))
+	err = errors.Join(err, s.gaps.deleted.raise(s.o.FS, s.o.Dir, min(first, s.recordedStart())))
 	err = errors.Join(err, s.gaps.compacted.raise(s.o.FS, s.o.Dir, s.lastSegmentGap))
 	if s.compacted {
 		err = errors.Join(err, s.gaps.skipped.raise(s.o.FS, s.o.Dir, s.end.next))

@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -17,10 +16,10 @@ import (
 )
 
 // Repair discards the unreadable records of a log, so that the rest can be served, and marks the
-// log. Empty batches take the lost offsets, up to the recorded end of the log, so that they are not
-// assigned twice. The original of a rewritten file is kept with the suffix .damaged. The next start
-// reads the whole log and rebuilds its indexes. If check is true, Repair only reports the damage.
-// The log must not be in use.
+// log. Empty batches take the lost offsets, so the log keeps its start and its recorded end. The
+// original of a rewritten file is kept with the suffix .damaged. The next start reads the whole log
+// and rebuilds its indexes. If check is true, Repair only reports the damage. The log must not be in
+// use.
 func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, error) {
 	root := filepath.Join(dir, "..")
 	if !check { // a later replay would write to positions that the repair has moved
@@ -52,7 +51,7 @@ func Repair(fsys vfs.FS, dir string, check bool) ([]commitlog.DamagedRange, erro
 	}
 	r := repair{survey: s, state: state, o: o, bases: s.Bases, fs: fsys, dir: dir, root: root}
 	for _, step := range []func() error{
-		r.begin, r.mark, r.ensureSegment, r.rewriteAll, r.markGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
+		r.begin, r.mark, r.ensureSegment, r.rewriteAll, r.fillGaps, r.resetRecoveryPoint, r.removeRebuildableFiles, r.end,
 	} {
 		if err := step(); err != nil {
 			return out, err
@@ -117,7 +116,7 @@ func (r *repair) rewriteAll() error {
 	return nil
 }
 
-func (r *repair) markGaps() error { return r.survey.MarkGaps(r.bases[0]) }
+func (r *repair) fillGaps() error { return r.survey.FillGaps(r.bases[0]) }
 
 // resetRecoveryPoint makes the next start read the whole log. Transaction indexes are rebuilt only from the recovery
 // point on, and without them aborted records would count as committed.
@@ -162,7 +161,7 @@ func (r *repair) rewrite(path string, damage []commitlog.Finding) error {
 			break
 		}
 		if d.To > d.From {
-			empty := batch.Empty(d.From, d.To, d.Epoch)
+			empty := r.survey.Fillers(d)
 			if _, err = to.WriteAt(empty, at); err != nil {
 				break
 			}
@@ -196,13 +195,13 @@ func keepCopy(fsys vfs.FS, f vfs.File, path string, size int64) error {
 	return errors.Join(files.CopyRange(f, to, 0, size, 0), to.Sync(), to.Close())
 }
 
-// removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshot at the
-// first segment, which describes deleted segments.
+// removeRebuildableFiles removes the files that recovery rebuilds. It keeps the snapshots up to
+// the first segment, which describe deleted segments.
 func (r *repair) removeRebuildableFiles() error {
 	for _, e := range r.survey.Entries {
 		base, suffix, ok := files.ParseSegmentName(e.Name())
 		cache := ok && (suffix == files.SuffixIndex || suffix == files.SuffixTime || suffix == files.SuffixTxn ||
-			suffix == files.SuffixSnapshot && base != r.bases[0])
+			suffix == files.SuffixSnapshot && base > r.bases[0])
 		if !cache && e.Name() != files.EpochFile {
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
@@ -171,30 +172,71 @@ func TestRepairKeepsTheStartOfATieredLog(t *testing.T) {
 	}
 }
 
-// No file shows that this log is tiered, because it has deleted no segment yet.
-func TestOnlyATieredLogKeepsItsStartWithoutItsFirstSegment(t *testing.T) {
-	for tiered, want := range map[bool]int64{true: 0, false: 2} {
-		disk := fixture.NewDisk(1)
-		l := openTest(t, disk)
-		for range 5 {
-			mustAppend(t, l, fixture.Spec{N: 2, Size: 1500})
-		}
-		mustClose(t, l)
-		o := commitlog.Options{FS: disk, Dir: fixture.Dir, Tracked: true}
-		err := disk.Remove(files.SegmentPath(fixture.Dir, 0, files.SuffixLog))
-		s, surveyErr := commitlog.NewSurvey(o, false)
-		if err = errors.Join(err, surveyErr); err != nil {
-			t.Fatal(err)
-		}
-		if err := s.MarkGaps(s.Bases[0]); err != nil {
-			t.Fatal(err)
-		}
+// No file shows whether this log is tiered, because it has deleted no segment yet.
+func TestRepairKeepsTheStartAndTheEpochsOfLostSegments(t *testing.T) {
+	for tiered, onDisk := range map[bool]int64{true: 4, false: 0} {
+		disk := repairedWithout(t, 0, 2)
 		for range 2 {
-			l = openTest(t, disk, func(o *commitlog.Options) { o.Tracked, o.Config.Archive.Tiered = true, tiered })
-			if l.Start() != want || l.LocalStart() != 2 || l.End() != 10 {
+			l := openTest(t, disk, func(o *commitlog.Options) { o.Tracked, o.Config.Archive.Tiered = true, tiered })
+			if l.Start() != 0 || l.LocalStart() != onDisk || l.End() != 10 {
 				t.Errorf("tiered %v: offsets %d to %d, on the disk from %d", tiered, l.Start(), l.End(), l.LocalStart())
+			}
+			if !tiered && (l.EpochAt(1) != 0 || l.EpochAt(2) != 1) {
+				t.Errorf("the hole has the epochs %d and %d", l.EpochAt(1), l.EpochAt(2))
 			}
 			l.Abandon()
 		}
+	}
+}
+
+// repairedWithout writes five segments, each with two records of the next leader epoch and hour. It
+// removes some, and repairs the log ten hours after the first.
+func repairedWithout(t *testing.T, bases ...int64) *vfs.Mem {
+	disk := fixture.NewDisk(1)
+	l := openTest(t, disk)
+	for i := range 5 {
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 1500, Leader: int32(i), Time: hour(i).UnixMilli()})
+	}
+	ends := mustClose(t, l)
+	var err error
+	for _, base := range bases {
+		err = errors.Join(err, disk.Remove(files.SegmentPath(fixture.Dir, base, files.SuffixLog)))
+	}
+	o := commitlog.Options{FS: disk, Dir: fixture.Dir, Tracked: true, CleanEnd: &ends}
+	s, surveyErr := commitlog.NewSurvey(o, false)
+	for i := range s.Bases {
+		err = errors.Join(err, s.Segment(i))
+	}
+	s.Finish()
+	r := repair{survey: s, o: o, bases: s.Bases, fs: disk, dir: fixture.Dir}
+	err = errors.Join(err, surveyErr, r.mark(), r.ensureSegment(), r.rewriteAll(), r.fillGaps(),
+		r.removeRebuildableFiles(), disk.SetModTime(files.SegmentPath(fixture.Dir, 0, files.SuffixLog), hour(10)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return disk
+}
+
+func hour(n int) time.Time { return fixture.T0.Add(time.Duration(n) * time.Hour) }
+
+func TestHoleExpiresWithTheNextSegmentOrItsRepair(t *testing.T) {
+	for name, c := range map[string]struct {
+		lost  []int64
+		due   int // the hour from which its age counts
+		start int64
+	}{
+		"first": {[]int64{0}, 1, 4}, "second": {[]int64{2}, 2, 6}, "all": {[]int64{0, 2, 4, 6, 8}, 10, 10},
+	} {
+		l := openTest(t, repairedWithout(t, c.lost...), func(o *commitlog.Options) {
+			o.Tracked, o.Config.RetentionAge = true, 24*time.Hour
+		})
+		l.SetHighWatermark(l.End())
+		if err := l.ApplyRetention(hour(24 + c.due).Add(-time.Minute)); err != nil || l.Start() != 0 {
+			t.Errorf("%s: the log starts at %d too early, %v", name, l.Start(), err)
+		}
+		if err := l.ApplyRetention(hour(24 + c.due).Add(time.Minute)); err != nil || l.Start() != c.start {
+			t.Errorf("%s: the log still starts at %d, %v", name, l.Start(), err)
+		}
+		l.Abandon()
 	}
 }

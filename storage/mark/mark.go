@@ -121,6 +121,21 @@ func (m Mark) Merge(o Mark) Mark {
 // HasHoles reports whether the log must be copied again before it can follow a leader.
 func (m Mark) HasHoles() bool { return m.Causes&Repaired != 0 }
 
+// AllHoles spans what repairs have given up, in this log or in that of a leader.
+func (m Mark) AllHoles() Range { return m.Holes.Span(m.Break.Holes) }
+
+// Refilled returns the mark of a log that has got the records of r back.
+func (m Mark) Refilled(r Range) Mark {
+	if m.Holes.Empty() || r.From > m.Holes.From {
+		return m
+	}
+	m.Holes.From = max(m.Holes.From, r.To)
+	if m.Holes.Empty() {
+		m.Causes, m.Holes = m.Causes&^Repaired, Range{}
+	}
+	return m
+}
+
 // CaughtUp returns the mark of a log that has reached its leader's end.
 func (m Mark) CaughtUp() Mark {
 	if m.HasHoles() {

@@ -55,3 +55,12 @@ func TestCatchingUpFillsNoHoles(t *testing.T) {
 		t.Errorf("%+v", m)
 	}
 }
+
+func TestOnlyRefilledOffsetsLeaveTheHoles(t *testing.T) {
+	m := Mark{Causes: Repaired, Holes: Range{2, 8}}
+	for r, want := range map[Range]Mark{{0, 8}: {}, {2, 5}: {Causes: Repaired, Holes: Range{5, 8}}, {3, 9}: m, {0, 1}: m} {
+		if got := m.Refilled(r); got != want {
+			t.Errorf("%v: %+v", r, got)
+		}
+	}
+}

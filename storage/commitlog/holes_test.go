@@ -1,0 +1,69 @@
+package commitlog
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// Only the log's size shows the loss, because the segment lay among compacted ones.
+func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
+	disk := fixture.NewDisk(1)
+	compacted := func(o *Options) { compacting(&o.Config) }
+	l := openTest(t, disk, compacted)
+	for range 4 {
+		mustAppend(t, l, fixture.Spec{N: 2, Size: 1500})
+	}
+	ends := mustClose(t, l)
+	err := errors.Join(l.gaps.compacted.raise(disk, fixture.Dir, 6), removeFiles(disk, fixture.Dir, 2))
+	s, surveyErr := NewSurvey(Options{FS: disk, Dir: fixture.Dir, Tracked: true, CleanEnd: &ends}, false)
+	for i := range s.Bases {
+		err = errors.Join(err, s.Segment(i))
+	}
+	s.Finish()
+	if err = errors.Join(err, surveyErr, s.FillGaps(0)); err != nil {
+		t.Fatal(err)
+	}
+	l = openTest(t, disk, compacted)
+	defer l.Abandon()
+	cleanLogAt(t, l, fixture.T0)
+	if !slices.ContainsFunc(logtest.ReadAll(t, l, 0), func(b batch.Batch) bool { return b.IsFiller() && b.BaseOffset() == 2 }) {
+		t.Error("no filler has the lost offsets")
+	}
+}
+
+func TestHoleLongerThanASegmentIsFilled(t *testing.T) {
+	const end = 2*files.MaxRelOffset + 5
+	disk := fixture.NewDisk(1)
+	s, err := NewSurvey(Options{FS: disk, Dir: fixture.Dir, HighWatermark: end}, true)
+	s.Finish()
+	if err = errors.Join(err, files.MakeDir(disk, fixture.Dir), s.FillGaps(end)); err != nil {
+		t.Fatal(err)
+	}
+	l := openTest(t, disk, func(o *Options) { o.Tracked = true })
+	defer l.Abandon()
+	if l.Start() != 0 || l.End() != end {
+		t.Errorf("the log has the offsets %d to %d", l.Start(), l.End())
+	}
+}
+
+func TestMendedHolesAreForgottenUntilTheNextRepair(t *testing.T) {
+	disk, holes := fixture.NewDisk(1), mark.Range{From: 2, To: 4}
+	l := openTest(t, disk)
+	for epoch := range int32(2) {
+		err := l.ChangeMark(mark.Mark{Break: mark.Break{Epoch: 1 + epoch, Holes: holes}}.Merge)
+		before := Holes(l)
+		err = errors.Join(err, MarkMended(l), l.Close())
+		l = openTest(t, disk)
+		if err != nil || before != holes || !Holes(l).Empty() {
+			t.Errorf("the holes %v became %v, %v", before, Holes(l), err)
+		}
+	}
+	l.Abandon()
+}

@@ -1,0 +1,66 @@
+package storage
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// A broker that runs without one of its log directories starts their partitions again elsewhere.
+// When the directory is back, such a partition has two logs, and the longer one is served. If the
+// new log has led without the old records, each has records that the other lacks. Their marks then
+// have different breaks, unlike those of the two logs that an interrupted move leaves.
+
+// keepSecondLogs makes a kept stray of each such log that is not served, and reports the loss.
+func (st *startup) keepSecondLogs() {
+	for _, s := range st.table.mu.slots {
+		s.duplicates = slices.DeleteFunc(s.duplicates, func(second *slot) bool {
+			if second.id != s.id || !s.dir.scanned || !second.dir.scanned {
+				return false
+			}
+			kept, err := second.keepIfForkedFrom(s)
+			if err != nil {
+				st.o.Logger.Error("log cannot be set aside and stays where it is", "dir", second.path(), "err", err)
+			}
+			return kept
+		})
+	}
+}
+
+func (s *slot) keepIfForkedFrom(served *slot) (kept bool, err error) {
+	fsys := s.dir.fs
+	own, err := commitlog.MarkAtRest(fsys, s.path())
+	other, otherErr := commitlog.MarkAtRest(served.dir.fs, served.path())
+	base, size := s.lastSegment()
+	if err = errors.Join(err, otherErr); err != nil || own.Break == other.Break || base <= 0 && size == 0 {
+		return false, err
+	}
+	lost := mark.Loss{
+		Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Certain: true,
+		Why: "the partition had a second log in another log directory of the broker",
+	}
+	if last, err := commitlog.EndAtRest(fsys, s.path()); err == nil && last.End > 0 {
+		lost.To = last.End
+	}
+	sum := sha256.Sum256(fmt.Appendln(nil, s.id, s.tp, own.Break, base, size)) // the same after a crash
+	name := files.AsideName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
+	aside := filepath.Join(s.dir.path, name)
+	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepFile), nil),
+		fsys.SyncDir(s.path()), s.dir.tellLoss(name, s.tp, lost, aside))
+	if err == nil {
+		err = fsys.Rename(s.path(), aside)
+	}
+	if err != nil {
+		return false, err
+	}
+	s.dir.addStray(aside, nil)
+	return true, fsys.SyncDir(s.dir.path)
+}
