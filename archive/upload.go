@@ -20,6 +20,9 @@ const smallPieces = 4
 
 var errDiverged = errors.New("the log does not continue the archive: it has diverged from the uploaded records")
 
+var errLacks = errors.New("the archive must be uploaded anew, but has records that the log has lost: " +
+	"follow the fix of the finding records-lost")
+
 // Span is the part of one local segment that is not uploaded to the object store yet.
 type Span struct {
 	Start, End int64
@@ -77,6 +80,9 @@ type Leader struct {
 	// GaveUp says that a repair of the log has accepted the loss of the records between the
 	// archive's end and LocalStart. Uploads then continue at LocalStart.
 	GaveUp bool
+	// Lacks says that a repair has given up records that the archive may have, and that nobody has
+	// dismissed the loss. The archive is then not replaced by the log.
+	Lacks bool
 	// Hold is set while a restore suspends retention for the partition. All records of a tiered
 	// partition are then due at once, because the restore waits until they have left the disk.
 	Hold     bool
@@ -136,7 +142,7 @@ func (l *Leader) Decide(now time.Time) (Plan, error) {
 		return l.planUpload(l.Unarchived(), l.Unarchived(), false)
 	}
 	due, end := l.due(now)
-	return l.planUpload(due, end, l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
+	return l.planUpload(due, end, !l.Lacks && l.Retention.Compact && l.Pointer.Bytes > 2*l.Bytes)
 }
 
 // resting reports whether the last upload is too recent for another one that is not full. A full
@@ -151,7 +157,7 @@ func (l *Leader) mustErase() bool { return l.Removed && l.MayErase() }
 
 // MayErase reports whether it matters now if compaction has removed something.
 func (l *Leader) MayErase() bool {
-	return l.Predates || !l.Tiered && l.EraseWithin > 0 && l.SinceAnew >= l.EraseWithin
+	return l.Predates || !l.Lacks && !l.Tiered && l.EraseWithin > 0 && l.SinceAnew >= l.EraseWithin
 }
 
 // SegmentsPerPiece returns how many segments one piece may span. Pieces end with their segments
@@ -217,6 +223,9 @@ func (l *Leader) shouldDropArchive() bool {
 	if !l.Pointer.Exists() || l.Start < l.LocalStart {
 		return false
 	}
+	if l.Lacks && (l.Tiered || l.Backup) {
+		return false
+	}
 	stuck := l.Failing >= GiveUpAfter || l.Failing > 0 && l.DiskFull
 	return !l.Tiered && !l.Backup || l.Diverged || l.Retention.Compact && stuck
 }
@@ -232,6 +241,8 @@ func (l *Leader) planUpload(due, end int64, whole bool) (Plan, error) {
 	uploads := due > p.From
 	trims := l.Pointer.Exists() && l.Start > l.Pointer.Start
 	switch {
+	case p.Anew && l.Lacks:
+		return Plan{}, errLacks
 	case p.From < l.LocalStart:
 		return Plan{}, fmt.Errorf("offsets %d to %d are neither in the archive nor on this broker", p.From, l.LocalStart-1)
 	case !uploads && !trims && !l.GaveUp && !l.Predates:

@@ -291,3 +291,22 @@ func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
 		t.Errorf("%+v, %v", plan, err)
 	}
 }
+
+func TestArchiveIsNotReplacedByALogThatLacksItsRecords(t *testing.T) {
+	for name, cause := range map[string]func(*Leader){
+		"a smaller log": func(l *Leader) { l.Bytes = 1 },
+		"erasure":       func(l *Leader) { l.Removed, l.EraseWithin, l.SinceAnew = true, 1, 1 },
+		"other epochs":  func(l *Leader) { l.Diverged = true },
+		"compaction":    func(l *Leader) { l.Reach, l.End = 20, 20 },
+	} {
+		for _, lacks := range []bool{false, true} {
+			l := Leader{Pointer: metadata.Pointer{End: 10, Bytes: 100}}
+			l.Pointer.Catalog.Generation = 1
+			l.Backup, l.Retention.Compact, l.End, l.Bytes, l.Lacks = true, true, 10, 100, lacks
+			cause(&l)
+			if plan, err := l.Decide(time.Unix(0, 0)); (plan.Anew || plan.Clear) == lacks {
+				t.Errorf("%s, lacks %v: %+v, %v", name, lacks, plan, err)
+			}
+		}
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // A replica can be behind its partition's archive in the object store: a leader after an unclean
@@ -55,7 +56,7 @@ type archiveCatchUp struct {
 	// follower is nil if the replica leads. A follower does not fetch while the job runs.
 	follower *followedPartition
 	moved    bool  // only the archive has the records; if false, the leader can send them too
-	start    int64 // the log start that the follower's leader has reported
+	start    int64 // the log start that the follower's leader has reported, or that a repair has kept
 
 	// unclaimed is set for a tiered leader that was elected after a recovery of the metadata,
 	// before the cluster took ownership of the store again. newer is set once the store is known to
@@ -63,7 +64,8 @@ type archiveCatchUp struct {
 	unclaimed, newer bool
 	generation       uint32 // the generation of the cluster's ownership of the store at the leader's election
 
-	prepared bool // the leader's log is a prefix of the archive
+	prepared bool  // the leader's log is a prefix of the archive
+	from     int64 // where the leader's download began
 	failures int
 	failure  atomic.Pointer[error] // the error of the last attempt, or nil
 
@@ -272,6 +274,10 @@ func (c *archiveCatchUp) repairLeaderLog(ctx context.Context) error {
 				return err
 			}
 		}
+		c.from = a.To
+		if p.log.Mark().HasHoles() {
+			c.start = max(c.start, p.log.Start())
+		}
 		if err := c.changeLog(func(log *commitlog.Log) error { return c.truncateToShared(log, a, pointer.End) }); err != nil {
 			return err
 		}
@@ -323,9 +329,19 @@ func (c *archiveCatchUp) copyArchive(ctx context.Context, pointer metadata.Point
 			return err
 		}
 	}
+	if end, lost := p.log.End(), p.log.Mark().Holes; end < lost.To { // lost offsets are not assigned again
+		if err := take(batch.Empty(end, lost.To, int32(pointer.LastEpoch))); err != nil {
+			return err
+		}
+	}
 	// Sync the log, because followers join the ISR once they have synced as much as their leader.
 	// Raise the log start, because the archive's start may lie inside the first batch.
-	return c.changeLog(func(log *commitlog.Log) error { return errors.Join(log.Sync(), p.raiseLogStart(pointer.Start)) })
+	return c.changeLog(func(log *commitlog.Log) error {
+		if err := errors.Join(log.Sync(), p.raiseLogStart(max(c.start, pointer.Start))); err != nil {
+			return err
+		}
+		return log.ChangeMark(func(m mark.Mark) mark.Mark { return m.Refilled(mark.Range{From: c.from, To: pointer.End}) })
+	})
 }
 
 // epochEnds converts the start offsets of leader epochs to their end offsets. The last epoch ends

@@ -4,12 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/mark"
 )
 
@@ -167,3 +170,17 @@ func (a *fetchers) keepAside(ctx context.Context, d *followedPartition, k partit
 	d.kept.Store(&k)
 	return nil
 }
+
+// HasUndismissedHoles reports whether a repair has given up records of the partition within r, and
+// this broker still reports a loss of the partition. The partition's log must be open.
+func (s *Set) HasUndismissedHoles(p *Partition, r mark.Range) bool {
+	holes := p.log.Mark().AllHoles()
+	return max(holes.From, r.From) < min(holes.To, r.To) && slices.ContainsFunc(s.dirs.Losses(),
+		func(l storage.Loss) bool { return l.Topic == p.Topic() && l.Partition == p.index })
+}
+
+// Holes spans the offsets that repairs have given up; see commitlog.Holes.
+func (c Copier) Holes() mark.Range { return commitlog.Holes(c.p.log) }
+
+// MarkMended records that the log has no hole left.
+func (c Copier) MarkMended() error { return commitlog.MarkMended(c.p.log) }

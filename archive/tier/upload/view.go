@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // partitionView is a snapshot of a partition that this broker leads, with what is needed to decide
@@ -102,6 +103,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	// a LocalStart above Start, as if some records were only in the object store.
 	v.LocalStart = v.log.LocalStart()
 	v.Start, v.End, v.Bytes = max(v.log.Start(), v.Pointer.Start), v.log.HighWatermark(), v.log.Size()
+	v.Lacks = u.o.Replicas.HasUndismissedHoles(p, mark.Range{From: v.Start, To: v.Pointer.End})
 	_, v.DiskFull = errors.AsType[*files.FullError](v.log.Unwritable())
 	if c := t.Partitions[p.Index()].Copying; c != nil {
 		v.Hold = c.Hold
