@@ -317,6 +317,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		Quorum: n.quorum, Cluster: n.cluster, Member: n.member, Set: n.set, Dirs: n.dirs, Groups: n.groups,
 		UnknownPolicy: func() []private.UnknownPolicy { return n.importOptions().UnknownPolicy(n.cluster.View()) },
 		Security:      n.securityFacts,
+		EachConn:      func(visit func(protocol.ConnUsage)) { n.server.EachConn(visit) },
 		Bound:         func(listener string) net.Addr { return n.server.Addr(listener) },
 		Config:        c, Guard: n.guard, Mirrors: n.mirrors.Service, Archive: stored, Restores: n.restores,
 		Failures: n.failures, Ledger: n.refusals, Agreement: n.agreement.Describe,

@@ -46,6 +46,8 @@ type Options struct {
 	Agreement func() *private.Agreement
 	// Bound returns the address on which a client listener listens; nil for an unknown name.
 	Bound func(listener string) net.Addr
+	// EachConn describes the open connections of clients. It may be nil.
+	EachConn func(func(protocol.ConnUsage))
 	// UnknownPolicy lists the imported topics whose cleanup and retention settings are unknown and
 	// have not been set since. It may be nil.
 	UnknownPolicy func() []private.UnknownPolicy

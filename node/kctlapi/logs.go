@@ -53,6 +53,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.Logs = a.Logs[:maxProblems]
 	}
 	h.fillDirectories(a.Logs)
+	h.fillCopies(&a)
 	who := h.o.Guard.Caller(c)
 	hideLogs(&a, who)
 	a.Failing = failingParts(h.o.Failures, func(w failing.Work) bool { return maySeeFailure(who, w) }, who)

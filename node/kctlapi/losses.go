@@ -3,10 +3,13 @@ package kctlapi
 import (
 	"cmp"
 	"context"
+	"maps"
 	"path/filepath"
 	"slices"
 
 	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/storage"
 )
@@ -46,4 +49,45 @@ func (h *Handlers) dismissLosses(_ context.Context, q private.DismissRequest) (a
 	}
 	a.Losses = h.losses()
 	return a
+}
+
+// fillCopies says where else the damaged and the lost records may be.
+func (h *Handlers) fillCopies(a *private.Logs) {
+	const maxStandbys = 3
+	needed := len(a.Losses) > 0
+	for i, l := range a.Losses {
+		a.Losses[i].Copies = h.copiesOf(l.Topic, l.Partition)
+	}
+	for i, l := range a.Logs {
+		if l.Kind == private.LogDamaged {
+			a.Logs[i].Copies, needed = h.copiesOf(l.Topic, l.Partition), true
+		}
+	}
+	if !needed || h.o.EachConn == nil {
+		return
+	}
+	hosts := map[string]bool{}
+	h.o.EachConn(func(u protocol.ConnUsage) {
+		if u.ClientID == private.MirrorClientID {
+			hosts[u.Remote.Addr().String()] = true
+		}
+	})
+	a.Standbys = slices.Sorted(maps.Keys(hosts))[:min(len(hosts), maxStandbys)]
+}
+
+func (h *Handlers) copiesOf(topic string, partition int32) (c private.Copies) {
+	im := h.o.Set.Image()
+	t, ok := im.Topic(topic)
+	if !ok {
+		return c
+	}
+	pointer := metadata.ArchivesOf(im).Pointer(t.ID, partition)
+	c.ArchivedFrom, c.ArchivedTo = pointer.Start, pointer.End
+	if p, err := h.o.Set.ByID(t.ID, partition); err == nil {
+		c.Backup = p.Settings().Topic.Archive.Backup
+	}
+	if m, copied, ok := metadata.MirrorsOf(im).Of(t); ok {
+		c.Mirror, c.MirrorEnded = m.Name, copied.State.Ended()
+	}
+	return c
 }

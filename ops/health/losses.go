@@ -1,7 +1,9 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,7 +27,7 @@ func recordsLost(s *Snapshot) (out []Finding) {
 			for n < len(rest) && rest[n].Topic == rest[0].Topic {
 				n++
 			}
-			out, rest = append(out, lossFinding(a.Broker, rest[:n])), rest[n:]
+			out, rest = append(out, s.lossFinding(a.Broker, rest[:n])), rest[n:]
 		}
 	}
 	for _, m := range s.Members() {
@@ -41,19 +43,31 @@ func recordsLost(s *Snapshot) (out []Finding) {
 	return out
 }
 
-func lossFinding(broker int32, losses []private.LostRecords) Finding {
+func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Finding {
 	topic := losses[0].Topic
 	f := Finding{Severity: Critical, Subject: fmt.Sprintf("%s on broker %d", topic, broker), Topic: topic}
-	var texts []string
-	f.Fix = "write the records again, from their source, a backup or the broker's other disk"
+	var texts, fixes []string
+	addFix := func(fix string) {
+		if !slices.Contains(fixes, fix) {
+			fixes = append(fixes, fix)
+		}
+	}
+	losses = slices.Clone(losses) // those with a log on the disk are named first
+	slices.SortStableFunc(losses, func(a, b private.LostRecords) int { return min(len(b.Path), 1) - min(len(a.Path), 1) })
 	for i, l := range losses {
 		if i < namedLosses {
 			texts = append(texts, DescribeLoss(l))
 		}
 		if l.Path != "" {
-			f.Fix = "docs/operations.md shows how to get the records out of a log that was set aside"
+			addFix("docs/operations.md shows how to get the records out of a log that was set aside")
+			continue
+		}
+		for _, c := range s.otherCopies(topic, l.Copies, l.From, l.To) {
+			addFix(c.fix)
 		}
 	}
+	f.Fix = cmp.Or(strings.Join(fixes, "; "), "if a disk or a directory of log.dirs is missing, give it back to the "+
+		"broker. Otherwise write the records again, from their source, a backup or a standby")
 	if more := len(losses) - len(texts); more > 0 {
 		texts = append(texts, fmt.Sprintf("%s lists %d more",
 			commandOn("`kctl partition dismiss-loss %s --dry-run`", topic), more))

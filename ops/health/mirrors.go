@@ -96,8 +96,8 @@ func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 	}
 	return Finding{
 		Severity: Critical, Evidence: fmt.Sprintf("partitions %s are FAILED and stay readable: %s", firstTenIDs(ids), why),
-		Fix: fmt.Sprintf("if the source still has the topic, %s shows which records it lacks, and %s removes them here "+
-			"and follows it again. Otherwise, or to keep them, end the copy: %s",
+		Fix: fmt.Sprintf("if the source still has the topic, %s shows which records must go, and %s removes them here "+
+			"and copies the source's. Otherwise, or to keep them, end the copy: %s",
 			commandOn("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
 			commandOn("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failover(m, t.Name)),
 	}

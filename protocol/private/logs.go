@@ -43,6 +43,8 @@ type Logs struct {
 	Strays []Strays `json:"strays,omitempty"`
 	// Losses lists the first of the losses that Node.Losses counts.
 	Losses []LostRecords `json:"losses,omitempty"`
+	// Standbys lists some hosts from which mirrors are connected, by their client id.
+	Standbys []string `json:"standbys,omitempty"`
 	// GossipUnreached lists the live brokers to whose gossip port this one cannot connect.
 	GossipUnreached []int32 `json:"gossip_unreached,omitempty"`
 }
@@ -112,7 +114,8 @@ type Log struct {
 	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction or failure.
 	HeldBy string `json:"held_by,omitempty"`
 	// Dir is the absolute path of its directory, if the broker knows it.
-	Dir string `json:"dir,omitempty"`
+	Dir    string `json:"dir,omitempty"`
+	Copies Copies `json:"copies,omitzero"` // of a damaged log
 }
 
 // ChecksumRequest asks for the checksum of a range of offsets.

@@ -26,6 +26,22 @@ type LostRecords struct {
 	Reason    string `json:"reason"` // a full clause
 	AtMs      int64  `json:"at_ms"`  // when it was noticed, since 1970
 	// Path is the stray log that has the records, and Bytes its size. Path is empty without one.
-	Path  string `json:"path,omitempty"`
-	Bytes int64  `json:"bytes,omitempty"`
+	Path   string `json:"path,omitempty"`
+	Bytes  int64  `json:"bytes,omitempty"`
+	Copies Copies `json:"copies,omitzero"`
+}
+
+// MirrorClientID is the client id with which a mirror connects to its source.
+const MirrorClientID = "karst-mirror"
+
+// Copies says where a partition's records are apart from its replicas. Releases up to level 5 leave
+// it empty.
+type Copies struct {
+	// The object store has the offsets from ArchivedFrom up to ArchivedTo.
+	ArchivedFrom int64 `json:"archived_from,omitempty"`
+	ArchivedTo   int64 `json:"archived_to,omitempty"`
+	Backup       bool  `json:"backup,omitempty"` // the topic is backed up
+	// Mirror is the mirror that copies the topic to this cluster, or did so if MirrorEnded is set.
+	Mirror      string `json:"mirror,omitempty"`
+	MirrorEnded bool   `json:"mirror_ended,omitempty"`
 }

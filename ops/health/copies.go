@@ -1,0 +1,76 @@
+package health
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// otherCopy is a place apart from the replicas that has, or may have, damaged or lost records.
+type otherCopy struct {
+	has string // a clause that names it
+	fix string // how to get the records from there after the repair
+}
+
+// otherCopies lists the copies of a partition's offsets from one offset up to another. The end is
+// unknown unless it is above from.
+func (s *Snapshot) otherCopies(topic string, c private.Copies, from, to int64) (all []otherCopy) {
+	source := "the source of the mirror " + c.Mirror
+	switch {
+	case c.Mirror == "":
+	case c.MirrorEnded:
+		has := source + " may still have the records that were copied from it"
+		all = append(all, otherCopy{has, has + ", so read them there"})
+	default:
+		all = append(all, otherCopy{
+			source + " has the records, unless it has deleted them",
+			commandOn("`kctl mirror recover %s --topics %s --yes`", c.Mirror, onlyTopic(topic)) +
+				" copies the records again, if the mirror's source still has them",
+		})
+	}
+	if max(from, c.ArchivedFrom) < c.ArchivedTo && (to <= from || to > c.ArchivedFrom) {
+		all = append(all, archivedCopy(topic, c))
+	}
+	var hosts []string
+	for _, a := range s.Logs {
+		hosts = append(hosts, a.Standbys...)
+	}
+	if len(hosts) > 0 {
+		slices.Sort(hosts)
+		has := "the standby whose mirror connects from " + strings.Join(slices.Compact(hosts), ", ") +
+			" has the records, if it had copied them"
+		all = append(all, otherCopy{has, has + ": read them there, or cut over and return as in docs/standby.md"})
+	}
+	return all
+}
+
+func archivedCopy(topic string, c private.Copies) otherCopy {
+	offsets := fmt.Sprintf(" has offsets %d to %d", c.ArchivedFrom, c.ArchivedTo-1)
+	if !c.Backup {
+		return otherCopy{
+			"the object store" + offsets,
+			"consumers get what was uploaded before the loss once those offsets have left the disk; " +
+				"write the other records again",
+		}
+	}
+	fix := "a restore of the whole cluster brings back what was backed up before the loss (docs/backup.md)"
+	if !strings.HasPrefix(topic, "__") {
+		fix = fmt.Sprintf("`kctl backup restore --topic=%s --as=%.240[1]s-restored --yes` brings what was backed up "+
+			"before the loss into a new topic", topic)
+	}
+	return otherCopy{"the backup" + offsets, fix}
+}
+
+// nameCopies returns the words that go before the advice to repair a log.
+func nameCopies(copies []otherCopy) (text string) {
+	for _, c := range copies {
+		text += c.has + "; "
+	}
+	if text == "" {
+		return ""
+	}
+	return text + "a repair deletes nothing there, and the finding records-lost then says how to get back " +
+		"what is missing. Here "
+}
