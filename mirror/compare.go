@@ -169,4 +169,4 @@ func ruleWithValue(r metadata.Record) string {
 }
 
 // FillsGap reports whether a mirror has put the batch in place of offsets that it could not copy.
-func FillsGap(b batch.Batch) bool { return isFiller(b) }
+func FillsGap(b batch.Batch) bool { return b.IsFiller() }

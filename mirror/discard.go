@@ -3,6 +3,7 @@ package mirror
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -103,10 +104,12 @@ func (r Recovery) discards(t *metadata.MirrorTopic, partition int32, source *Sou
 		return loss, refused("the source does not report where %s starts, so the loss is unknown", name)
 	}
 	older := min(fork, source.Starts[partition]) - p.Start
-	if older <= 0 {
+	lost := "the records that the source has lost"
+	if older > 0 {
+		lost = fmt.Sprintf("%s from %d on that the source no longer has", humanize.Count(older, "older offset"), p.Start)
+	} else if !strings.HasSuffix(record.Reason, sourceHasHole) {
 		return loss, nil
 	}
-	lost := fmt.Sprintf("%s from %d on that the source no longer has", humanize.Count(older, "older offset"), p.Start)
 	if !r.DiscardOlder {
 		return loss, refused("%s can only be copied anew, which would also discard %s; save the records with `kctl "+
 			"consume` and add --discard-older, or leave the topic out with --topics", name, lost)

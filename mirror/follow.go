@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // The local leader of a mirrored partition reads the source as a consumer, and a consumer is not
@@ -39,6 +40,7 @@ type LogState struct {
 	Stable                    int64     // the last stable offset, read after HighWatermark
 	Suspicion                 Suspicion // as the metadata stores it
 	Fork                      metadata.Fork
+	Holes                     mark.Range // spans the offsets that repairs have given up
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every
@@ -83,9 +85,13 @@ type Follower struct {
 	// startWhileEmpty is the highest log start of the source that was seen while the local log was
 	// empty. The local log has no records below it, so its start may move there without a delay.
 	startWhileEmpty int64
-	gaps            gapState
-	source          sourceEnds
-	oldest          oldestRecords
+	// filledFrom is where the unproven fillers at the local log's end begin, or noFillers.
+	filledFrom  int64
+	holes       *HoleCheck // nil until it has begun
+	holesProven bool
+	gaps        gapState
+	source      sourceEnds
+	oldest      oldestRecords
 }
 
 // commonEpochSearch is the state of the search for the last leader epoch that the local log and the
@@ -107,7 +113,7 @@ type commonEpochSearch struct {
 func NewFollower(grace time.Duration) *Follower {
 	return &Follower{
 		grace: grace, sourceEpoch: -1, outOfRangeAt: -1, search: commonEpochSearch{below: -1, suspectedAt: -1},
-		gaps: gapState{txnBatches: map[int64]fetchedTxnBatch{}},
+		gaps: gapState{txnBatches: map[int64]fetchedTxnBatch{}}, filledFrom: noFillers,
 	}
 }
 
@@ -154,6 +160,9 @@ func (f *Follower) Next(log LogState) Request {
 		q.From = log.End - 1
 	case copying:
 		q.From = max(log.End, f.checkedStart)
+	}
+	if !q.Check {
+		q.From = min(q.From, max(f.filledFrom, f.checkedStart))
 	}
 	return q
 }
@@ -248,9 +257,12 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 	case err != nil:
 		return Step{Wait: err}
 	case shared < log.End:
-		return f.oldest.after(r, log).addTo(divergedWithin(shared, local, replacedFrom, shared))
+		return f.oldest.after(r, log).addTo(withHole(divergedWithin(shared, local, replacedFrom, shared), r, local))
 	case f.outOfRangeAt > r.End && f.outOfRangeAt >= r.Start && log.End > r.End:
 		return divergedWithin(r.End, local, "the source ends at offset %d, and this copy at %d", r.End, log.End)
+	}
+	if f.filledFrom, err = fillersAtEnd(max(log.Start, r.Start), log.End, local); err != nil {
+		return Step{Wait: err}
 	}
 	if !f.source.known && log.End == 0 {
 		f.firstStart = r.Start
@@ -321,15 +333,11 @@ func (f *Follower) commonPrefixEnd(r CheckResponse, log LogState, local LocalLog
 	if err != nil {
 		return 0, false, err
 	}
-	if isFiller(last) && r.EpochEnd >= last.BaseOffset() {
+	if last.IsFiller() && r.EpochEnd >= last.BaseOffset() {
 		return log.End, false, nil
 	}
 	return r.EpochEnd, false, nil
 }
-
-// isFiller reports whether b was made by batch.Empty to fill a gap in the offsets. A batch that
-// compaction has emptied has no records either, but it keeps its timestamp.
-func isFiller(b batch.Batch) bool { return b.RecordCount() == 0 && b.MaxTimestamp() < 0 }
 
 const replacedFrom = "the source has lost or replaced the records from offset %d on"
 

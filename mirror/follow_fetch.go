@@ -18,8 +18,8 @@ type FetchResponse struct {
 	Start, End int64  // the source's log start and high watermark
 	Records    []byte // the last batch may be incomplete
 	// Alone says that the fetch named no other partition, was not throttled and needed no tiered
-	// storage. A broker then sends at least one batch if it has one (KIP-74), so a response without
-	// records proves that there are none.
+	// storage, and that the source gives the partition's earlier records. A broker then sends at least
+	// one batch if it has one (KIP-74), so a response without records says that there are none.
 	Alone bool
 }
 
@@ -43,6 +43,9 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 		emptyTo = min(f.source.end, r.End)
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
+	if s := f.proveFillers(r, log, local); s.Failure != nil || s.Wait != nil {
+		return s
+	}
 	if f.phase == comparing {
 		s := f.compareLastRecord(r, emptyTo, log, local)
 		if f.phase == comparing {
@@ -53,6 +56,7 @@ func (f *Follower) Fetched(now time.Time, r FetchResponse, local LocalLog) Step 
 	err := a.addBatches(r.Records)
 	if emptyTo > max(r.To.From, log.End) {
 		a.fill(emptyTo)
+		f.filledFrom = min(f.filledFrom, log.End)
 	}
 	s := f.deliver(now, &a, log, local)
 	if err != nil {

@@ -3,8 +3,10 @@ package mirror
 import (
 	"crypto/sha256"
 	"fmt"
+	"slices"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // A KeyComparison finds out whether the local log has a key that the source has deleted. Both logs
@@ -141,6 +143,7 @@ func (c *KeyComparison) merge(log LogState, local LocalLog, source SourceLog) er
 		if err != nil {
 			return err
 		}
+		shared = shared || c.source.hasLost(r.Offset) // a loss is not a deletion
 		trimmed := !shared && r.Offset < c.source.start
 		if shared || r.Value == nil || trimmed && !c.trimmed {
 			c.endDoubt(r.Key)
@@ -243,6 +246,7 @@ func readKeys(local LocalLog, next *int64, end int64, do func(*batch.Record) err
 // sourceRecords reads the source's committed records that have a key, ordered by offset.
 type sourceRecords struct {
 	records    []sourceRecord // read, and not passed yet
+	holes      []mark.Range   // the fillers of the last read
 	next       int64          // the offset of the next read
 	start, end int64          // the highest log start and high watermark that the source has reported
 }
@@ -272,6 +276,7 @@ func (s *sourceRecords) peek(last int64, source SourceLog) (*sourceRecord, error
 		if err != nil {
 			return nil, err
 		}
+		s.holes = fillersOf(page)
 		s.records, s.next, s.start, s.end = records, next, max(s.start, page.Start), max(s.end, page.HighWatermark)
 	}
 	if len(s.records) == 0 || s.records[0].offset > last {
@@ -288,4 +293,9 @@ func (s *sourceRecords) take(offset int64, source SourceLog) (bool, error) {
 		s.records = s.records[1:]
 	}
 	return r != nil, err
+}
+
+// hasLost reports whether the source has a hole at the offset that take was last called with.
+func (s *sourceRecords) hasLost(offset int64) bool {
+	return slices.ContainsFunc(s.holes, func(h mark.Range) bool { return h.From <= offset && offset < h.To })
 }

@@ -77,6 +77,9 @@ func (f *Follower) Listed(at time.Time, end int64, log LogState) {
 
 // Behind reports whether the source is known to have records that the next fetch should bring.
 func (f *Follower) Behind(log LogState) bool {
+	if f.phase == copying { // the fetch may begin earlier, at fillers
+		return f.source.end > max(log.End, f.checkedStart)
+	}
 	return f.phase != checking && f.source.end > f.Next(log).From
 }
 
@@ -134,6 +137,8 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
 		Verified: f.Verified() && !f.OldestUnchecked(log), KeysUnchecked: f.KeysUnchecked(),
 	}
+	unproven := f.HolesUnproven(log) || f.phase == comparing && f.filledFrom < log.End
+	p.Verified = p.Verified && !unproven
 	if !s.known {
 		return p
 	}
@@ -156,6 +161,9 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 	if p.Lacking = f.lacking(); p.Lacking > 0 {
 		p.LagRecords, p.Lag = p.LagRecords+p.Lacking, -1
 	} else if f.doubtsOldest(log) {
+		p.LagRecords, p.Lag = -1, -1
+	}
+	if unproven {
 		p.LagRecords, p.Lag = -1, -1
 	}
 	return p

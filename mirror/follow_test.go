@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // memLog is a log in memory. It serves as the source and as the local log.
@@ -20,12 +21,13 @@ type memLog struct {
 	compacted  bool
 	appendedAt time.Time
 	suspicion  Suspicion // as stored
+	holes      mark.Range
 }
 
 func (l *memLog) State() LogState {
 	s := LogState{
 		Start: l.start, End: l.end, HighWatermark: l.end, LastEpoch: -1, Compacted: l.compacted,
-		DeleteRetention: time.Hour, Stable: l.stable(), Suspicion: l.suspicion,
+		DeleteRetention: time.Hour, Stable: l.stable(), Suspicion: l.suspicion, Holes: l.holes,
 	}
 	if len(l.batches) > 0 {
 		s.LastEpoch = l.batches[len(l.batches)-1].LeaderEpoch()

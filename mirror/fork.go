@@ -71,7 +71,7 @@ func endBeforeFork(r CheckResponse, log LogState, local LocalLog) (int64, error)
 	if !hasOwn || r.EpochEnd > r.Start {
 		return log.End, nil
 	}
-	if last, err := local.Last(); err != nil || isFiller(last) { // a filler has the epoch before it
+	if last, err := local.Last(); err != nil || last.IsFiller() { // a filler has the epoch before it
 		return log.End, err
 	}
 	return fork.At, nil

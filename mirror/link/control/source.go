@@ -56,7 +56,7 @@ func connect(key string, head metadata.MirrorHead) (*source, error) {
 		return nil, err
 	}
 	client, err := kgo.NewClient(append(opts,
-		kgo.ClientID("karst-mirror"), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
+		kgo.ClientID(private.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers private.MirrorOrigins
 		kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
 	)...)

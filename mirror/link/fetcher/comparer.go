@@ -20,7 +20,7 @@ const (
 )
 
 // comparer compares the keys of one mirror's suspect partitions with the source's; see
-// mirror.KeyComparison.
+// mirror.KeyComparison. Before that, it runs a repaired partition's mirror.HoleCheck.
 //
 // A comparison reads a whole partition, so it has a goroutine and a connection of its own, and the
 // copy goes on meanwhile. It runs one comparison until that is done or has to wait. Nothing of a
@@ -62,11 +62,11 @@ func (c *comparer) run(ctx context.Context) {
 func (c *comparer) advance(ctx context.Context, p *partition) {
 	delete(c.begun, p)
 	for ctx.Err() == nil {
-		if p.ended.Load() || !p.awaitsComparison() {
+		log, err := p.log()
+		if p.ended.Load() || err == nil && !p.awaitsComparison(log.state) {
 			delete(c.suspects, p)
 			return
 		}
-		log, err := p.log()
 		if err != nil {
 			return
 		}
@@ -81,28 +81,39 @@ func (c *comparer) advance(ctx context.Context, p *partition) {
 			return
 		}
 		if done {
-			c.finish(ctx, p, comparison, log)
+			c.finish(ctx, p, comparison, log, source)
 		}
 	}
 }
 
+// check is a *mirror.KeyComparison or a *mirror.HoleCheck.
+type check interface {
+	Step(mirror.LocalLog, mirror.SourceLog) (done bool, err error)
+}
+
 // due returns the partition's comparison, and its log at the leader against which the local log was
 // checked. It returns nil if the comparison cannot run now.
-func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (*mirror.KeyComparison, *sourceLog) {
+func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (check, *sourceLog) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	copying := p.session.Load()
 	if copying == nil {
 		return nil, nil
 	}
-	return p.mu.follower.KeyComparison(log.state), &sourceLog{
+	var next check
+	if holes := p.mu.follower.HoleCheck(log.state); holes != nil {
+		next = holes
+	} else if keys := p.mu.follower.KeyComparison(log.state); keys != nil {
+		next = keys
+	}
+	return next, &sourceLog{
 		ctx: ctx, session: &session{source: c.source, sessionKey: copying.sessionKey, client: c.client},
 		entry:    entry{partition: p, id: p.mu.sourceID, request: p.mu.follower.Next(log.state)},
 		maxBytes: min(pageBytes, c.source.set.fetchBytes(true)),
 	}
 }
 
-func (c *comparer) step(ctx context.Context, comparison *mirror.KeyComparison, log *localLog, source *sourceLog,
+func (c *comparer) step(ctx context.Context, comparison check, log *localLog, source *sourceLog,
 ) (done bool, err error) {
 	reserved, err := c.source.set.o.Memory.Wait(ctx, int(source.maxBytes))
 	if err != nil {
@@ -112,21 +123,32 @@ func (c *comparer) step(ctx context.Context, comparison *mirror.KeyComparison, l
 	return comparison.Step(log, source)
 }
 
-func (c *comparer) finish(ctx context.Context, p *partition, comparison *mirror.KeyComparison, log *localLog) {
+func (c *comparer) finish(ctx context.Context, p *partition, done check, log *localLog, source *sourceLog) {
 	var failure *mirror.Failure
-	p.assessDeletion(ctx, time.Now(), log.state)
-	p.withFollower(func(f *mirror.Follower) { failure = f.Compared(comparison, p.assessedRulesLocked(), log.state) })
+	switch done := done.(type) {
+	case *mirror.KeyComparison:
+		p.assessDeletion(ctx, time.Now(), log.state)
+		p.withFollower(func(f *mirror.Follower) { failure = f.Compared(done, p.assessedRulesLocked(), log.state) })
+	case *mirror.HoleCheck:
+		if done.Mended {
+			_ = log.copier.MarkMended() // without the mark, the next leader only searches again
+		}
+		p.withFollower((*mirror.Follower).HolesChecked)
+		failure = done.Failure
+	}
 	if failure != nil {
+		failure.NoteSourceHole(log, source)
 		p.fail(failure)
 	}
 	c.source.recorder.notify(p)
 }
 
-// awaitsComparison reports whether the partition's keys are unchecked, and it has not failed.
-func (p *partition) awaitsComparison() bool {
+// awaitsComparison reports whether the partition's keys or holes are unchecked, and it has not
+// failed.
+func (p *partition) awaitsComparison(log mirror.LogState) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.mu.failure == nil && p.mu.follower.KeysUnchecked()
+	return p.mu.failure == nil && (p.mu.follower.KeysUnchecked() || p.mu.follower.HolesUnproven(log))
 }
 
 // noteComparisonError counts the failed steps in a row, so that the status shows a lasting error.
@@ -138,5 +160,5 @@ func (p *partition) noteComparisonError(err error) {
 		return
 	}
 	p.mu.failedSteps++
-	p.mu.stepProblem = fmt.Errorf("compare the keys with the source's: %w", err)
+	p.mu.stepProblem = fmt.Errorf("compare the keys and offsets with the source's: %w", err)
 }

@@ -102,3 +102,34 @@ func TestSlowTieredStorageOfTheSourceIsNotTakenForAGap(t *testing.T) {
 	testkit.Eventually(t, "two probes", func() bool { return asked() >= before+2 || r.Progress("t", 0).End > 3 })
 	r.wantEnd(3)
 }
+
+func TestEmptyAnswersOfAnOverloadedSourceAreNotTakenForAGap(t *testing.T) {
+	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+		for _, topic := range resp.Topics {
+			topic.Partitions[0].RecordBatches = nil
+		}
+	})
+	r.source.Write("t", 0, "d")
+	testkit.Eventually(t, "a verdict on the empty answers", func() bool {
+		p := r.Progress("t", 0)
+		return p.End > 3 || p.Problem != ""
+	})
+	r.wantEnd(3)
+	r.awaitProblem("answers without records")
+	undo()
+	r.AwaitCopied("t", 0, 4)
+}
+
+func TestRecordThatAppearsAtAFilledOffsetFailsThePartition(t *testing.T) {
+	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Settings["cleanup.policy"] = "compact" })
+	var all []batch.Batch
+	r.edit(func(p *linktest.Partition) {
+		p.Write("d")
+		all = slices.Clone(p.Batches)
+		compact(p, 3)
+	})
+	r.AwaitCopied("t", 0, 4)
+	r.edit(func(p *linktest.Partition) { p.Batches = all })
+	testkit.Eventually(t, "the failure", func() bool { return r.Stored("t", 0).Cause == metadata.MirrorDiverged })
+}

@@ -48,6 +48,8 @@ type partition struct {
 	ended   atomic.Bool             // this state is obsolete; the router or session drops it
 	moved   atomic.Bool             // the source's leader has changed; return the partition to the router
 	session atomic.Pointer[session] // nil while the partition waits in the router
+	// withheld says that the source gives no record of the partition, although it has offsets.
+	withheld atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -249,6 +251,9 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 		out.Problem = p.mu.problem.Error()
 	case out.Lacking > 0:
 		out.Problem = mirror.LacksOldest(out, p.source.name)
+	case p.withheld.Load():
+		out.Problem = "the source answers without records, as an overloaded one can; if compaction has " +
+			"removed all of them, write a tombstone to the partition there"
 	case p.mu.failedSteps >= attemptsUntilShown:
 		out.Problem = p.mu.stepProblem.Error()
 	}

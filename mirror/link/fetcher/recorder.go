@@ -96,8 +96,9 @@ func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
 	suspicion := p.mu.follower.Suspicion(rules, log)
 	want = suspicion.StoreIn(want)
 	waits := p.mu.follower.TrimsLater(rules, log)
+	unproven := p.mu.follower.HolesUnproven(log)
 	p.mu.Unlock()
-	if suspicion.Unchecked {
+	if suspicion.Unchecked || unproven {
 		r.source.comparer.inbox.put(p)
 	}
 	if to > log.Start {

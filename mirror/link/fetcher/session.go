@@ -217,8 +217,7 @@ func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log
 	s.todo[e] = struct{}{}
 	var err error
 	if step.OpenTxns != nil {
-		source := &sourceLog{ctx: ctx, session: s, entry: *e, maxBytes: s.source.set.fetchBytes(false)}
-		step.Failure, err = step.OpenTxns.Run(log, source)
+		step.Failure, err = step.OpenTxns.Run(log, s.sourceLog(ctx, e))
 	}
 	if len(step.Batches) > 0 && step.Failure == nil && err == nil {
 		err = e.append(step, log)
@@ -226,6 +225,7 @@ func (s *session) applyStep(ctx context.Context, e *entry, step mirror.Step, log
 	switch {
 	case step.Failure != nil:
 		s.remove(e)
+		step.Failure.NoteSourceHole(log, s.sourceLog(ctx, e))
 		e.fail(step.Failure)
 	case err != nil:
 		s.returnToRouter(e, err)

@@ -245,6 +245,7 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 	_, was := s.starved[e]
 	if len(r.Records) > 0 || !behind || !log.state.Compacted {
 		delete(s.starved, e)
+		e.withheld.Store(false)
 	} else if !was {
 		s.starved[e] = now
 	}
@@ -288,21 +289,46 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 // A Karst source that limits reads from its disks answers without records too. It reports that as a
 // throttle time only if the fetch may wait, and if the connection has read nothing else for a
 // second. So a fetch whose response lacks expected records is repeated for longer than that.
+//
+// Other sources, such as an overloaded Event Hubs, answer without records for any length of time,
+// and do not say so. So an empty response counts only while the source gives earlier records.
 func (s *session) fetchAlone(ctx context.Context, e *entry, req *kmsg.FetchRequest,
 ) (resp *kmsg.FetchResponse, size int, alone bool, err error) {
-	req.MaxWaitMillis = int32(fetchWait.Milliseconds())
-	for began := time.Now(); ; {
-		last := time.Since(began) > emptyFor
+	if !e.withheld.Load() { // that can last, and the session's other partitions wait meanwhile
+		req.MaxWaitMillis = int32(fetchWait.Milliseconds())
+	}
+	for began, first := time.Now(), true; ; first = false {
+		last := !first && time.Since(began) > emptyFor
 		if resp, size, err = s.send(ctx, req); err != nil || resp.ThrottleMillis > 0 {
 			return resp, size, false, err
 		}
 		if size > 0 || !expectsRecords(req, resp) || !s.onSourceDisk(ctx, e) {
+			e.withheld.Store(false)
 			return resp, size, size > 0, nil
+		}
+		if first || last {
+			gives := s.givesRecords(ctx, *e, max(0, resp.Topics[0].Partitions[0].LogStartOffset))
+			e.withheld.Store(!gives)
+			if !gives {
+				return resp, size, false, nil
+			}
+			began, req.MaxWaitMillis = time.Now(), int32(fetchWait.Milliseconds())
 		}
 		if last {
 			return resp, size, true, nil
 		}
 	}
+}
+
+// givesRecords reports whether the source has offsets before e's fetch offset, and answers a fetch
+// at its log start with records.
+func (s *session) givesRecords(ctx context.Context, e entry, start int64) bool {
+	if start >= e.request.From {
+		return false
+	}
+	e.request.From = start
+	_, size, err := s.send(ctx, fetchRequest([]*entry{&e}, 1))
+	return err == nil && size > 0
 }
 
 // expectsRecords reports whether a response for one partition says that its log goes on after the
@@ -325,8 +351,8 @@ func readableEnd(req *kmsg.FetchRequest, p *kmsg.FetchResponseTopicPartition) in
 
 // onSourceDisk reports whether the offset that was just fetched is known to be on the source's
 // disks and not only in its tiered storage. A slow read from tiered storage gives an empty response
-// too. Compacted topics are not tiered, but after the source has changed a topic from compaction to
-// tiering, the copy stays compacted for a while.
+// too. Confluent's servers tier compacted topics. And after any source has changed a topic from
+// compaction to tiering, the copy stays compacted for a while.
 func (s *session) onSourceDisk(ctx context.Context, e *entry) bool {
 	const earliestLocal, firstVersionWithLocal = -4, 8
 	req := kmsg.NewPtrListOffsetsRequest()

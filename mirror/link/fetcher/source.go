@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/dial"
 )
 
@@ -100,7 +101,7 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	opts = append(opts, kgo.ClientID("karst-mirror"), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
+	opts = append(opts, kgo.ClientID(private.MirrorClientID), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
 		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes))
 	for range s.settings.Fetchers {
 		c, err := kgo.NewClient(opts...)

@@ -21,6 +21,10 @@ type sourceLog struct {
 	maxBytes int32
 }
 
+func (s *session) sourceLog(ctx context.Context, e *entry) *sourceLog {
+	return &sourceLog{ctx: ctx, session: s, entry: *e, maxBytes: s.source.set.fetchBytes(false)}
+}
+
 func (l *sourceLog) Read(from int64, committed bool) (mirror.Page, error) {
 	s, e := l.session, &l.entry
 	if err := s.source.set.throttle.Wait(l.ctx, 0); err != nil {

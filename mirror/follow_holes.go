@@ -1,0 +1,211 @@
+package mirror
+
+import (
+	"errors"
+	"math"
+
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// Offsets that the local log has merely filled in are unproven until the source shows that it has no
+// records there either. If it has one, the partition fails, and a recovery copies it again from
+// there. The fillers themselves say what to ask for, so the metadata stores nothing:
+//
+//   - After empty responses, the follower fills a compacted log up to the source's end. Its fetches
+//     go on from the start of those fillers until the source sends a batch. So no record follows
+//     an unproven filler, and a new leader finds them all at the log's end.
+//   - A repair leaves fillers anywhere within LogState.Holes. A HoleCheck reads only that range.
+
+// noFillers is above every offset.
+const noFillers = math.MaxInt64
+
+// fillersAtEnd returns where the fillers at the local log's end begin, but no offset below start.
+// It returns noFillers if there are none.
+func fillersAtEnd(start, end int64, local LocalLog) (int64, error) {
+	from := int64(noFillers)
+	for end > start {
+		b, err := local.BatchAt(end - 1)
+		if err != nil || !b.IsFiller() || b.BaseOffset() >= end {
+			return from, err
+		}
+		end = max(start, b.BaseOffset())
+		from = end
+	}
+	return from, nil
+}
+
+// proveFillers compares a response with the fillers at the local log's end.
+func (f *Follower) proveFillers(r FetchResponse, log LogState, local LocalLog) Step {
+	if f.filledFrom == noFillers {
+		return Step{}
+	}
+	found, next, err := firstRecordIn(Page{Records: r.Records}, mark.Range{From: r.To.From, To: log.End})
+	switch {
+	case errors.Is(err, ErrNothingYet):
+	case err != nil:
+		return Step{Wait: err}
+	case found >= 0:
+		return divergedWithin(found, local, onlyAtSource, found)
+	case next < log.End:
+		f.filledFrom = next
+	default:
+		f.filledFrom = noFillers
+	}
+	return Step{}
+}
+
+const onlyAtSource = "the copy has a hole at offset %d, where the source has records"
+
+// firstRecordIn returns the offset of a page's first record within r, or -1, and the offset of the
+// next read. The page was read at r.From.
+func firstRecordIn(p Page, r mark.Range) (found, next int64, err error) {
+	records := batch.NewReader(0)
+	defer records.Close()
+	found = -1
+	next, err = p.walk(r.From, func(b batch.Batch) error {
+		if found >= 0 || b.RecordCount() == 0 || b.BaseOffset() >= r.To {
+			return nil
+		}
+		if err := records.Reset(b); err != nil {
+			return err
+		}
+		for found < 0 && records.NextWithin(batch.WholeRecordBytes) {
+			if at := records.Record().Offset; at >= r.From && at < r.To {
+				found = at
+			}
+		}
+		return records.Err()
+	})
+	return found, next, err
+}
+
+// withHole makes the recovery from a step's failure begin at an earlier hole that lies within the
+// source's log, so that the user need not recover twice.
+func withHole(s Step, r CheckResponse, local LocalLog) Step {
+	log := local.State()
+	at := max(log.Holes.From, log.Start, r.Start)
+	if s.Failure == nil || at >= min(log.Holes.To, s.Failure.At) {
+		return s
+	}
+	if b, err := local.BatchAt(at); err != nil || !b.IsFiller() {
+		return s // a HoleCheck follows the recovery
+	}
+	return divergedWithin(at, local, "%s; the copy also has a hole at offset %d", s.Failure.Text, at)
+}
+
+func fillersOf(p Page) (all []mark.Range) {
+	eachBatch(p.Records, func(b batch.Batch) bool {
+		if b.IsFiller() && b.ProducerID() < 0 {
+			all = append(all, mark.Range{From: b.BaseOffset(), To: b.NextOffset()})
+		}
+		return true
+	})
+	return all
+}
+
+// sourceHasHole ends the reason of a failure whose recovery needs Recovery.DiscardOlder.
+const sourceHasHole = "; the source has also lost its oldest records, which this copy has"
+
+// NoteSourceHole adds to a failure that its recovery would discard records in whose place the
+// source's log begins with a hole. The source's log start does not show that.
+func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
+	log := local.State()
+	if !f.Anew && !log.Suspicion.Unchecked {
+		return
+	}
+	page, _ := source.Read(log.Start, false) // the failure must be stored even if the source is gone
+	for _, hole := range fillersOf(page) {
+		hole.From = max(hole.From, log.Start)
+		own, _ := local.Read(hole.From, false)
+		if found, _, _ := firstRecordIn(own, hole); found >= 0 {
+			f.Text += sourceHasHole
+			return
+		}
+	}
+}
+
+// A HoleCheck asks the source for the offsets that repairs of the local log have given up. One
+// goroutine uses it, and needs no lock of the Follower for that.
+type HoleCheck struct {
+	unread mark.Range   // of the local log
+	holes  []mark.Range // found there, and not proven yet
+
+	// Mended says that the local log has shown no hole, as after a recovery.
+	Mended  bool
+	Failure *Failure
+}
+
+// HolesUnproven reports whether the local log may have a hole that the source can fill.
+func (f *Follower) HolesUnproven(log LogState) bool { return !f.holesProven && !log.Holes.Empty() }
+
+// HoleCheck returns the check that is to run now, or nil.
+func (f *Follower) HoleCheck(log LogState) *HoleCheck {
+	if !f.HolesUnproven(log) || !f.Verified() {
+		return nil
+	}
+	if f.holes == nil {
+		f.holes = &HoleCheck{unread: mark.Range{From: log.Holes.From, To: min(log.Holes.To, log.End)}, Mended: true}
+	}
+	return f.holes
+}
+
+// HolesChecked takes the result of the HoleCheck, which is done.
+func (f *Follower) HolesChecked() { f.holesProven = f.holes.Failure == nil }
+
+// Step reads one page of either log. After an error, such as ErrNothingYet, the caller tries again
+// later.
+func (c *HoleCheck) Step(local LocalLog, source SourceLog) (done bool, err error) {
+	log := local.State()
+	c.unread.From = max(c.unread.From, log.Start)
+	switch {
+	case len(c.holes) > 0:
+		err = c.askSource(local, source)
+	case !c.unread.Empty():
+		err = c.findHoles(log, local)
+	}
+	return c.Failure != nil || len(c.holes) == 0 && c.unread.Empty(), err
+}
+
+func (c *HoleCheck) findHoles(log LogState, local LocalLog) error {
+	page, err := local.Read(c.unread.From, false)
+	if err != nil {
+		return err
+	}
+	next, err := page.walk(c.unread.From, func(b batch.Batch) error {
+		hole := mark.Range{From: c.unread.From, To: b.BaseOffset()} // the object store has gaps for fillers
+		if log.Compacted || hole.From < log.CompactedTo {
+			hole.From = max(hole.From, hole.To)
+		}
+		if b.IsFiller() {
+			hole.To = b.NextOffset()
+		}
+		if !hole.Empty() && hole.From < c.unread.To {
+			c.holes, c.Mended = append(c.holes, hole), false
+		}
+		c.unread.From = b.NextOffset()
+		return nil
+	})
+	c.unread.From = max(c.unread.From, next)
+	return err
+}
+
+func (c *HoleCheck) askSource(local LocalLog, source SourceLog) error {
+	hole := &c.holes[0]
+	page, err := source.Read(hole.From, false)
+	if err != nil {
+		return err
+	}
+	found, next, err := firstRecordIn(page, *hole)
+	switch {
+	case err != nil:
+	case found >= 0:
+		s := divergedWithin(found, local, onlyAtSource, found)
+		c.Failure, err = s.Failure, s.Wait
+	case next < hole.To:
+		hole.From = next
+	default:
+		c.holes = c.holes[1:]
+	}
+	return err
+}
