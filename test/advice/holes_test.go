@@ -1,0 +1,163 @@
+package advice
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// holeTopics are named after what they lose: a segment, or the partition's directory.
+var holeTopics = []string{"-first", "second", "all"}
+
+// fillForHoles gives each of holeTopics the records "a b c", in a segment each.
+func (s site) fillForHoles() {
+	for _, topic := range holeTopics {
+		s.kctl("topic create -c segment.ms=1 -- " + topic)
+		s.write(topic, "a b c")
+	}
+}
+
+// loseAndRepair damages holeTopics, and follows the advice, which must first name another copy.
+func (s site) loseAndRepair(otherCopy string) {
+	s.t.Helper()
+	b := s.Broker(1)
+	b.Stop()
+	s.must(os.Remove(s.segments(b.Data, "-first")[0]))
+	s.must(os.Remove(s.segments(b.Data, "second")[1]))
+	s.must(os.RemoveAll(filepath.Dir(s.segments(b.Data, "all")[0])))
+	b.Start()
+	var found []proc.Finding
+	testkit.AwaitCostly(s.t, func() error {
+		found, _, _ = s.Findings("log-damaged")
+		ok := len(found) == len(holeTopics)
+		for _, f := range found {
+			before, _, _ := strings.Cut(f.Fix, "kctl storage repair")
+			ok = ok && strings.Contains(before, otherCopy)
+		}
+		return testkit.Unless(ok, "doctor does not name %s for each topic: %+v", otherCopy, found)
+	})
+	b.Stop()
+	for _, f := range found {
+		s.RunAdvice(f)
+	}
+}
+
+func (s site) awaitHoles() {
+	s.t.Helper()
+	for i, left := range []string{"b c", "a c", ""} {
+		s.awaitRecords(holeTopics[i], left)
+	}
+}
+
+func (s site) awaitNoHoles() {
+	s.t.Helper()
+	for _, topic := range holeTopics {
+		s.awaitRecords(topic, "a b c")
+	}
+}
+
+func startStandby(t *testing.T) (main, standby site) {
+	testkit.SlowParallel(t)
+	quick := []string{"mirror.metadata.refresh.interval.ms=200", "karst.mirror.delete.delay.ms=0"}
+	main, standby = startSite(t, 1, quick...), startSite(t, 1, quick...)
+	main.fillForHoles()
+	standby.await("mirror create main --from "+main.Broker(1).Addr, "")
+	standby.awaitNoHoles()
+	return main, standby
+}
+
+func TestHolesOfAMirrorAreFilledFromItsSource(t *testing.T) {
+	_, s := startStandby(t)
+	s.loseAndRepair("the source of the mirror main")
+	s.Broker(1).Start()
+	for _, line := range []string{"mirror status main --wait", "mirror cutover main --yes"} {
+		if out, said, status := s.Kctl(strings.Fields(line)...); status == 0 || !strings.Contains(said, "has failed") {
+			t.Fatalf("%s: status %d\n%s%s", line, status, out, said)
+		}
+	}
+	s.awaitHoles()
+	s.FollowAdvice("records-lost")
+	s.awaitNoHoles()
+	s.restart(1)
+	s.kctl("mirror status main --wait")
+}
+
+func TestStandbyKeepsWhatTheMainSiteHasLostAndGivesItBack(t *testing.T) {
+	main, standby := startStandby(t)
+	main.loseAndRepair("the standby whose mirror connects from 127.")
+	main.Broker(1).Start()
+	main.awaitHoles()
+	standby.kctl("mirror cutover main --yes")
+	standby.awaitNoHoles()
+	main.write("second", "never-copied")
+	main.kctl("mirror create standby --yes --from " + standby.Broker(1).Addr)
+	main.kctl("mirror recover standby --yes")
+	main.kctl("mirror status standby --wait")
+	main.awaitNoHoles()
+}
+
+func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s.fillForHoles()
+	s.await("backup create", "complete")
+	s.write("all", "lost")
+	s.loseAndRepair("the backup has offsets 0 to ")
+	s.Broker(1).Start()
+	for _, topic := range holeTopics {
+		s.write(topic, "d")
+	}
+	s.demandText(s.kctl("consume all -s 4 --exit"), "d") // no offset is assigned twice
+	s.await("backup create", "complete")
+	s.FollowAdvice("records-lost")
+	s.awaitRecords("-first-restored", "a b c d")
+	s.awaitRecords("second-restored", "a b c d")
+	s.demandText(s.kctl("consume all -s start --exit"), "a\nb\nc\n")
+}
+
+func TestLastReleaseOpensARepairedLog(t *testing.T) {
+	testkit.SlowParallel(t)
+	s, released := newSite(t, 1), proc.ReleasedAt(t, 5)
+	b := s.Broker(1)
+	b.SetBinary(released)
+	b.Start()
+	s.fillForHoles()
+	b.SetBinary(proc.Binary(t))
+	s.loseAndRepair("the only copy")
+	b.SetBinary(released)
+	b.Start()
+	s.awaitHoles()
+	s.write("all", "d")
+	s.awaitRecords("all", "d")
+}
+
+func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
+	testkit.SlowParallel(t)
+	root, s := t.TempDir(), newSite(t, 1)
+	both := "log.dirs=" + root + "/1," + root + "/2"
+	s.Broker(1).AddSettings(both)
+	s.Start()
+	s.kctl("topic create t")
+	s.write("t", "a b")
+	other := "/1"
+	if strings.HasPrefix(s.segments(root, "t")[0], root+other) {
+		other = "/2"
+	}
+	s.restart(1, "log.dirs="+root+other)
+	s.write("t", "c")
+	s.demandText(s.AwaitFinding("records-lost").Fix, "log.dirs")
+	s.restart(1, both)
+	s.awaitRecords("t", "a b")
+	s.FollowAdviceBy("records-lost", func(f proc.Finding) {
+		_, path, _ := strings.Cut(f.Evidence, "has kept them in ")
+		path, _, _ = strings.Cut(path, " (")
+		s.MustShell("kctl log dump --committed " + path + " | kctl produce t --input jsonl")
+		s.RunAdvice(f)
+	})
+	s.awaitRecords("t", "a b c")
+	s.FollowAdvice("stray-logs")
+}
