@@ -343,12 +343,12 @@ func headerOnlyIf(needed bool, b batch.Batch) batch.Batch {
 //     previous epoch ended, and would otherwise accept a follower's uncommitted records of that
 //     epoch.
 func (p *compactionPass) needsHeader(b batch.Batch) bool {
-	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch || b.IsFiller() && b.ProducerID() < 0 {
+	if b.NextOffset() == p.upper || b.LeaderEpoch() > p.epoch {
 		return true
 	}
 	last, ok := p.lastOf[b.ProducerID()]
 	if !ok || b.ProducerID() < 0 {
-		return false
+		return b.IsFiller() && b.ProducerID() < 0
 	}
 	if last.Offset >= 0 {
 		return !b.Control() && b.LastOffset() == last.Offset

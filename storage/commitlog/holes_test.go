@@ -33,7 +33,8 @@ func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
 	l = openTest(t, disk, compacted)
 	defer l.Abandon()
 	cleanLogAt(t, l, fixture.T0)
-	if !slices.ContainsFunc(logtest.ReadAll(t, l, 0), func(b batch.Batch) bool { return b.IsFiller() && b.BaseOffset() == 2 }) {
+	fills := func(b batch.Batch) bool { return b.IsFiller() && b.BaseOffset() == 2 }
+	if !slices.ContainsFunc(logtest.ReadAll(t, l, 0), fills) {
 		t.Error("no filler has the lost offsets")
 	}
 }

@@ -161,3 +161,25 @@ func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
 	s.awaitRecords("t", "a b c")
 	s.FollowAdvice("stray-logs")
 }
+
+// The filler of a lost directory has no leader epoch.
+func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 3)
+	s.kctl("topic create t -p 1 -r 1")
+	s.kctl("partition reassign t --away-from 2 --away-from 3 --wait --yes")
+	s.write("t", "a b")
+	b := s.Broker(1)
+	b.Stop()
+	dir := filepath.Dir(s.segments(b.Data, "t")[0])
+	s.must(os.RemoveAll(dir))
+	s.MustShell("kctl storage repair --yes " + dir)
+	b.Start()
+	s.AwaitHealth()
+	s.kctl("partition reassign t -r 3 --wait --yes")
+	b.Stop()
+	s.write("t", "c")
+	b.Start()
+	s.AwaitHealth()
+	s.await("consume t -s 2 --exit", "c")
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 )
@@ -99,6 +100,35 @@ func TestArchiveGoesOnAfterRecordsThatARepairGaveUp(t *testing.T) {
 		p.checkArchived()
 		if p.log().LocalStart() != 37 {
 			t.Errorf("local retention does not go on: %+v", p.state())
+		}
+	})
+}
+
+func TestBackupOfACompactedLogKeepsLostRecordsUntilTheLossIsDismissed(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, "karst.backup=true", "cleanup.policy=compact", rolling)
+		p := r.part(0)
+		for _, key := range "abcdef" {
+			p.append(batch.BuilderOptions{}, string(key), make([]byte, 960))
+		}
+		pass(2 * interval)
+		p.write(1)
+		pass(2 * interval)
+		whole, dir := p.pointer().Bytes, p.log().Dir()
+		r.restart(func() {
+			r.must(r.disk.Remove(files.SegmentPath(dir, 0, files.SuffixLog)))
+			_, err := inspect.Repair(r.disk, dir, false)
+			r.must(err)
+		})
+		p = r.part(0)
+		pass(2 * interval)
+		if got := p.pointer(); got.Start != 0 || got.Bytes != whole {
+			t.Fatalf("the archive had %d bytes, and is %+v", whole, got)
+		}
+		r.must(r.dirs.DismissLosses([]string{r.dirs.Losses()[0].ID}))
+		pass(2 * interval)
+		if got := p.pointer(); got.Bytes >= whole {
+			t.Errorf("the archive is never replaced: %+v", p.state())
 		}
 	})
 }
