@@ -18,6 +18,7 @@ func (d *Dirs) SaveStarts(logs []*commitlog.Log) error {
 		}
 		if s := d.table.slotOf(l); s != nil {
 			dirs[s.dir] = true
+			err = errors.Join(err, commitlog.FrontOf(l).Sync())
 		}
 	}
 	for dir := range dirs {

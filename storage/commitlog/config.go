@@ -33,6 +33,10 @@ type Config struct {
 	ProducerExpiry     time.Duration // producer.id.expiration.ms: producers without writes are forgotten after it
 	MaxProducers       int           // the most producers per log; beyond it, the longest idle are dropped
 
+	// Replicated says that the log is a partition's replica. retention.ms and retention.bytes then
+	// apply only while it leads; see Front.SetLeads.
+	Replicated bool
+
 	// The next three fields are no topic settings. They come from the state of a partition
 	// that copies its records from another cluster or from a backup.
 	Hold               bool  // neither retention nor compaction removes anything

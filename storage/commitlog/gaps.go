@@ -32,6 +32,7 @@ type gapMarks struct {
 	// it is stored in the same way as the marks.
 	rewound gapMark
 	mended  gapMark // likewise the leader epoch of a mark.Break; see Holes
+	agreed  gapMark // explains no gap either; see Front.Agreed
 
 	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
 }
@@ -50,7 +51,7 @@ type gapKind uint8
 func (k gapKind) prefix() string {
 	return [...]string{
 		"karst.deleted-below-", "karst.archived-below-", "karst.lost-below-", "karst.compacted-below-",
-		"karst.skipped-below-", "karst.rewound-in-epoch-", "karst.mended-in-epoch-",
+		"karst.skipped-below-", "karst.rewound-in-epoch-", "karst.mended-in-epoch-", "karst.agreed-below-",
 	}[k]
 }
 
@@ -64,18 +65,22 @@ func newGapMarks() *gapMarks {
 
 // all lists the log's gap marks, in the order of their file name prefixes.
 func (g *gapMarks) all() []*gapMark {
-	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended}
+	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended, &g.agreed}
 }
 
 // read loads the offsets of the gap marks from the file names in the listing of a partition's
 // directory.
 func (g *gapMarks) read(entries []fs.DirEntry) {
 	for _, m := range g.all() {
-		for _, e := range entries {
-			if digits, ok := strings.CutPrefix(e.Name(), m.kind.prefix()); ok {
-				if offset, err := files.ParseNumber(digits, 64); err == nil && offset > m.get() {
-					m.offset.Store(offset)
-				}
+		m.read(entries)
+	}
+}
+
+func (m *gapMark) read(entries []fs.DirEntry) {
+	for _, e := range entries {
+		if digits, ok := strings.CutPrefix(e.Name(), m.kind.prefix()); ok {
+			if offset, err := files.ParseNumber(digits, 64); err == nil && offset > m.get() {
+				m.offset.Store(offset)
 			}
 		}
 	}
@@ -125,14 +130,19 @@ func (m *gapMark) set(fsys vfs.FS, dir string, offset int64) error {
 	if offset == m.get() {
 		return nil
 	}
+	if err := m.rename(fsys, dir, offset); err != nil {
+		return err
+	}
+	return m.commit(fsys, dir, offset)
+}
+
+// rename gives the mark's file the name for offset, without a sync.
+func (m *gapMark) rename(fsys vfs.FS, dir string, offset int64) error {
 	err := fsys.Rename(m.path(dir, m.get()), m.path(dir, offset))
 	if errors.Is(err, fs.ErrNotExist) {
 		err = files.WriteUnsynced(fsys, m.path(dir, offset), nil)
 	}
-	if err != nil {
-		return err
-	}
-	return m.commit(fsys, dir, offset)
+	return err
 }
 
 // raiseByRenaming raises the mark on a disk that is too full to create a file: it renames spare, a

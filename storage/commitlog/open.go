@@ -100,6 +100,7 @@ func (ld *loader) unchangedSinceStop() bool {
 		return false
 	}
 	ld.log.loadMark(entries)
+	ld.log.gaps.agreed.read(entries)
 	y, err := readLayout(entries)
 	if len(y.Bases) > 0 {
 		ld.log.segments.base.Store(y.Bases[0])

@@ -31,10 +31,11 @@ type retention struct {
 	// Segments that have left the list, but are not in the trash yet; guarded by state.syncing.
 	unlisted []*segment
 	blocked  atomic.Pointer[Blockage]
+	leads    atomic.Pointer[func() bool]
 }
 
 // AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
-// segments below it.
+// segments below it. The offset counts as agreed, so other replicas adopt it; see Front.Agreed.
 func (l *Log) AdvanceStart(to int64) error {
 	if err := l.readyToWrite(); err != nil {
 		return err
@@ -44,7 +45,7 @@ func (l *Log) AdvanceStart(to int64) error {
 	if to < 0 || to > l.hw.Load() {
 		return &OffsetRangeError{Offset: to, Start: l.start.Load(), End: l.hw.Load()}
 	}
-	l.writer.raiseStartLocked(to)
+	l.writer.agreeStartLocked(to)
 	first := l.segments.all()[0]
 	if trimmed := l.dir().trimmed; trimmed != nil && to > first.base && to >= l.segments.endOf(first, l.End()) {
 		trimmed(l)
@@ -78,7 +79,8 @@ func (l *Log) ApplyRetention(now time.Time) error {
 		return err
 	}
 	defer l.health.reportOffline()
-	err := l.retention.deleteOldSegments(now)
+	decides := l.retention.decides()
+	err := l.retention.deleteOldSegments(now, decides)
 	c := l.config.Load()
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
@@ -93,13 +95,13 @@ func (l *Log) ApplyRetention(now time.Time) error {
 		err = l.Sync()
 	}
 	if err == nil {
-		l.retention.updateBlockage(now)
+		l.retention.updateBlockage(now, decides)
 	}
 	return errors.Join(err, l.trash.Unlink(now))
 }
 
 // deleteOldSegments deletes the segments that findExpired selects.
-func (r *retention) deleteOldSegments(now time.Time) error {
+func (r *retention) deleteOldSegments(now time.Time, decides bool) error {
 	r.syncing.Lock()
 	defer r.syncing.Unlock()
 	if len(r.unlisted) > 0 {
@@ -108,11 +110,14 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 		}
 	}
 	if r.config.Load().Archive.Dropped {
-		r.writer.mu.Lock()
-		r.writer.raiseStartLocked(r.localStart())
-		r.writer.mu.Unlock()
+		r.writer.dropArchived(decides)
 	}
-	limits := r.limits()
+	if !decides {
+		if err := r.rollAtStart(); err != nil {
+			return err
+		}
+	}
+	limits := r.limits(decides)
 	if limits.local { // record that the log is tiered, so that a repair keeps its start offset
 		if err := files.IgnoreDiskFull(r.gaps.archived.raise(r.fs(), r.path(), 1)); err != nil {
 			return err
@@ -139,6 +144,17 @@ func (r *retention) deleteOldSegments(now time.Time) error {
 		return r.deleteArchived(segs, n, x.reasons, now)
 	}
 	return r.deleteOldest(segs, n, x.reasons, now)
+}
+
+// rollAtStart rolls a follower's active segment if the log starts inside it. Its leader's segments
+// have other bounds, and the deleted records would otherwise stay until this one is full.
+func (r *retention) rollAtStart() error {
+	r.writer.mu.Lock()
+	defer r.writer.mu.Unlock()
+	if err := r.health.check(); err != nil || r.start.Load() <= r.segments.active().base {
+		return err
+	}
+	return files.IgnoreDiskFull(r.writer.rollLocked(r.end.Load(), r.o.Wall()))
 }
 
 // deleteArchived deletes the first n segments and keeps the log start offset. Unlike deleteOldest,
@@ -214,7 +230,9 @@ func (r *retention) deleteOldest(segs []*segment, n int, reasons []string, now t
 	}
 	r.writer.mu.Lock()
 	left := slices.Clone(r.segments.all()[n:]) // reread the list: a roll may have added a segment
-	r.writer.raiseStartLocked(base)
+	if base > r.start.Load() {
+		r.writer.agreeStartLocked(base)
+	}
 	r.segments.replace(left)
 	r.writer.mu.Unlock()
 	for _, s := range segs[:n] {
@@ -265,7 +283,7 @@ type limits struct {
 	local bool          // the limits are local.retention.*, which keep the log start offset
 }
 
-func (r *retention) limits() limits {
+func (r *retention) limits(decides bool) limits {
 	switch c := r.config.Load(); {
 	case c.Archive.Restoring:
 		return limits{below: r.archivedEnd(&c.Archive), local: true}
@@ -274,7 +292,7 @@ func (r *retention) limits() limits {
 	case c.Archive.Tiered:
 		a := &c.Archive
 		return limits{bytes: a.LocalBytes, age: a.LocalAge, below: r.archivedEnd(a), local: true}
-	case !c.Delete:
+	case !c.Delete || !decides:
 		return limits{}
 	case r.start.Load() < r.localStart():
 		// The log has archived offsets although its settings do not say that it is tiered. The settings

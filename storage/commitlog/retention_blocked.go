@@ -36,11 +36,11 @@ func (l *Log) Blockage() *Blockage { return l.retention.blocked.Load() }
 
 // updateBlockage records what keeps retention or compaction from shrinking the log. It runs after
 // retention, and keeps the previous result if a segment cannot be read.
-func (r *retention) updateBlockage(now time.Time) {
+func (r *retention) updateBlockage(now time.Time, decides bool) {
 	c, segs := r.config.Load(), r.segments.all()
 	var h *Blockage
 	var err error
-	if c.Delete && !c.Archive.Tiered { // a tiered log waits for its uploads, whose lag is reported elsewhere
+	if decides && c.Delete && !c.Archive.Tiered { // a tiered log waits for its uploads, whose lag is reported elsewhere
 		h, err = r.blockage(segs, now)
 	}
 	if h == nil && err == nil && c.Compact {

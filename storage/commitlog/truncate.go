@@ -189,6 +189,10 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	if err := f(); err != nil { // memory and disk may now differ
 		return t.health.fail(err)
 	}
+	agreed := min(t.gaps.agreed.get(), t.start.Load()) // other records may get the offsets above the start
+	if err := files.IgnoreDiskFull(t.gaps.agreed.set(t.fs(), t.path(), agreed)); err != nil {
+		return t.health.syncDirFailed(err)
+	}
 	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
 }
 

@@ -1,0 +1,128 @@
+package commitlog
+
+import (
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Front is the start of a log as replication sees it: on whose word it has moved, and what
+// retention would still keep. Package partition compares the replicas by that.
+type Front struct{ l *Log }
+
+// FrontOf returns the front of a log.
+func FrontOf(l *Log) Front { return Front{l} }
+
+// SetLeads gives a log with Config.Replicated its role. Retention calls leads once in each run,
+// without locks.
+func (f Front) SetLeads(leads func() bool) { f.l.retention.leads.Store(&leads) }
+
+// decides reports whether this log's own retention may raise its start.
+func (r *retention) decides() bool {
+	leads := r.leads.Load()
+	return !r.config.Load().Replicated || leads != nil && (*leads)()
+}
+
+// Agreed returns the offset below which the records were deleted by AdvanceStart or by a leader's
+// retention. The start is higher if an earlier release, Kafka or a loss has raised it. Agreed does
+// not load the log.
+func (f Front) Agreed() int64 { return min(f.l.Start(), f.l.gaps.agreed.get()) }
+
+// Sync makes Agreed survive a power cut.
+func (f Front) Sync() error {
+	f.l.syncing.Lock() // so that a move cannot switch directories meanwhile
+	defer f.l.syncing.Unlock()
+	if err := f.l.health.check(); err != nil {
+		return err
+	}
+	return f.l.dir().sync()
+}
+
+// DropArchived raises the start to the local start, as Archive.Dropped allows. Only a leader's is
+// agreed, since a follower may have kept fewer local records.
+func (f Front) DropArchived(leads bool) error {
+	if err := f.l.readyToWrite(); err != nil {
+		return err
+	}
+	f.l.writer.dropArchived(leads)
+	return nil
+}
+
+func (w *writer) dropArchived(leads bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if to := w.localStart(); leads && to > w.start.Load() {
+		w.agreeStartLocked(to)
+	} else {
+		w.raiseStartLocked(to)
+	}
+}
+
+// agreeStartLocked raises the agreed start and the start. A full disk must not keep it from that,
+// and without the file the other replicas merely check the start after the next restart.
+func (w *writer) agreeStartLocked(to int64) {
+	if m := &w.gaps.agreed; to > m.get() && w.config.Load().Replicated && w.health.check() == nil {
+		if err := files.IgnoreDiskFull(m.rename(w.fs(), w.path(), to)); err != nil {
+			w.o.Logger.Warn("the agreed log start is not saved", "offset", to, "err", err)
+		}
+		m.offset.Store(to)
+	}
+	w.raiseStartLocked(to)
+}
+
+const (
+	// maxEarly is how long before its time another replica may have deleted a record, as clocks differ.
+	maxEarly = time.Minute
+	// maxGrowth is how many times larger than its own a log takes the records beyond its end to be.
+	maxGrowth = 4
+)
+
+// Retains reports whether retention would keep a record from offset from up to to, however the log
+// were cut into segments. end is the end of the partition, which this log may not have reached.
+//
+// It goes by the wall clock. The clock of ApplyRetention stands still after a start, when every
+// deletion by another replica would look like a loss.
+func (f Front) Retains(from, to, end int64) (bool, error) {
+	l, c := f.l, f.l.config.Load()
+	_, rest, err := f.locate(to)
+	if err != nil {
+		return false, err
+	}
+	if own := l.End() - l.segments.all()[0].base; own > 0 {
+		rest += maxGrowth * max(0, end-l.End()) * (l.Size() / own)
+	}
+	if c.Delete && c.RetentionBytes >= 0 && rest >= c.RetentionBytes {
+		return false, nil
+	}
+	if !c.Delete || c.RetentionAge < 0 {
+		first, _, err := f.locate(from)
+		return first < to, err
+	}
+	since := l.o.Wall().UnixMilli() - (c.RetentionAge - min(maxEarly, c.RetentionAge/10)).Milliseconds()
+	_, young, err := l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+		return l.reader.searchByTime(max(0, since), from, to)
+	})
+	return young, err
+}
+
+// SplitsBatch reports whether an offset is known to lie inside a batch, after its first record.
+func (f Front) SplitsBatch(offset int64) bool {
+	base, _, err := f.locate(offset)
+	return err == nil && base < offset
+}
+
+// locate returns the base offset of the first batch that reaches offset, or noLimit, and the bytes
+// from that batch to the log's end.
+func (f Front) locate(offset int64) (base, rest int64, err error) {
+	if err := f.l.Load(); err != nil {
+		return 0, 0, err
+	}
+	segs := f.l.segments.all()
+	for segs = segs[segmentOf(segs, max(offset, segs[0].base)):]; len(segs) > 0; segs = segs[1:] {
+		s := segs[0]
+		if b, found, err := s.find(max(offset, s.base), s.size.Load()); found || err != nil {
+			return b.base, totalSize(segs) - b.pos, err
+		}
+	}
+	return noLimit, 0, nil
+}
