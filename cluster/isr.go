@@ -102,3 +102,17 @@ func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition
 		return alterCommands(v.LeaveISR(m.o.BrokerID, partitions))
 	})
 }
+
+// TakeOver makes this broker the leader of partitions whose leaders, in the given epochs, lack
+// records that it has.
+func (m *Member) TakeOver(ctx context.Context, epochs map[controller.Partition]metadata.LeaderEpoch) error {
+	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+		var changes []metadata.PartitionChange
+		for p, epoch := range epochs {
+			if c, ok := v.TakeOver(m.o.BrokerID, p, epoch); ok {
+				changes = append(changes, c)
+			}
+		}
+		return alterCommands(changes)
+	})
+}

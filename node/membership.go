@@ -116,7 +116,7 @@ func (n *Node) replicaOptions() replica.Options {
 		return n.cluster.ChangeISR(ctx, changes)
 	}
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
-	o.LeaveISR, o.Impaired = n.cluster.LeaveISR, n.cluster.Impaired
+	o.LeaveISR, o.TakeOver, o.Impaired = n.cluster.LeaveISR, n.cluster.TakeOver, n.cluster.Impaired
 	o.SumOf = n.peers.Checksum
 	o.HeldBy = peerapi.Client{
 		Link: &peerapi.Pool{Link: n.member.Link(), Level: wire.TableLevel, InForce: n.cluster.Level},

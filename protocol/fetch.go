@@ -43,11 +43,12 @@ type FetchPartition struct {
 	Offset           int64
 	LastFetchedEpoch int32 // v12+; -1: none
 	MaxBytes         int32
-	LogStart         int64      // v5+; a follower's log start, -1 for clients
-	DirectoryID      uuid.UUID  // v17+, tag
-	HighWatermark    int64      // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
-	SyncedEnd        int64      // Karst's own tag; the follower's synced offset; -1: absent
-	Grant            FetchGrant // Karst's own tag
+	LogStart         int64       // v5+; a follower's log start, -1 for clients
+	DirectoryID      uuid.UUID   // v17+, tag
+	HighWatermark    int64       // v18+, tag; the follower's (KIP-1166); MaxInt64: absent
+	AgreedStart      AgreedStart // Karst's own tag
+	SyncedEnd        int64       // Karst's own tag; the follower's synced offset; -1: absent
+	Grant            FetchGrant  // Karst's own tag
 }
 
 // ForgottenTopic lists partitions that leave a fetch session.
@@ -123,6 +124,9 @@ type FetchPartitionResult struct {
 	SyncNow bool
 	// Lacks is sent to a follower unless it is nil.
 	Lacks *LeaderLacks
+	// AgreedStart and Refill are sent to a follower if the start is reported.
+	AgreedStart AgreedStart
+	Refill      bool
 	// Position is sent to a follower unless its run is 0.
 	Position FetchPosition
 }

@@ -122,6 +122,8 @@ func (d *decoder) fetchPartitionTags(version int16, p *FetchPartition) {
 			p.HighWatermark = f.int64()
 		case tag == syncedEndTag:
 			p.SyncedEnd = f.int64()
+		case tag == agreedStartTag:
+			p.AgreedStart = AgreedStart{f.int64(), true}
 		case tag == runTag:
 			p.Grant = FetchGrant{f.int64(), f.int64(), f.int32()}
 		case tag == 0: // a tag of a later version is ignored, if it is well formed
@@ -336,7 +338,7 @@ const (
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	dst = append(dst, oneIf(r.Diverging != nil)+oneIf(r.Leader != nil)+oneIf(r.RemovalVersion != 0)+oneIf(r.SyncNow)+
-		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0))
+		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported))
 	if d := r.Diverging; d != nil {
 		dst = append(dst, 0, 4+8+1)
 		dst = appendInt32(dst, d.Epoch)
@@ -362,6 +364,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	}
 	if at := r.Position; at.Run != 0 {
 		dst = appendInt64(appendInt64(append(appendUvarint(dst, runTag), 8+8), at.Run), at.From)
+	}
+	if s := r.AgreedStart; s.Reported {
+		dst = append(appendInt64(append(appendUvarint(dst, agreedStartTag), 8+1), s.Offset), oneIf(r.Refill))
 	}
 	return dst
 }

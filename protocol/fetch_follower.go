@@ -25,6 +25,16 @@ const (
 	runTag   = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
 )
 
+// agreedStartTag has an AgreedStart. In a response, a flag follows that has the follower copy the
+// log again.
+const agreedStartTag = 10007
+
+// AgreedStart is a partition.AgreedStart.
+type AgreedStart struct {
+	Offset   int64
+	Reported bool
+}
+
 // FetchesAhead is how many fetches of one connection wait at a leader, if both sides set the
 // tagged fields for that. Otherwise one waits.
 const FetchesAhead = 32
@@ -104,7 +114,7 @@ func appendFollowerPartition(dst []byte, p *FetchPartition) []byte {
 	dst = appendInt32(dst, p.LastFetchedEpoch)
 	dst = appendInt64(dst, p.LogStart)
 	dst = appendInt32(dst, p.MaxBytes)
-	dst = append(dst, 1+oneIf(p.SyncedEnd >= 0)+oneIf(p.Grant.Run != 0))
+	dst = append(dst, 1+oneIf(p.SyncedEnd >= 0)+oneIf(p.Grant.Run != 0)+oneIf(p.AgreedStart.Reported))
 	if p.SyncedEnd >= 0 {
 		dst = appendOffsetTag(dst, syncedEndTag, p.SyncedEnd)
 	}
@@ -112,6 +122,9 @@ func appendFollowerPartition(dst []byte, p *FetchPartition) []byte {
 	if g := p.Grant; g.Run != 0 {
 		dst = append(appendUvarint(dst, runTag), 8+8+4)
 		dst = appendInt32(appendInt64(appendInt64(dst, g.Run), g.Received), g.Ahead)
+	}
+	if p.AgreedStart.Reported {
+		dst = appendOffsetTag(dst, agreedStartTag, p.AgreedStart.Offset)
 	}
 	return dst
 }
@@ -149,7 +162,8 @@ type FollowedPartition struct {
 	Records      []byte // points into the decoded frame
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
-	SyncNow                      bool
+	SyncNow, Refill              bool
+	AgreedStart                  AgreedStart
 	Lacks                        LeaderLacks
 	Position                     FetchPosition // zero from a leader of an earlier release
 }
@@ -199,6 +213,8 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.SyncNow = true
 		case lacksTag:
 			p.Lacks = LeaderLacks{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
+		case agreedStartTag:
+			p.AgreedStart, p.Refill = AgreedStart{f.int64(), true}, f.int8() != 0
 		case runTag:
 			p.Position = FetchPosition{f.int64(), f.int64()}
 		}

@@ -64,6 +64,25 @@ func (v View) LeaveISR(id metadata.BrokerID, of []Partition) (changes []metadata
 	return changes
 }
 
+// TakeOver gives a partition to a member of its ISR or ELR, in place of the leader of the given
+// epoch, which lacks records and leaves both.
+func (v View) TakeOver(id metadata.BrokerID, of Partition, epoch metadata.LeaderEpoch,
+) (metadata.PartitionChange, bool) {
+	t, ok := v.Image.Topic(of.Topic)
+	if !ok || int(of.Partition) >= len(t.Partitions) || !v.usable(id) {
+		return metadata.PartitionChange{}, false
+	}
+	rest := t.Partitions[of.Partition]
+	rest.ISR = minus(rest.ISR, []metadata.BrokerID{rest.Leader})
+	c := v.stateAsChange(t, of.Partition)
+	c.Leader, c.ISR = id, members(v.isrWithoutFenced(&rest))
+	if slices.Contains(rest.ELR, id) {
+		c.ISR = []metadata.Member{v.member(id)}
+	}
+	v.updateELR(&c, &rest)
+	return c, rest.LeaderEpoch == epoch && (slices.Contains(rest.ISR, id) || slices.Contains(rest.ELR, id))
+}
+
 // stateAsChange returns the partition's current state as a change, for the caller to edit.
 func (v View) stateAsChange(t *metadata.Topic, partition int32) metadata.PartitionChange {
 	p := &t.Partitions[partition]

@@ -27,7 +27,8 @@
 //     follower first waits until it has left the ISR and ELR.
 //  7. Otherwise the follower appends.
 //
-// In each case the follower first copies aside what its leader has lost; see keep.go.
+// In each case the follower first copies aside what its leader has lost; see keep.go. For
+// replicas whose logs start at different offsets, see start.go.
 //
 // A log that was set aside is deleted when the replica is back in the ISR. If the unfinished copy
 // is elected instead, the old log stays for a week.

@@ -18,6 +18,9 @@ type LogState struct {
 	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
 	Archive    Archived
 	Mark       mark.Mark
+
+	AgreedStart int64 // see start.go
+	Unsettled   bool  // the retention in force is not known yet
 }
 
 // Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
@@ -50,7 +53,7 @@ type Action struct {
 // ActionKind is the kind of an Action.
 type ActionKind int
 
-// The kinds of actions. Except after Wait, Refuse and Recopy, the caller fetches again at once.
+// The kinds of actions. After Append, Truncate, Restart and Ignore, the caller fetches again at once.
 const (
 	Append   ActionKind = iota // write the bytes, if there are any
 	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
@@ -63,6 +66,10 @@ const (
 	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
 	// epochs and producer state that the archive has there. The new log start is LogStart.
 	RestartAtArchive
+	// Refill stops fetching, leaves the ISR and the ELR, and then replaces the log with an empty one.
+	Refill
+	AskAgain // like Wait, but the leader must respond again even if it has no news
+	TakeOver // replace the leader, which lacks old records; otherwise like AskAgain
 )
 
 // Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
@@ -103,8 +110,10 @@ type FetchResponse struct {
 	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
-	LogStart      int64 // also with OutOfRange and MovedToArchive
-	LeaderEnd     int64 // with OutOfRange only
+	LogStart      int64       // also with OutOfRange and MovedToArchive
+	LeaderEnd     int64       // with OutOfRange only
+	AgreedStart   AgreedStart // wherever LogStart is set
+	Refill        bool        // see StartVerdict
 	Removals      Removals
 	Break         mark.Break // of the leader's log
 	// Unverified says, with Diverging, that the leader began without comparing its log with
@@ -172,5 +181,8 @@ func (f Follower) chooseAction(a FetchResponse, log LogState, endOf func(metadat
 		}
 		return protectCommitted(Action{Kind: Truncate, To: a.FirstBase}, log)
 	}
-	return Action{Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart, Inherit: a.Removals.inheritedBy(log)}
+	return Action{
+		Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.startToAdopt(log),
+		Inherit: a.Removals.inheritedBy(log),
+	}
 }

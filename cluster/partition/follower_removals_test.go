@@ -43,7 +43,7 @@ func TestFollowerThatMissedRemovalsCopiesAgain(t *testing.T) {
 		},
 	} {
 		c.log.LastEpoch = 6
-		c.a.To, c.a.LogStart = f.NextFetch(c.log), 3
+		c.a.To, c.a.LogStart, c.a.AgreedStart = f.NextFetch(c.log), 3, AgreedStart{3, true}
 		if d := cmp.Diff(c.want, f.HandleResponse(c.a, c.log, endOf)); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}

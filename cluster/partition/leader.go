@@ -34,6 +34,7 @@ type Leader struct {
 	counted    int64 // the end of the leader's log that counts for the high watermark
 	epochStart int64 // the log's end when the leadership began
 	hw         int64
+	adopted    int64      // the highest agreed start that a follower has shown
 	followers  []follower // all replicas but this one, in the order of View.Replicas
 
 	impaired func() *impair.State // may be nil
@@ -248,6 +249,7 @@ type Fetch struct {
 	LeaderSynced  int64 // the offset up to which the leader has synced its log
 	LogStart      int64 // the follower's log start offset
 	HighWatermark int64 // the follower's high watermark; 0: not reported
+	AgreedStart   AgreedStart
 	Session       Session
 }
 

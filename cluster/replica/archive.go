@@ -102,12 +102,11 @@ func (s *Set) configureLog(p *Partition, im *metadata.Image, c *metadata.Copy) {
 	} else {
 		p.pointer.Store(nil)
 	}
-	if config.Archive.Dropped {
-		start = p.log.LocalStart()
-	}
 	// An error of the disk is ignored: the next pointer, the leader or the next round of retention
 	// raises the log start again.
-	if start > p.log.Start() && p.raiseLogStart(start) == nil {
+	dropped := config.Archive.Dropped && p.log.LocalStart() > p.log.Start() &&
+		p.front().DropArchived(p.role.Load().leads) == nil
+	if dropped || start > p.log.Start() && p.raiseLogStart(start) == nil {
 		p.advanceWatermark(-1, 0, nil) // notify the followers
 	}
 	if w := p.awaitsArchive.Load(); w != nil && !config.Archive.Exists && !(w.unclaimed && config.Archive.Tiered) {

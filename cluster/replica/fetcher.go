@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
@@ -68,6 +69,7 @@ type fetchers struct {
 		of       map[*Partition]*followedPartition
 		fresh    []*fetcher           // fetchers that run has yet to start
 		outdated []*followedPartition // see reportOutdated
+		toLead   map[controller.Partition]metadata.LeaderEpoch
 		toKeep   map[*followedPartition]partition.Keep
 	}
 	more        chan struct{}
@@ -112,8 +114,12 @@ type followedPartition struct {
 	// syncWanted is the log's end offset at the time when the leader last asked for a sync.
 	syncWanted atomic.Int64
 	kept       atomic.Pointer[partition.Keep] // what runKeeper has last set aside
+	// leftISR and leftELR say that the follower has been outside the ISR, or outside both.
+	leftISR, leftELR atomic.Bool
+	refillAt         atomic.Pointer[time.Time] // see queueRefill
 	// handling is held while a response is handled, since the two lanes do that concurrently.
 	handling sync.Mutex
+	accepted bool // see partition.StartCheck; guarded by handling
 
 	// Guarded by f.mu.
 	receiver    partition.Receiver
@@ -137,6 +143,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	a.mu.Lock()
 	old := a.mu.of[p]
 	if old != nil && old.f.source == leader && old.machine.Epoch == epoch {
+		old.noteMembership()
 		a.mu.Unlock()
 		return
 	}
@@ -151,6 +158,7 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 	d := &followedPartition{
 		p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, machine: partition.Follower{Epoch: epoch}, synced: -1,
 	}
+	d.noteMembership()
 	a.mu.of[p] = d
 	a.mu.Unlock()
 	if old != nil {
@@ -309,7 +317,7 @@ func (f *fetcher) acknowledge(d *followedPartition, bytes int, pause time.Durati
 }
 
 // reportStart fetches a partition again unless the leader has been told of this log start, for which
-// a DeleteRecords or a cut-over may wait. The follower's own retention may have raised it earlier.
+// a DeleteRecords or a cut-over may wait. An earlier leader may have raised it already.
 func (f *fetcher) reportStart(d *followedPartition, start int64) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

@@ -57,7 +57,7 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	}
 	l := res.Lacks
 	a.Break = mark.Break{Epoch: l.Epoch, Offset: l.Offset, Holes: mark.Range{From: l.HolesFrom, To: l.HolesTo}}
-	a.Unverified = l.Unverified
+	a.Unverified, a.AgreedStart, a.Refill = l.Unverified, partition.AgreedStart(res.AgreedStart), res.Refill
 	a.Removals = removalsIn(res, asked.From, d.p.Settings().Log.Compact)
 	if b, _, err := batch.Next(res.Records); err == nil {
 		a.FirstBase, a.FirstEnd = b.BaseOffset(), b.NextOffset()
@@ -76,22 +76,34 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 		}
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
 	}
-	s.carryOut(d, d.machine.HandleResponse(a, d.p.logState(), d.p.endOf), res)
+	log := d.p.logState()
+	s.carryOut(d, d.startCheck().Review(d.machine.HandleResponse(a, log, d.p.endOf), a, log), res)
 }
 
 // carryOut takes the follower's action on a response, and decides when to fetch again.
 func (s *session) carryOut(d *followedPartition, action partition.Action, res *protocol.FollowedPartition) {
 	f := s.f
 	if !d.hasKept(action.Keep) {
-		f.backOff(d)
+		f.askAgain(d)
 		return
 	}
-	if action.Kind == partition.RestartAtArchive {
+	switch action.Kind {
+	case partition.RestartAtArchive:
 		d.restartAtArchive(true, action.LogStart)
 		return
-	}
-	if action.Kind == partition.Refuse {
+	case partition.Refill:
+		f.all.queueRefill(d)
+		return
+	case partition.TakeOver:
+		f.all.queueTakeOver(d)
+		fallthrough
+	case partition.AskAgain:
+		f.askAgain(d)
+		return
+	case partition.Refuse:
 		s.reportRefusedTruncation(d, action.To)
+	case partition.Append:
+		d.accepted = true
 	}
 	if action.Kind == partition.Recopy || action.Resign {
 		f.all.reportOutdated(d)
@@ -161,7 +173,7 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
 		return err
 	}
-	s.f.reportStart(d, min(a.LogStart, log.Start()))
+	s.f.reportStart(d, log.Start())
 	if log.Mark().Causes != 0 && d.p.isFollowerIn(d.machine.Epoch) &&
 		d.machine.CaughtUp(a, len(records), d.p.logState()) {
 		return log.ChangeMark(mark.Mark.CaughtUp)

@@ -14,7 +14,8 @@ import (
 type cursor struct {
 	session *FollowerSession
 	key     partitionKey
-	p       *Partition // nil if this broker has no open replica; err then says why
+	p       *Partition   // nil if this broker has no open replica; err then says why
+	judged  *judgedStart // only FollowerSession.Fetch uses it
 
 	// Guarded by p.mu. While p is nil, only the main lane uses them.
 	sender      partition.Sender
@@ -140,7 +141,8 @@ type FollowerRead struct {
 	Err       error // an error to send instead of records
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
-	SyncNow                      bool
+	SyncNow, Refill              bool
+	AgreedStart                  partition.AgreedStart
 	Lacks                        *protocol.LeaderLacks
 }
 
@@ -241,6 +243,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		}
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
+	res.Refill = c.answer.Refill
 	res.SyncNow, c.syncNow = c.syncNow, false
 	c.awaitsFetch = res.Err != nil || res.Diverging != nil
 	return res, true

@@ -188,6 +188,7 @@ type FollowerFetch struct {
 	HighWatermark       int64                // as far as the follower knows; 0: not reported
 	MaxBytes            int32
 	Grant               partition.Grant
+	AgreedStart         partition.AgreedStart
 }
 
 // Fetch records a follower's fetch of one partition. It must not be called concurrently.
@@ -220,7 +221,7 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	err = p.handleFetch(c, fetchPosition{
 		FetchRequest: partition.FetchRequest{From: q.From, LastEpoch: q.LastEpoch, Epoch: q.Epoch},
 		maxBytes:     q.MaxBytes, logStart: q.LogStart, syncedEnd: q.SyncedEnd, highWatermark: q.HighWatermark,
-		grant: q.Grant,
+		grant: q.Grant, agreedStart: q.AgreedStart,
 	})
 	if err != nil {
 		p.mu.Lock()

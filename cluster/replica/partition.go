@@ -8,7 +8,7 @@
 //
 // # Replication
 //
-// Fetches between brokers have five tagged fields of Karst's own:
+// Fetches between brokers have tagged fields of Karst's own:
 //
 //   - 10000 is the follower's synced offset, which karst.durability=fsync needs.
 //   - 10001 is the follower's high watermark, which shows a leader that it lacks committed records.
@@ -17,6 +17,7 @@
 //   - 10003 asks followers for a sync. A dead letter must outlive its leader and a power cut, and
 //     so must the offsets of a transaction with an fsync partition.
 //   - 10004 says that the leader may lack committed records, so that followers keep theirs aside.
+//   - 10007 is the agreed log start of either side, and tells a follower that it lacks old records.
 //
 // A broker applies its new leaderships first, and holds a follower's fetch until it knows that
 // leader epoch. Thousands of refused fetches would slow down the broker that they wait for.

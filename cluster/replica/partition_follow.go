@@ -16,7 +16,7 @@ func (p *Partition) logState() partition.LogState {
 		Eligible:  isInISROrELR(&p.role.Load().meta, p.env.self),
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
-		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(),
+		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.front().Agreed(),
 	}
 }
 
@@ -80,9 +80,9 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	return p.raiseLogStart(a.LogStart)
 }
 
-// raiseLogStart raises the log start to start, but not above the high watermark.
+// raiseLogStart raises the log start and the agreed start to start, but not above the high watermark.
 func (p *Partition) raiseLogStart(start int64) error {
-	if start = min(start, p.log.HighWatermark()); start > p.log.Start() {
+	if start = min(start, p.log.HighWatermark()); start > p.front().Agreed() {
 		return p.log.AdvanceStart(start)
 	}
 	return nil

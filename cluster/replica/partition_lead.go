@@ -66,7 +66,9 @@ func (p *Partition) runLeaderEvent(event func(*partition.Leader, time.Time) part
 	p.confirmedUntil.Store(0)
 	effects := event(p.mu.lead, p.env.mono())
 	done, woken := p.advanceWatermarkLocked(nil, nil)
+	adopted := p.mu.lead.AdoptedStart()
 	p.mu.Unlock()
+	p.adoptStart(adopted)
 	p.queueProposal(effects.Propose)
 	finishCommitWaits(done)
 	wakeAll(woken)
@@ -92,6 +94,7 @@ type fetchPosition struct {
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
 	grant         partition.Grant
+	agreedStart   partition.AgreedStart
 }
 
 // handleFetch records a follower's log end and positions its cursor there. An error is sent to the follower.
@@ -142,6 +145,7 @@ func (p *Partition) matchFollowerLog(r *role, q partition.FetchRequest) (proven 
 
 // handleFetchIn handles the fetch under role r. It returns false if the role has changed.
 func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bool, epochEnd partition.EpochEnd) (done bool, err error) {
+	verdict := c.judgeStart(r, q)
 	p.mu.Lock()
 	if p.role.Load() != r || p.mu.lead == nil {
 		p.mu.Unlock()
@@ -185,12 +189,20 @@ func (p *Partition) handleFetchIn(r *role, c *cursor, q fetchPosition, proven bo
 			p.maybeUnconfirmed.Store(true)
 		}
 	}
-	if c.answer.Failure == partition.None && c.answer.Diverging == nil {
+	switch {
+	case c.answer.Failure != partition.None || c.answer.Diverging != nil:
+	case verdict.Wait:
+		c.answer.Failure = partition.Elsewhere
+	case verdict.Refill:
+		c.answer.Refill, c.sentHW = true, -1 // answer even without news
+	default:
+		p.mu.lead.AdoptStart(verdict.Adopt)
 		effects = p.mu.lead.Fetched(f, now)
 	}
 	finished, woken := p.advanceWatermarkLocked(nil, nil)
-	waits := p.takeReachedWaitsLocked()
+	waits, adopted := p.takeReachedWaitsLocked(), p.mu.lead.AdoptedStart()
 	p.mu.Unlock()
+	p.adoptStart(adopted)
 	p.queueProposal(effects.Propose)
 	finishCommitWaits(finished)
 	wakeAll(woken)

@@ -470,7 +470,7 @@ func (p *Partition) DeleteRecords(offset int64) (lowWatermark int64, err error) 
 	if offset < 0 || offset > hw {
 		return -1, &commitlog.OffsetRangeError{Offset: offset, Start: p.log.Start(), End: hw}
 	}
-	if offset > p.log.Start() {
+	if offset > p.front().Agreed() {
 		if err := p.log.AdvanceStart(offset); err != nil {
 			return -1, p.handleAppendError(err)
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -52,6 +53,8 @@ func (c *cursor) readWithRemovals(lane partition.Lane, maxBytes int) (FollowerRe
 	removals := c.p.log.Removals()
 	_, before := removals.Get()
 	res, ok := c.p.readForFollower(c, lane, maxBytes)
+	// This comes after the log start was read, so that a deletion in between does not look unagreed.
+	res.AgreedStart = partition.AgreedStart{Offset: c.p.front().Agreed(), Reported: true}
 	res.RemovedBelow, res.RemovalVersion = removals.Get()
 	if res.RemovalVersion != before { // compaction ran during the read, so report a version that matches neither state
 		res.RemovalVersion ^= before
@@ -76,18 +79,22 @@ func (p *Partition) retainTombstones() {
 
 // reportOutdated queues a follower whose log must be copied again for Set.recopyOutdated.
 func (a *fetchers) reportOutdated(d *followedPartition) {
+	a.keepOutdated(d)
+	tick.Wake(a.set.broken)
+}
+
+func (a *fetchers) keepOutdated(d *followedPartition) {
 	a.mu.Lock()
+	defer a.mu.Unlock()
 	if !slices.Contains(a.mu.outdated, d) {
 		a.mu.outdated = append(a.mu.outdated, d)
 	}
-	a.mu.Unlock()
-	tick.Wake(a.set.broken)
 }
 
 // recopyOutdated replaces the logs that fetchers have reported. Replicas that may still be elected
 // resign instead, and are reported again once the metadata shows that they have left the ISR and
-// the ELR.
-func (s *Set) recopyOutdated(ctx context.Context) {
+// the ELR. It reports whether there were any.
+func (s *Set) recopyOutdated(ctx context.Context) bool {
 	s.fetchers.mu.Lock()
 	outdated := s.fetchers.mu.outdated
 	s.fetchers.mu.outdated = nil
@@ -99,6 +106,7 @@ func (s *Set) recopyOutdated(ctx context.Context) {
 		}
 	}
 	s.withdraw(ctx, "gives up replicas that lack committed records", s.giveUp, resigning)
+	return len(outdated) > 0
 }
 
 // recopy sets a follower's log aside and begins an empty one, unless the replica must resign first.
@@ -110,10 +118,18 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	if isInISROrELR(m, s.self) {
+	eligible, why := isInISROrELR(m, s.self), "has missed records that compaction removed"
+	if at := d.refillAt.Load(); at != nil {
+		why = "lacks old records that its leader has"
+		if eligible || time.Now().Before(*at) {
+			s.fetchers.keepOutdated(d) // it does not fetch, so no response reports it again
+			return eligible
+		}
+	}
+	if eligible {
 		return true
 	}
-	s.logger.Warn("follower has missed records that compaction removed; its log is set aside and copied again",
+	s.logger.Warn("follower "+why+"; its log is set aside and copied again",
 		"topic", p.Topic(), "partition", p.Index(), "broker", m.Leader, "end", p.log.End())
 	s.fetchers.drop(p)
 	s.fetchers.truncated.Add(1)

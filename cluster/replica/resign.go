@@ -49,10 +49,11 @@ func (s *Set) handleFailedReplicas(ctx context.Context) {
 			}
 		case <-s.broken:
 		}
-		s.recopyOutdated(ctx)
+		s.takeOverLeaderships(ctx)
+		outdated := s.recopyOutdated(ctx)
 		f := s.findFailures()
 		rest = s.Image().PartitionCount()
-		if f.some || len(f.blocked) > 0 {
+		if outdated || f.some || len(f.blocked) > 0 {
 			rest = 0
 		}
 		s.withdraw(ctx, "gives up replicas whose logs cannot be served", s.giveUp, f.unservable)

@@ -54,6 +54,8 @@ type Options struct {
 	Resign func(context.Context, []controller.Partition) error
 	// LeaveISR leaves ISRs that are large enough without this broker: cluster.Cluster.LeaveISR.
 	LeaveISR func(context.Context, []controller.Partition) error
+	// TakeOver replaces leaders that lack records: cluster.Cluster.TakeOver.
+	TakeOver func(context.Context, map[controller.Partition]metadata.LeaderEpoch) error
 	// Impaired returns the controller's verdict on brokers and links. With nil, all is well.
 	Impaired func() *impair.State
 	// AlterCopies proposes the metadata changes that the leaders of copying partitions need. A
@@ -118,6 +120,7 @@ type Set struct {
 	changes  *isrQueue
 	giveUp   func(context.Context, []controller.Partition) error
 	leaveISR func(context.Context, []controller.Partition) error
+	takeOver func(context.Context, map[controller.Partition]metadata.LeaderEpoch) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
 	strays   strayCleaner
 	broken   chan struct{}        // wakes the resign loop when a log fails
@@ -193,6 +196,7 @@ func (s *Set) initReplication(o Options) {
 	s.env.failed = s.onPartitionFailed
 	s.strays.configure(s, o)
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
+	s.takeOver, s.fetchers.mu.toLead = o.TakeOver, map[controller.Partition]metadata.LeaderEpoch{}
 	if o.ChangeISR != nil {
 		s.changes = &isrQueue{change: o.ChangeISR, log: s.env.confirmer.log, more: make(chan struct{}, 1)}
 		s.env.propose = s.changes.add

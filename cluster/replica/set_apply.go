@@ -255,6 +255,7 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		})
 		if log != nil {
 			p.retainTombstones()
+			p.front().SetLeads(p.appliesRetention)
 			s.configureLog(p, im, m.Partitions[tp.Partition].Copying) // Recover may have used older settings
 		}
 		s.assignRole(p, im, m.Partitions[tp.Partition])

@@ -122,6 +122,7 @@ func logConfig(c *config.TopicConfig, producerExpiry time.Duration) commitlog.Co
 		FlushInterval:      c.Flush.Interval,
 		Fsync:              c.Flush.Fsync,
 		FileDeleteDelay:    c.Retention.FileDeleteDelay,
+		Replicated:         true,
 		Preallocate:        c.Segment.Preallocate,
 		ProducerExpiry:     producerExpiry,
 		Archive: commitlog.Archive{

@@ -1,0 +1,96 @@
+package partition
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// tens is a log with batches of ten records, of which retention keeps those from an offset on.
+type tens struct {
+	keptFrom int64
+	err      error
+}
+
+func (f tens) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.err }
+func (tens) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
+
+func TestLeaderJudgesAFollowersStart(t *testing.T) {
+	agreed, unagreed, empty := AgreedStart{50, true}, AgreedStart{0, true}, FetchRequest{LastEpoch: -1}
+	for name, c := range map[string]struct {
+		start    AgreedStart
+		q        FetchRequest
+		eligible bool
+		log      LogState
+		front    tens
+		want     StartVerdict
+	}{
+		"it has heard of a trim": {start: agreed, want: StartVerdict{Adopt: 50}},
+		"of a trim of all":       {start: agreed, q: empty, eligible: true, want: StartVerdict{Adopt: 50}},
+		"of another history's":   {start: agreed, q: empty, want: StartVerdict{Refill: true}},
+		"it was emptied":         {start: unagreed, eligible: true, want: StartVerdict{Refill: true}},
+		"the records expired":    {start: unagreed, front: tens{keptFrom: 50}},
+		"they cannot be read":    {start: unagreed, front: tens{err: errors.New("damaged")}},
+		"retention is unknown":   {start: unagreed, log: LogState{Unsettled: true}, want: StartVerdict{Wait: true}},
+		"it is tiered":           {start: unagreed, log: LogState{Archive: Archived{Tiered: true}}},
+		"an earlier release":     {},
+	} {
+		if got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, c.log, c.front); got != c.want {
+			t.Errorf("%s: %+v, want %+v", name, got, c.want)
+		}
+	}
+}
+
+func TestFollowerReviewsItsLeadersStart(t *testing.T) {
+	type input struct {
+		StartCheck
+		a   FetchResponse
+		log LogState
+	}
+	away := func(x *input) { x.StayedInISR, x.StayedEligible = false, false }
+	emptied := func(x *input) { x.a.LogStart, x.log.Start = 0, 50 }
+	for name, c := range map[string]struct {
+		change     func(*input)
+		want       ActionKind
+		start      int64
+		kept, told bool
+	}{
+		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
+		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = AgreedStart{50, true} }, start: 50},
+		"expired records":    {change: func(x *input) { x.Front = tens{keptFrom: 50} }, start: 50},
+		"unreadable records": {change: func(x *input) { x.Front = tens{50, errors.New("bad")} }, want: TakeOver},
+		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, start: 55},
+		"an accepted leader": {change: func(x *input) { x.Accepted = true }, start: 50},
+		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, start: 50},
+		"unknown retention":  {change: func(x *input) { x.log.Unsettled = true }, want: AskAgain},
+		"it was away":        {change: away, start: 50, kept: true, told: true},
+		"a mirror was away":  {change: func(x *input) { away(x); x.OftenTrimmed = true }, start: 50, kept: true},
+		"it was overtaken": {
+			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = OutOfRange, 200 },
+			want:   Restart, kept: true, told: true,
+		},
+		"in the ELR": {
+			change: func(x *input) { x.StayedInISR, x.a.AgreedStart.Reported = false, true }, want: TakeOver,
+		},
+		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
+		"it was emptied":          {change: emptied, want: Refill},
+		"but is needed":           {change: func(x *input) { emptied(x); x.Needed = true }},
+		"by a trim":               {change: func(x *input) { emptied(x); x.log.AgreedStart = 50 }},
+		"by retention":            {change: func(x *input) { emptied(x); x.Front = tens{keptFrom: 60} }},
+		"the leader sees no lack": {change: func(x *input) { emptied(x); x.a.AgreedStart.Reported = true }},
+		"the leader sees one":     {change: func(x *input) { x.Accepted, x.a.Refill = true, true }, want: Refill},
+	} {
+		f, x := Follower{Epoch: 2}, input{
+			StartCheck{StayedInISR: true, StayedEligible: true, Front: tens{}},
+			FetchResponse{LogStart: 50, HighWatermark: 100}, LogState{End: 100, HighWatermark: 100, LastEpoch: 1},
+		}
+		c.change(&x)
+		x.a.To = f.NextFetch(x.log)
+		got := x.Review(f.HandleResponse(x.a, x.log, nil), x.a, x.log)
+		kept, told := got.Keep.Range == mark.Range{To: 100}, got.Keep.Loss != mark.Loss{}
+		if got.Kind != c.want || got.LogStart != c.start || kept != c.kept || told != c.told {
+			t.Errorf("%s: %+v", name, got)
+		}
+	}
+}

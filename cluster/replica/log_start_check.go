@@ -1,0 +1,135 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// This file carries out what package partition decides about replicas whose log starts differ.
+
+// appliesRetention reports whether this replica decides what has expired. A leader that is cut off
+// does not, because it may have been replaced, or have missed a longer retention.
+func (p *Partition) appliesRetention() bool { return p.Confirmed() && !p.env.isolated() }
+
+func (p *Partition) front() commitlog.Front { return commitlog.FrontOf(p.log) }
+
+// judgedStart is a verdict with what it depends on, so that not every fetch reads the log for it.
+type judgedStart struct {
+	partition.StartVerdict
+	of startQuestion
+}
+
+type startQuestion struct {
+	role          *role
+	settings      *Settings
+	start, agreed int64
+	empty         bool
+}
+
+// judgeStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
+func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
+	p := c.p
+	if max(q.logStart, q.agreedStart.Offset) <= p.log.Start() {
+		c.judged = nil
+		return partition.StartVerdict{}
+	}
+	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart.Offset, q.LastEpoch < 0}
+	if c.judged == nil || c.judged.of != of {
+		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
+		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
+		c.judged = &judgedStart{partition.JudgeStart(x, q.FetchRequest, eligible, p.logState(), p.front()), of}
+	}
+	return c.judged.StartVerdict
+}
+
+// adoptStart raises a leader's log start to Leader.AdoptedStart. The leader's next event repeats
+// that after an error.
+func (p *Partition) adoptStart(start int64) {
+	if start > p.log.Start() && p.raiseLogStart(start) == nil {
+		p.advanceWatermark(-1, 0, nil) // notify the followers
+	}
+}
+
+// noteMembership records that the follower is outside the ISR, or outside the ELR too.
+func (d *followedPartition) noteMembership() {
+	m, self := &d.p.role.Load().meta, d.p.env.self
+	if !slices.Contains(m.ISR, self) {
+		d.leftISR.Store(true)
+	}
+	if !isInISROrELR(m, self) {
+		d.leftELR.Store(true)
+	}
+}
+
+// startCheck returns the input for a comparison of the follower's start with its leader's. The
+// caller holds d.handling.
+func (d *followedPartition) startCheck() partition.StartCheck {
+	p, r := d.p, d.p.role.Load()
+	if d.accepted {
+		return partition.StartCheck{Accepted: true}
+	}
+	have, want := p.isrSize(r)
+	own := d.f.all.set.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: p.Topic()})
+	return partition.StartCheck{
+		StayedInISR: !d.leftISR.Load(), StayedEligible: !d.leftELR.Load(), Front: p.front(),
+		Needed: !d.leftISR.Load() && have <= want,
+		// A mirror follows its source's start, and Kafka Streams trims its repartition topics.
+		OftenTrimmed: r.meta.Copying != nil || own["retention.ms"] == "-1",
+	}
+}
+
+// askAgain backs off, and has the leader forget the partition. Otherwise the next fetch of an idle
+// partition would get no response.
+func (f *fetcher) askAgain(d *followedPartition) {
+	f.mu.Lock()
+	if !d.gone {
+		f.mu.forgotten = append(f.mu.forgotten, d.key)
+	}
+	f.mu.Unlock()
+	f.backOff(d)
+}
+
+// queueRefill stops the fetches of a follower that lacks old records, since they could take it back
+// into the ISR, and has its log replaced.
+func (a *fetchers) queueRefill(d *followedPartition) {
+	d.f.remove(d)
+	d.refillAt.Store(new(time.Now().Add(resignInterval))) // a change of the ISR may be on its way
+	a.reportOutdated(d)
+}
+
+// queueTakeOver queues a follower for Set.takeOverLeaderships.
+func (a *fetchers) queueTakeOver(d *followedPartition) {
+	a.mu.Lock()
+	a.mu.toLead[controller.Partition{Topic: d.p.Topic(), Partition: d.p.index}] = d.machine.Epoch
+	a.mu.Unlock()
+	tick.Wake(a.set.broken)
+}
+
+// takeOverLeaderships replaces leaders that lack old records. After a failure, the leader's next
+// response queues the partition again.
+func (s *Set) takeOverLeaderships(ctx context.Context) {
+	s.fetchers.mu.Lock()
+	epochs := s.fetchers.mu.toLead
+	s.fetchers.mu.toLead = map[controller.Partition]metadata.LeaderEpoch{}
+	s.fetchers.mu.Unlock()
+	if len(epochs) == 0 || s.takeOver == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	if err := s.takeOver(ctx, epochs); err != nil {
+		s.logger.Warn("leaders that lack old records are not replaced yet", "partitions", len(epochs), "err", err)
+		return
+	}
+	for p := range epochs {
+		s.logger.Warn("takes over from a leader that lacks records which retention keeps",
+			"topic", p.Topic, "partition", p.Partition)
+	}
+}

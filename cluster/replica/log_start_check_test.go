@@ -1,0 +1,107 @@
+package replica
+
+import (
+	"errors"
+	"strconv"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+// tenRecords returns a replica on broker 1 with ten committed batches from testTime.
+func tenRecords(t *testing.T, configs map[string]string, replicas ...metadata.BrokerID) (*site, *Partition) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
+		metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{replicas}, Configs: configs})
+	p := s.get("t", 0)
+	for i := range int64(10) {
+		if _, err := p.log.AppendAsFollower(0, keyed(t, i, "k", "v", 0)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	p.log.SetHighWatermark(10)
+	return s, p
+}
+
+// silentController is the Lease of a broker that has never heard of a controller.
+type silentController struct{}
+
+func (silentController) Resumed() time.Time   { return time.Time{} }
+func (silentController) Confirmed() time.Time { return time.Time{} }
+func (silentController) Heard() time.Time     { return time.Time{} }
+func (silentController) Renew(time.Time)      {}
+
+func TestOnlyAConfirmedLeaderAppliesRetention(t *testing.T) {
+	expect := func(who string, p *Partition, want int64) {
+		t.Helper()
+		err := p.log.ApplyRetention(testTime.AddDate(1, 0, 0))
+		if err != nil || p.log.Start() != want || p.front().Agreed() != want {
+			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.front().Agreed(), err)
+		}
+	}
+	_, p := tenRecords(t, nil, 1)
+	expect("a leader", p, 10)
+	_, p = tenRecords(t, nil, 2, 1)
+	expect("a follower", p, 0)
+	_, p = tenRecords(t, nil, 1)
+	p.env.confirmer.lease = silentController{}
+	expect("an isolated leader", p, 0)
+	_, p = tenRecords(t, nil, 1, 2)
+	p.env.mono = func() time.Time { return time.Now().Add(time.Minute) }
+	expect("a leader whom nobody follows", p, 0)
+
+	s, _ := tenRecords(t, nil, 1)
+	r := s.get("t", 0).openRequest()
+	err := s.dirs.Close()
+	s.start()
+	log, openErr := s.dirs.Open(r.TopicPartition, r.TopicID, r.Config)
+	if err := errors.Join(err, openErr); err != nil {
+		t.Fatal(err)
+	}
+	expect("a log without a role", &Partition{log: log}, 0)
+}
+
+func TestFollowerFreesASegmentThatItsLeaderHasCutElsewhere(t *testing.T) {
+	s, p := tenRecords(t, nil, 2, 1)
+	stopped, last := time.Unix(0, 0), keyed(t, 10, "k", "v", 0)
+	err := errors.Join(p.raiseLogStart(5), p.log.ApplyRetention(stopped))
+	_, appendErr := p.log.AppendAsFollower(0, last)
+	err = errors.Join(err, appendErr, p.raiseLogStart(10), p.log.ApplyRetention(stopped))
+	if err != nil || p.log.Size() != int64(len(last)) {
+		t.Errorf("%d bytes are left: %v", p.log.Size(), err)
+	}
+	s.restart()
+	if got := s.get("t", 0).front().Agreed(); got != 10 {
+		t.Errorf("after a restart, the agreed start is %d", got)
+	}
+}
+
+func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
+	batches := func(n int) string { return strconv.Itoa(n * len(keyed(t, 0, "k", "v", 0))) }
+	const century = "3153600000000"
+	for name, c := range map[string]struct {
+		ms, bytes string
+		agreed    int64
+		refill    bool
+	}{
+		"a trim":          {"-1", "-1", 6, false},
+		"kept for ever":   {"-1", "-1", 0, true},
+		"young":           {century, "-1", 0, true},
+		"old":             {"1", "-1", 0, false},
+		"within the size": {"-1", batches(5), 0, true},
+		"beyond the size": {"-1", batches(4), 0, false},
+	} {
+		s, p := tenRecords(t, map[string]string{"retention.ms": c.ms, "retention.bytes": c.bytes}, 1, 2)
+		b, _ := s.im.Broker(2)
+		to := &cursor{p: p, session: &FollowerSession{follower: Follower{Broker: 2, Epoch: BrokerEpoch(b.Incarnation)}}}
+		q := fetchPosition{logStart: 6, agreedStart: partition.AgreedStart{Offset: c.agreed, Reported: true}}
+		q.From = 10
+		if err := p.handleFetch(to, q); err != nil || p.log.Start() != c.agreed || to.answer.Refill != c.refill {
+			t.Errorf("%s: the leader starts at %d and answers %+v: %v", name, p.log.Start(), to.answer, err)
+		}
+	}
+}
