@@ -29,6 +29,7 @@ type truth struct {
 
 	beforeLoss []rec // recs before the last loss
 	exposed    bool  // some loss was excused
+	emptied    bool  // see injector.empty
 	told       bool  // a broker has told of a loss
 
 	onDisk   int64 // the only replica had synced this much when it began to move; no power cut takes it

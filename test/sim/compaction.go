@@ -74,6 +74,11 @@ func (r *replica) recopy() {
 	n.w.logf("%s ends at %d and is copied again", r, r.log.End())
 	n.w.recopies++
 	n.w.checkRecopy(r)
+	r.replaceLog()
+}
+
+func (r *replica) replaceLog() {
+	n := r.n
 	n.drop(r)
 	n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
 	n.imageChanged()
@@ -82,11 +87,11 @@ func (r *replica) recopy() {
 	}
 }
 
-// resign takes a follower that has missed removals out of the ISR and the ELR.
+// resign takes a follower that lacks records out of the ISR and the ELR.
 func (r *replica) resign() {
 	n := r.n
 	if c, ok := n.view().Resign(n.id, controller.Partition{Topic: r.part.name, Partition: r.part.index}); ok {
-		n.w.logf("%s has missed removals and resigns", r)
+		n.w.logf("%s lacks records and resigns", r)
 		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}}, func(error) {})
 	}
 }

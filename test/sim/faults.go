@@ -48,6 +48,7 @@ const (
 	Desert       Fault = "desert"        // see injector.desert
 	Rewind       Fault = "rewind"        // see injector.rewind
 	Relay        Fault = "relay"         // see injector.relay
+	Emptied      Fault = "emptied"       // see injector.empty
 
 	ClosedPort  Fault = "closed-port"  // no other broker can connect to one
 	CutLinks    Fault = "cut-links"    // some links of one broker
@@ -130,6 +131,8 @@ func (w injector) inflict(f Fault) {
 		w.halfBreak(f, n)
 	case EmptyDisk, OlderDisk, MissingLog, RepairedLog, Snapshot:
 		w.worsen(f, n)
+	case Emptied:
+		w.empty(n)
 	case Usurp:
 		w.usurp(n)
 	case Away:

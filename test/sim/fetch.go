@@ -79,6 +79,7 @@ func (r *replica) fetch() {
 	q.Fetch = partition.Fetch{
 		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
+		AgreedStart: r.agreedStart(),
 	}
 	// Responses take either lane, and overtake each other more freely than the product's do.
 	q.reply = func(at partition.Position, a partition.FetchResponse, p []byte) {
@@ -140,18 +141,24 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
 	a, effects := r.leader.Serve(q.Fetch, q.FetchRequest, log, r.n.mono())
 	r.act(effects)
-	a.Break, a.LogStart = r.log.Mark().Break, r.log.Start()
+	a.Break, a.LogStart, a.AgreedStart = r.log.Mark().Break, r.log.Start(), r.agreedStart()
 	a.Removals.Below, a.Removals.Version = r.log.Removals().Get()
 	if a.Failure != partition.None || a.Diverging != nil {
 		q.refuse(a)
 		return
 	}
+	v := partition.JudgeStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.state(), commitlog.FrontOf(r.log))
+	if a.Refill = v.Refill; a.Refill {
+		q.refuse(a)
+		return
+	}
+	r.leader.AdoptStart(v.Adopt)
 	q.LeaderSynced = r.log.SyncedEnd()
 	r.act(r.leader.Fetched(q.Fetch, r.n.mono()))
 	if sent := q.Session.LastContact().Sent; sent.After(r.fetchedAt) {
 		r.fetchedAt = sent
 	}
-	a.HighWatermark, a.LogStart = r.log.HighWatermark(), r.log.Start()
+	a.HighWatermark, a.LogStart, a.AgreedStart = r.log.HighWatermark(), r.log.Start(), r.agreedStart()
 	r.sendRecords(&to.sender, q, a)
 	if waited && !to.sender.InFlight() {
 		q.reply(to.sender.Next(), a, nil)
@@ -192,16 +199,25 @@ func (r *replica) handleResponse(at partition.Position, a partition.FetchRespons
 	if r.n.w.now < r.n.deafUntil && a.Failure == partition.None { // as if the next response never came
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
-	action := r.follower.HandleResponse(a, r.state(), r.endOf)
+	action := r.startCheck.Review(r.follower.HandleResponse(a, r.state(), r.endOf), a, r.state())
 	if action.Kind != partition.Append {
 		r.receiver.End()
 	}
 	r.keepAside(action.Keep)
-	if action.Kind == partition.Recopy {
+	switch action.Kind {
+	case partition.Append:
+		r.startCheck.Accepted = true
+	case partition.Recopy:
 		r.recopy()
 		return
-	}
-	if action.Kind == partition.RestartAtArchive {
+	case partition.Refill:
+		r.checkRefill()
+		r.refill()
+		return
+	case partition.TakeOver:
+		r.takeOver()
+		return
+	case partition.RestartAtArchive:
 		archiver{r}.restartFollower(action.LogStart)
 		return
 	}
@@ -242,7 +258,7 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			r.changeMark(mark.Mark.CaughtUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
-		if err == nil && a.LogStart > r.log.Start() {
+		if err == nil && a.LogStart > r.agreedStart().Offset {
 			r.advanceStart(a.LogStart)
 		}
 	case partition.Truncate:

@@ -38,6 +38,7 @@ type replica struct {
 	copying  *metadata.Copy
 	rewind   metadata.Rewind // the last one that was carried out
 	archiveState
+	startCheck partition.StartCheck
 
 	fetchedAt time.Time // when a follower last sent a fetch that counted
 }
@@ -60,6 +61,7 @@ var (
 func (w *World) logConfig(p part) commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionAge, c.SegmentAge = w.o.SegmentBytes, 256, -1, 0
+	c.Replicated = true
 	if w.topicOf(p).Compact {
 		c.Compact, c.DeleteRetention, c.FileDeleteDelay = true, w.o.DeleteRetention, 0
 	}
@@ -99,6 +101,7 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	}
 	r := &replica{n: n, part: p, log: l}
 	l.Removals().SetKeepFrom(r.keepFrom)
+	commitlog.FrontOf(l).SetLeads(r.appliesRetention)
 	return r, lower(l, l.End())
 }
 
@@ -112,7 +115,8 @@ func (r *replica) String() string {
 
 // advanceStart deletes what lies below an offset.
 func (r *replica) advanceStart(to int64) {
-	if err := r.log.AdvanceStart(min(to, r.log.HighWatermark())); err != nil && !isRefusal(err) {
+	err := errors.Join(r.log.AdvanceStart(min(to, r.log.HighWatermark())), commitlog.FrontOf(r.log).Sync())
+	if err != nil && !isRefusal(err) {
 		r.n.w.fail("%s: log start %d: %v", r, to, err)
 	}
 	at := r.n.kept.points[r.part]
@@ -127,6 +131,7 @@ func (r *replica) state() partition.LogState {
 		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
 		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
 		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
+		AgreedStart: r.agreedStart().Offset,
 	}
 }
 
@@ -142,6 +147,7 @@ func (r *replica) become(v partition.View) {
 	}
 	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil && !r.busy)
 	r.view = v
+	r.noteMembership()
 	if v.Leader != r.n.id { // a leader may first have to catch up with the archive
 		r.settleMark()
 	}
@@ -171,6 +177,8 @@ func (r *replica) newRole() {
 	default:
 		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
 		r.begun = false
+		r.startCheck = partition.StartCheck{StayedInISR: true, StayedEligible: true, Front: commitlog.FrontOf(r.log)}
+		r.noteMembership()
 		r.fetch()
 	}
 }
@@ -199,6 +207,9 @@ func (r *replica) act(e partition.Effects) {
 		r.n.w.checkLeader(r)
 	}
 	r.setHighWatermark(e.HighWatermark)
+	if start := r.leader.AdoptedStart(); start > r.log.Start() {
+		r.advanceStart(start)
+	}
 	r.settle()
 	if e.Advanced {
 		r.wake()

@@ -301,7 +301,9 @@ func (w *World) settleDown() {
 			return slices.ContainsFunc(p.streams, func(s *stream) bool { return len(s.queue) > 0 })
 		})
 	})
-	w.await(60*time.Second, "replicas that have caught up", func() bool { return w.inSync() && w.caughtUp() })
+	w.await(60*time.Second, "replicas that have caught up", func() bool {
+		return w.inSync() && w.caughtUp() && startsAgree(w)
+	})
 	for end := w.now + 10*time.Second; w.failure == nil && (w.openTransaction() != nil || !w.inSync() || !w.caughtUp()); {
 		w.run(w.now + 100*time.Millisecond)
 		if w.now > end {

@@ -229,3 +229,13 @@ func TestDeafLeadersWithASmallInSyncSet(t *testing.T) {
 func TestDisksThatComeBackWorse(t *testing.T) {
 	biased(t, 150**more, func(o Options) Options { return o.WithWorseDisks() })
 }
+
+// TestEmptiedReplicas: a replica that has deleted records on its own word is filled again, also if
+// it leads.
+func TestEmptiedReplicas(t *testing.T) {
+	biased(t, 10**more, func(o Options) Options {
+		o = o.Only(Emptied)
+		o.Consumers, o.SafeClients, o.RaftLag, o.MaxLag = 0, true, 0, 5*time.Second
+		return o
+	})
+}

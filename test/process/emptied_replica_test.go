@@ -1,0 +1,135 @@
+package process
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// oldRecords is a cluster of a release whose topic t has 1,000 records that are 30 days old.
+// Broker 1 leads it, and broker 3 comes next.
+type oldRecords struct{ *absence }
+
+const keepAYear = "log.retention.hours=8760"
+
+func newOldRecords(t *testing.T, released string) oldRecords {
+	c := proc.NewClusterOf(t, 3, func(int) proc.Options {
+		return proc.Options{Binary: released, Settings: []string{keepAYear, "log.retention.check.interval.ms=200"}}
+	})
+	c.Start()
+	c.AwaitHealth()
+	a := oldRecords{&absence{T: t, c: c, cl: client(t, c.Broker(1).Addr), topics: []string{"t"}}}
+	c.MustKctl("topic", "create", "t", "-p", "1", "-r", "3")
+	a.lead(1, 3, 2)
+	records := make([]*kgo.Record, 1000)
+	for i := range records {
+		records[i] = &kgo.Record{Topic: "t", Value: []byte("old record"), Timestamp: time.Now().AddDate(0, 0, -30)}
+	}
+	plain := client(t, c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
+	a.must(plain.ProduceSync(within(t), records...).FirstErr())
+	return a
+}
+
+// awaitStored waits until brokers have n records in the directories that match a pattern.
+func (a oldRecords) awaitStored(n int, dir string, brokers ...int) {
+	a.Helper()
+	for _, id := range brokers {
+		testkit.Eventually(a, fmt.Sprintf("broker %d has %d records in %s", id, n, dir), func() bool {
+			segments, err := filepath.Glob(filepath.Join(a.c.Broker(id).Data, dir, "*.log"))
+			a.must(err)
+			found := 0
+			for _, path := range segments {
+				content, _ := os.ReadFile(path) // it may just have been deleted
+				found += bytes.Count(content, []byte("old record"))
+			}
+			return found == n
+		})
+	}
+}
+
+// emptyThird runs broker 3 with Kafka's default retention until its log is empty.
+func (a oldRecords) emptyThird() {
+	b := a.c.Broker(3)
+	b.Stop()
+	b.AddSettings("log.retention.hours=168")
+	b.Start()
+	a.awaitStored(0, "t-0", 3)
+	b.AddSettings(keepAYear)
+	a.lead(1, 3, 2)
+}
+
+func (a oldRecords) upgrade(id int) {
+	b := a.c.Broker(id)
+	b.Stop()
+	b.SetBinary(proc.Binary(a))
+	b.Start()
+	a.c.AwaitHealth()
+}
+
+func (a oldRecords) expectAllOnThird() {
+	a.Helper()
+	a.awaitStored(1000, "t-0", 3, 2, 1)
+	a.lead(3, 1, 2)
+	if n := strings.Count(a.c.MustKctl("consume", "t", "-s", "start", "-n", "1000"), "old record"); n != 1000 {
+		a.Errorf("%d records are served", n)
+	}
+}
+
+func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
+	_, released := proc.LastRelease(t)
+	t.Parallel()
+	for name, run := range map[string]func(oldRecords){
+		"it is upgraded first": func(a oldRecords) {
+			a.c.ExpectNoLoss()
+			a.upgrade(3)
+			a.expectAllOnThird()
+		},
+		"it is elected before its upgrade": func(a oldRecords) {
+			a.c.ExpectNoLoss()
+			a.upgrade(2)
+			a.upgrade(1)
+			if !strings.Contains(a.c.Broker(2).Log(), "takes over from a leader") {
+				a.Error("broker 2 has not taken over")
+			}
+			a.upgrade(3)
+			a.expectAllOnThird()
+		},
+		"it leads while the last copy is down": func(a oldRecords) {
+			a.upgrade(1)
+			a.awaitStored(1000, "t-0.*-stray", 1)
+			a.c.AwaitFinding("records-lost")
+			a.awaitStored(0, "t-0", 1)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			a := newOldRecords(t, released)
+			a.emptyThird()
+			run(a)
+		})
+	}
+}
+
+// One follower sees the retention of the earlier release at work, and one is down meanwhile.
+func TestIdleFollowersFreeTheirDisksUnderARelease(t *testing.T) {
+	proc.EachRelease(t, func(t *testing.T, released string) {
+		a := newOldRecords(t, released)
+		a.c.ExpectNoLoss()
+		a.upgrade(2)
+		a.c.Broker(3).Stop()
+		a.c.MustKctl("config", "set", "topic", "t", "retention.ms=60000")
+		a.awaitStored(0, "t-0*", 1, 2)
+		a.c.Broker(3).SetBinary(proc.Binary(t))
+		a.c.Broker(3).Start()
+		a.awaitStored(0, "t-0*", 3)
+	})
+}

@@ -1,0 +1,111 @@
+package sim
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+// The shell around the comparison of log starts: what package replica does in the product.
+
+func (r *replica) agreedStart() partition.AgreedStart {
+	return partition.AgreedStart{Offset: commitlog.FrontOf(r.log).Agreed(), Reported: true}
+}
+
+func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }
+
+func (r *replica) noteMembership() {
+	c := &r.startCheck
+	c.StayedInISR = c.StayedInISR && slices.Contains(r.view.ISR, r.n.id)
+	c.StayedEligible = c.StayedEligible && r.view.Eligible(r.n.id)
+}
+
+// refill stops following, and replaces the log once the replica cannot be elected.
+func (r *replica) refill() {
+	f := r.follower
+	r.busy = true
+	if r.view.Eligible(r.n.id) {
+		r.resign()
+	}
+	r.n.later(time.Second, func() {
+		switch {
+		case r.follower != f:
+		case r.view.Eligible(r.n.id):
+			r.refill()
+		default:
+			r.n.w.logf("%s starts at %d and is filled again", r, r.log.Start())
+			r.replaceLog()
+		}
+	})
+}
+
+// checkRefill fails unless an earlier release has emptied a log, or this one has no batch by which
+// to prove its start.
+func (r *replica) checkRefill() {
+	if w := r.n.w; !w.truthOf(r.part).emptied && !w.diskHarmed && r.log.LastEpoch() >= 0 {
+		w.fail("%s starts at %d, and is copied again without need", r, r.log.Start())
+	}
+}
+
+func (r *replica) takeOver() {
+	n := r.n
+	if !n.w.truthOf(r.part).emptied && !n.w.diskHarmed {
+		n.w.fail("%s starts at %d, and replaces its leader without need", r, r.log.Start())
+	}
+	name := controller.Partition{Topic: r.part.name, Partition: r.part.index}
+	if c, ok := n.view().TakeOver(n.id, name, r.view.LeaderEpoch); ok {
+		n.w.logf("%s takes over", r)
+		changes := []metadata.PartitionChange{c}
+		n.proposeOne(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes}, func(error) {})
+	}
+}
+
+// empty has a broker delete its committed records as an earlier release would, on nobody's word.
+// Then it is upgraded, alone or with all others.
+func (w injector) empty(n *node) {
+	if !w.inSync() || !startsAgree(w.World) {
+		return
+	}
+	for _, r := range n.sorted() {
+		c := r.log.Config()
+		c.Replicated = false
+		r.log.SetConfig(c)
+		r.advanceStart(r.log.HighWatermark())
+		if err := errors.Join(r.log.ApplyRetention(n.wall()), r.log.Sync()); err != nil {
+			w.fail("%s: %v", r, err)
+		}
+		w.truthOf(r.part).emptied = true
+	}
+	all := w.chance(0.6)
+	for _, m := range w.nodes {
+		if all || m == n {
+			m.crash()
+			m.start()
+		}
+	}
+}
+
+// startsAgree reports whether all replicas of each partition run, and start at the same offset.
+func startsAgree(w *World) bool {
+	for t := range w.newest().Topics() {
+		for i, m := range t.Partitions {
+			starts := map[int64]bool{}
+			for _, id := range m.Replicas {
+				r := w.nodeByID(id).replicas[part{t.ID, t.Name, int32(i)}]
+				if r == nil {
+					return false
+				}
+				starts[r.log.Start()] = true
+			}
+			if len(starts) > 1 {
+				return false
+			}
+		}
+	}
+	return true
+}
