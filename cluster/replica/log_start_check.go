@@ -20,6 +20,13 @@ func (p *Partition) appliesRetention() bool { return p.Confirmed() && !p.env.iso
 
 func (p *Partition) front() commitlog.Front { return commitlog.FrontOf(p.log) }
 
+// isUnsettled reports whether the log lacks the agreed retention. It gets new settings a moment
+// after its topic does.
+func (p *Partition) isUnsettled() bool {
+	s, c := p.Settings(), p.log.Config()
+	return s.unsettled || c.RetentionAge < 0 && s.Log.RetentionAge > 0 || c.RetentionBytes < 0 && s.Log.RetentionBytes > 0
+}
+
 // judgedStart is a verdict with what it depends on, so that not every fetch reads the log for it.
 type judgedStart struct {
 	partition.StartVerdict
@@ -41,7 +48,7 @@ func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
 		return partition.StartVerdict{}
 	}
 	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart.Offset, q.LastEpoch < 0}
-	if c.judged == nil || c.judged.of != of {
+	if c.judged == nil || c.judged.of != of || c.judged.Wait {
 		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
 		c.judged = &judgedStart{partition.JudgeStart(x, q.FetchRequest, eligible, p.logState(), p.front()), of}

@@ -20,6 +20,8 @@ type Settings struct {
 	Rules batch.Rules // the checks for an appended batch; callers copy it and set Now
 
 	leaderThrottled, followerThrottled throttledReplicas
+
+	unsettled bool // the other brokers' defaults are not known yet, so retention is off
 }
 
 // Layers returns the layers of settings that the image and the brokers' configurations give a topic.
@@ -32,8 +34,8 @@ func (s *Set) Layers(im *metadata.Image, topic string) config.Layers {
 // settings parses a topic's effective settings. Values were validated when they were set. If one still fails to parse, the topic's
 // overrides are ignored, and nothing is deleted.
 func (s *Set) settings(im *metadata.Image, topic string) *Settings {
-	keepAll := s.others.Get().Unsettled
-	l := s.Layers(im, topic)
+	unsettled := s.others.Get().Unsettled
+	l, keepAll := s.Layers(im, topic), unsettled
 	c, err := config.ParseTopic(l)
 	if err != nil {
 		s.logger.Error("topic settings are not usable, going on without them", "topic", topic, "err", err)
@@ -50,7 +52,9 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	if keepAll {
 		c.Retention.Age, c.Retention.Bytes, c.Compaction.MinLag = -1, -1, math.MaxInt64
 	}
-	return newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
+	settings := newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
+	settings.unsettled = unsettled
+	return settings
 }
 
 // newSettings derives the log's configuration, the batch rules and the throttled replicas from a topic's configuration.

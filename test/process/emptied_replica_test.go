@@ -36,6 +36,7 @@ func newOldRecords(t *testing.T, released string) oldRecords {
 	}
 	plain := client(t, c.Broker(1).Addr, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	a.must(plain.ProduceSync(within(t), records...).FirstErr())
+	a.awaitStored(1000, "t-0", 1, 2, 3)
 	return a
 }
 
@@ -44,7 +45,7 @@ func (a oldRecords) awaitStored(n int, dir string, brokers ...int) {
 	a.Helper()
 	for _, id := range brokers {
 		testkit.Eventually(a, fmt.Sprintf("broker %d has %d records in %s", id, n, dir), func() bool {
-			segments, err := filepath.Glob(filepath.Join(a.c.Broker(id).Data, dir, "*.log"))
+			segments, err := filepath.Glob(filepath.Join(a.c.Broker(id).Data, "log", dir, "*.log"))
 			a.must(err)
 			found := 0
 			for _, path := range segments {

@@ -304,6 +304,13 @@ func (s *stream) build(x *sending) batch.Batch {
 	if s.id >= 0 {
 		o.HasProducer, o.ProducerID, o.BaseSequence = true, s.id, x.base
 	}
+	if a := s.p.w.ageing; a != nil {
+		at := x.writes[0].Invoke
+		for _, w := range x.writes {
+			a.written[w.Value] = at
+		}
+		return buildAt(epoch0.Add(at), o, x.writes, false)
+	}
 	return build(o, x.writes, s.p.w.topicOf(s.part).Compact)
 }
 

@@ -61,6 +61,10 @@ const (
 	RepairedLog Fault = "repaired-log"
 	Snapshot    Fault = "snapshot" // of all disks, for OlderDisk
 
+	OddDefaults Fault = "odd-defaults" // see ageing.disturb
+	OddClock    Fault = "odd-clock"    // its clock is set while it runs
+	OddBoot     Fault = "odd-boot"     // or before its start
+
 	SourceTrim     Fault = "source-trim"     // the source deletes records
 	SourceTruncate Fault = "source-truncate" // an unclean election there
 	SourceOutage   Fault = "source-outage"   // it is not copied for longer than delete.retention.ms
@@ -133,6 +137,8 @@ func (w injector) inflict(f Fault) {
 		w.worsen(f, n)
 	case Emptied:
 		w.empty(n)
+	case OddDefaults, OddClock, OddBoot:
+		w.ageing.disturb(f, n)
 	case Usurp:
 		w.usurp(n)
 	case Away:

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
@@ -65,6 +66,7 @@ type node struct {
 	controller  *activeController
 	watcher     *watcher // nil in a world without racks
 	keeper      txn.Keeper
+	agreement   *agreement // nil in a world without an odd broker
 }
 
 // kept is what a log directory keeps in small files, each written atomically and synced.
@@ -78,6 +80,7 @@ type kept struct {
 	unservable map[part]bool               // logs that are known to be damaged
 	formerEnds map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
 	aside      []int64                     // the values in its strays
+	agreed     agree.Message
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
@@ -189,6 +192,9 @@ func (n *node) start() {
 	n.later(n.w.between(0, tickEvery), n.tick)
 	if n.rack != "" {
 		n.startWatcher()
+	}
+	if n.w.ageing != nil {
+		startAgreement(n)
 	}
 	if n.w.o.DeleteRetention > 0 {
 		n.later(n.w.between(0, compactEvery), n.clean)

@@ -30,6 +30,7 @@ type Options struct {
 	SegmentBytes         int32
 	Journal              bool // small syncs go to the brokers' journals
 	WorseDisks           bool // see worse_disks.go
+	OddBroker            bool // see age.go
 
 	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
 	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
@@ -55,7 +56,8 @@ const (
 	StoreSeeds       = 8_000_000 // not with a source
 	JournalSeeds     = 16_000_000
 	ZoneSeeds        = 32_000_000
-	DiskSeeds        = 64_000_000 // with no other feature
+	DiskSeeds        = 64_000_000  // with no other feature
+	AgeSeeds         = 128_000_000 // likewise
 )
 
 // Draw makes the options of a seed.
@@ -94,6 +96,9 @@ func Draw(seed uint64) Options {
 	}
 	if seed/DiskSeeds%2 == 1 {
 		o = o.WithWorseDisks()
+	}
+	if seed/AgeSeeds%2 == 1 {
+		o = o.WithOddBroker()
 	}
 	return o
 }

@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -46,9 +47,13 @@ func keyOf(value int64) (key string, tombstone bool) {
 
 // build makes a batch of writes. A tombstone carries its value in a header.
 func build(o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch {
+	return buildAt(epoch0, o, writes, keyed)
+}
+
+func buildAt(at time.Time, o batch.BuilderOptions, writes []check.Write, keyed bool) batch.Batch {
 	b := batch.NewBuilder(o)
 	for _, w := range writes {
-		r := batch.Record{Timestamp: epoch0.UnixMilli(), Value: check.Payload(w.Value)}
+		r := batch.Record{Timestamp: at.UnixMilli(), Value: check.Payload(w.Value)}
 		key, tombstone := keyOf(w.Value)
 		if keyed {
 			r.Key = []byte(key)

@@ -67,6 +67,9 @@ func (w *World) runClients(until time.Duration) {
 	} else if w.failure == nil {
 		w.judge()
 	}
+	if w.failure == nil && w.ageing != nil {
+		w.ageing.settleDown()
+	}
 }
 
 func newWorld(o Options, say io.Writer) *World {
@@ -81,12 +84,18 @@ func newWorld(o Options, say io.Writer) *World {
 	if o.WorseDisks {
 		w.ledger = newLedger()
 	}
+	if o.OddBroker {
+		w.ageing = &ageing{w: w, written: map[int64]time.Duration{}}
+	}
 	if o.Store != nil {
 		w.store = newStore(w)
 	}
 	for i := range o.Brokers {
 		n := newNode(w, i+1)
 		n.voter = i < 3 || o.Brokers >= 5 && i < 5
+		if o.OddBroker {
+			n.skew = 0
+		}
 		if o.Racks != "" {
 			n.rack = o.Racks[i : i+1]
 		}

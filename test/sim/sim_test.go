@@ -55,7 +55,7 @@ func TestSimulation(t *testing.T) {
 	for i := range uint64(n / 5) {
 		if *first < TransactionSeeds {
 			all = append(all, SourceSeeds+i%4*TransactionSeeds+*first+i, StoreSeeds+i%4*TransactionSeeds+*first+i)
-			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskSeeds+*first+i)
+			all = append(all, ZoneSeeds+i%4*TransactionSeeds+*first+i, DiskSeeds+*first+i, AgeSeeds+*first+i)
 		}
 	}
 	for i := range uint64(n / 3) {
@@ -239,3 +239,6 @@ func TestEmptiedReplicas(t *testing.T) {
 		return o
 	})
 }
+
+// TestOddBroker: one broker's defaults or clock neither delete a record early, nor keep it for ever.
+func TestOddBroker(t *testing.T) { biased(t, 20**more, Options.WithOddBroker) }
