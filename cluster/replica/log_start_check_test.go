@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/vfs"
@@ -102,6 +103,30 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 		q.From = 10
 		if err := p.handleFetch(to, q); err != nil || p.log.Start() != c.agreed || to.answer.Refill != c.refill {
 			t.Errorf("%s: the leader starts at %d and answers %+v: %v", name, p.log.Start(), to.answer, err)
+		}
+	}
+}
+
+func TestOnlyAnEligibleFollowerTakesOver(t *testing.T) {
+	name := controller.Partition{Topic: "t"}
+	for minInsync, eligible := range map[string]bool{"1": false, "2": true} {
+		s, p := tenRecords(t, map[string]string{"min.insync.replicas": minInsync}, 2, 1)
+		b, _ := s.im.Broker(2)
+		leader := metadata.Member{Broker: 2, Incarnation: b.Incarnation}
+		shrink, err := controller.View{Image: s.im}.ChangeISR(leader,
+			controller.ISRChange{TopicID: p.TopicID(), ISR: []metadata.Member{leader}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.apply(shrink)
+		v := controller.View{Image: s.im}
+		_, otherEpoch := v.TakeOver(1, name, 1)
+		c, ok := v.TakeOver(1, name, 0)
+		if ok {
+			s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{c}})
+		}
+		if r := p.role.Load(); otherEpoch || r.leads != eligible || isInISROrELR(&r.meta, 2) == eligible {
+			t.Errorf("min.insync.replicas=%s: %+v; in another epoch: %v", minInsync, r.meta, otherEpoch)
 		}
 	}
 }

@@ -105,7 +105,11 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 			a.expectAllOnThird()
 		},
 		"it leads while the last copy is down": func(a oldRecords) {
-			a.upgrade(1)
+			b := a.c.Broker(1)
+			b.Kill() // during a clean stop, the release would follow broker 3 and delete its records
+			a.awaitStored(0, "t-0", 2)
+			b.SetBinary(proc.Binary(a))
+			b.Start()
 			a.awaitStored(1000, "t-0.*-stray", 1)
 			a.c.AwaitFinding("records-lost")
 			a.awaitStored(0, "t-0", 1)
