@@ -36,7 +36,8 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 		"it is tiered":           {start: unagreed, log: LogState{Archive: Archived{Tiered: true}}},
 		"an earlier release":     {},
 	} {
-		if got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, c.log, c.front); got != c.want {
+		got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, c.log, c.front)
+		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
 	}
@@ -83,7 +84,8 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	} {
 		f, x := Follower{Epoch: 2}, input{
 			StartCheck{StayedInISR: true, StayedEligible: true, Front: tens{}},
-			FetchResponse{LogStart: 50, HighWatermark: 100}, LogState{End: 100, HighWatermark: 100, LastEpoch: 1},
+			FetchResponse{LogStart: 50, HighWatermark: 100},
+			LogState{End: 100, HighWatermark: 100, LastEpoch: 1},
 		}
 		c.change(&x)
 		x.a.To = f.NextFetch(x.log)

@@ -24,7 +24,8 @@ func (p *Partition) front() commitlog.Front { return commitlog.FrontOf(p.log) }
 // after its topic does.
 func (p *Partition) isUnsettled() bool {
 	s, c := p.Settings(), p.log.Config()
-	return s.unsettled || c.RetentionAge < 0 && s.Log.RetentionAge > 0 || c.RetentionBytes < 0 && s.Log.RetentionBytes > 0
+	return s.unsettled || c.RetentionAge < 0 && s.Log.RetentionAge > 0 ||
+		c.RetentionBytes < 0 && s.Log.RetentionBytes > 0
 }
 
 // judgedStart is a verdict with what it depends on, so that not every fetch reads the log for it.
