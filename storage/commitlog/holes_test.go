@@ -30,7 +30,8 @@ func TestLostSegmentOfACompactedLogLeavesAFillerForGood(t *testing.T) {
 	if err = errors.Join(err, surveyErr, s.FillGaps(0)); err != nil {
 		t.Fatal(err)
 	}
-	l = openTest(t, disk, compacted)
+	// The segments must merge, because the last batch of each stays anyway.
+	l = openTest(t, disk, compacted, func(o *Options) { o.Config.SegmentBytes = 1 << 20 })
 	defer l.Abandon()
 	cleanLogAt(t, l, fixture.T0)
 	fills := func(b batch.Batch) bool { return b.IsFiller() && b.BaseOffset() == 2 }
