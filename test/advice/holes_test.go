@@ -167,9 +167,13 @@ func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 3)
 	s.kctl("topic create t -p 1 -r 1")
-	s.kctl("partition reassign t --away-from 2 --away-from 3 --wait --yes")
 	s.write("t", "a b")
 	b := s.Broker(1)
+	for _, id := range []int{2, 3} {
+		if _, err := os.Stat(filepath.Join(s.Broker(id).Data, "log", "t-0")); err == nil {
+			b = s.Broker(id)
+		}
+	}
 	b.Stop()
 	dir := filepath.Dir(s.segments(b.Data, "t")[0])
 	s.must(os.RemoveAll(dir))
