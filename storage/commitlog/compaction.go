@@ -28,11 +28,10 @@ type Compactor struct {
 	trash  *Trash
 	log    *Log
 
-	mu        sync.Mutex            // held during a compaction pass or a move
-	failure   atomic.Pointer[error] // why the last pass failed
-	keyMapEnd atomic.Int64          // the latest compaction drops records whose key recurs below this offset
-	pauses    atomic.Int32          // number of Pause calls that are not resumed yet
-	released  atomic.Int64          // see Release
+	mu       sync.Mutex            // held during a compaction pass or a move
+	failure  atomic.Pointer[error] // why the last pass failed
+	pauses   atomic.Int32          // number of Pause calls that are not resumed yet
+	released atomic.Int64          // see Release
 }
 
 // Compactor returns the log's compactor.
@@ -65,12 +64,11 @@ func (cp *Compactor) Release(below int64) { cp.released.Store(min(below, cp.end.
 // Released returns the offset of Release, or 0.
 func (cp *Compactor) Released() int64 { return cp.released.Load() }
 
-// Reach returns how far compaction has reached, including a pass that is still running. Below that
-// offset the log may lack tombstones, and records that later records have replaced. The log must be
-// loaded.
+// Reach returns how far compaction has reached, including a pass that still runs or was interrupted.
+// Below that offset the log may lack tombstones, and records that later records have replaced. The
+// log must be loaded.
 func (cp *Compactor) Reach() int64 {
-	removed, _ := cp.removals.Get()
-	return max(removed, cp.cleaned.Load(), cp.keyMapEnd.Load())
+	return min(cp.end.Load(), max(cp.gaps.reach.get(), cp.cleaned.Load(), cp.removals.below.Load()))
 }
 
 // CompactStats says what one compaction of a log did.
@@ -155,7 +153,6 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := cp.removals.raise(0); err != nil {
 		return p.stats, err
 	}
-	cp.keyMapEnd.Store(p.upper)
 	p.lastOf, p.epoch = cp.writer.lastBatches(), math.MaxInt32
 	p.txns = newTxnTracker(p.aborted)
 	keys := p.keys.n

@@ -37,13 +37,18 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	}
 	segs := cp.segments.all()
 	at := indexOfRun(segs, w.group)
-	if at < 0 {
+	// A truncation may have spared the group, but removed the later records that replace its own.
+	newestKeys := w.p.c.segs[segmentOf(w.p.c.segs, w.p.upper-1)]
+	if at < 0 || !slices.Contains(segs, newestKeys) {
 		return ErrReplaced
 	}
 	if err := cp.finishRolls(segs); err != nil {
 		return err
 	}
 	if err := cp.leaveJournal(); err != nil {
+		return err
+	}
+	if err := cp.gaps.reach.raise(cp.fs(), cp.path(), w.p.upper); err != nil {
 		return err
 	}
 	if err := cp.gaps.compacted.raise(cp.fs(), cp.path(), segs[at+len(w.group)].base); err != nil {

@@ -33,6 +33,9 @@ type gapMarks struct {
 	rewound gapMark
 	mended  gapMark // likewise the leader epoch of a mark.Break; see Holes
 	agreed  gapMark // explains no gap either; see Front.Agreed
+	// Compaction may have dropped a record in favour of any later one below this offset. That can lie
+	// far beyond the segments that an interrupted pass has replaced, so it excuses no gap.
+	reach gapMark
 
 	tracked atomic.Bool // each intended gap in the offsets has a mark, so any other gap is damage
 }
@@ -52,6 +55,7 @@ func (k gapKind) prefix() string {
 	return [...]string{
 		"karst.deleted-below-", "karst.archived-below-", "karst.lost-below-", "karst.compacted-below-",
 		"karst.skipped-below-", "karst.rewound-in-epoch-", "karst.mended-in-epoch-", "karst.agreed-below-",
+		"karst.compaction-reach-",
 	}[k]
 }
 
@@ -65,7 +69,9 @@ func newGapMarks() *gapMarks {
 
 // all lists the log's gap marks, in the order of their file name prefixes.
 func (g *gapMarks) all() []*gapMark {
-	return []*gapMark{&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended, &g.agreed}
+	return []*gapMark{
+		&g.deleted, &g.archived, &g.lost, &g.compacted, &g.skipped, &g.rewound, &g.mended, &g.agreed, &g.reach,
+	}
 }
 
 // read loads the offsets of the gap marks from the file names in the listing of a partition's
@@ -103,8 +109,8 @@ func (g *gapMarks) copyTo(fsys vfs.FS, dir string) error {
 }
 
 // lowerTo lowers the recorded offsets of the log's intended gaps after a truncation. first and last
-// are the base offsets of the log's first and last segment.
-func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
+// are the base offsets of the log's first and last segment, and end is its end offset.
+func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last, end int64) error {
 	var err error
 	if old := g.compacted.get(); old > last {
 		// The last segment may still have gaps between its batches.
@@ -112,6 +118,7 @@ func (g *gapMarks) lowerTo(fsys vfs.FS, dir string, first, last int64) error {
 			err = g.compacted.set(fsys, dir, last)
 		}
 	}
+	err = errors.Join(err, g.reach.set(fsys, dir, min(g.reach.get(), end)))
 	err = errors.Join(err, g.archived.set(fsys, dir, min(g.archived.get(), max(1, first))))
 	return files.IgnoreDiskFull(errors.Join(err, g.deleted.set(fsys, dir, min(g.deleted.get(), first))))
 }

@@ -132,5 +132,5 @@ func (r *recovery) markKnownGaps() error {
 		err = errors.Join(err, r.gaps.compacted.raise(fsys, dir, r.lastSegmentGap), r.gaps.skipped.raise(fsys, dir, r.lastJump))
 	}
 	err = errors.Join(err, r.gaps.deleted.raise(fsys, dir, r.lowestStart(first)))
-	return errors.Join(err, r.gaps.lowerTo(fsys, dir, first, last))
+	return errors.Join(err, r.gaps.lowerTo(fsys, dir, first, last, r.tail.next))
 }

@@ -94,7 +94,7 @@ func (r *Removals) Compacted() int64 {
 	// Only committed records are compacted. But in a log that Kafka wrote, gaps are recorded as
 	// possible up to the log end.
 	copied := min(l.gaps.skipped.get(), l.HighWatermark())
-	return min(l.End(), max(l.cleaned.Load(), l.gaps.compacted.get(), copied, r.below.Load()))
+	return min(l.End(), max(l.compactor.Reach(), l.gaps.compacted.get(), copied))
 }
 
 // SetKeepFrom makes compaction keep the tombstones and markers from the offset that f returns. It

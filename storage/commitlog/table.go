@@ -57,7 +57,7 @@ func OpenTable(l *Log) (*Table, error) {
 	}
 	t := &Table{Progress: ProgressOf(l)}
 	t.segs = l.segments.all()
-	t.Start, t.Compacted = l.LocalStart(), max(l.removals.Compacted(), l.compactor.keyMapEnd.Load())
+	t.Start, t.Compacted = l.LocalStart(), l.removals.Compacted()
 	var err error
 	if t.aborted, err = l.reader.abortedAmong(t.segs, t.Stable); err != nil {
 		return nil, err

@@ -193,7 +193,8 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 	if err := files.IgnoreDiskFull(t.gaps.agreed.set(t.fs(), t.path(), agreed)); err != nil {
 		return t.health.syncDirFailed(err)
 	}
-	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), t.segments.all()[0].base, t.segments.active().base))
+	first, last := t.segments.all()[0].base, t.segments.active().base
+	return t.health.syncDirFailed(t.gaps.lowerTo(t.fs(), t.path(), first, last, t.end.Load()))
 }
 
 func (t *truncator) truncateLocked(c truncationPoint) (err error) {
@@ -229,7 +230,6 @@ func (t *truncator) lowerOffsets(end int64) {
 	t.durable.Store(min(t.durable.Load(), end))
 	t.start.Store(min(t.start.Load(), end))
 	t.cleaned.Store(min(t.cleaned.Load(), end))
-	t.retention.compactor.keyMapEnd.Store(t.cleaned.Load())
 	t.retention.compactor.Release(min(t.retention.compactor.Released(), end))
 	t.reader.hints.forget()
 }
