@@ -21,17 +21,40 @@ type Departures struct {
 	mu   struct {
 		sync.Mutex
 		deleted map[uuid.UUID]bool
-		moved   map[metadata.PartitionID]bool
+		moved   map[metadata.PartitionID]departure
 		// current is set once the broker has caught up with the metadata log. From then on the Set
 		// itself sees each replica that is moved or deleted.
 		current bool
 	}
 }
 
+// departure says how a replica has left this broker.
+type departure uint8
+
+const (
+	notMoved departure = iota
+	moved
+	// The move has left one replica, which it has not copied. Only copying verifies checksums, so that
+	// replica may be damaged although it is in sync.
+	movedUnchecked
+)
+
+// departureOf judges a change that takes a replica from self. The unfinished copy of a cancelled
+// move is not worth keeping.
+func departureOf(self metadata.BrokerID, before, after *metadata.Partition) departure {
+	had := func(id metadata.BrokerID) bool {
+		return slices.Contains(before.Replicas, id) && !slices.Contains(before.Adding, id)
+	}
+	if len(after.Replicas) == 1 && had(after.Replicas[0]) && had(self) {
+		return movedUnchecked
+	}
+	return moved
+}
+
 // NewDepartures returns an empty Departures for the broker self.
 func NewDepartures(self metadata.BrokerID) *Departures {
 	d := &Departures{self: self}
-	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]bool{}
+	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]departure{}
 	return d
 }
 
@@ -47,9 +70,9 @@ func (d *Departures) Observe(changes []metadata.TopicChange) {
 			d.mu.deleted[c.ID] = true
 		default:
 			for i := range min(len(c.Before.Partitions), len(c.After.Partitions)) {
-				if slices.Contains(c.Before.Partitions[i].Replicas, d.self) &&
-					!slices.Contains(c.After.Partitions[i].Replicas, d.self) {
-					d.mu.moved[partitionID(c.ID, int32(i))] = true
+				before, after := &c.Before.Partitions[i], &c.After.Partitions[i]
+				if slices.Contains(before.Replicas, d.self) && !slices.Contains(after.Replicas, d.self) {
+					d.mu.moved[partitionID(c.ID, int32(i))] = departureOf(d.self, before, after)
 				}
 			}
 		}
@@ -62,13 +85,13 @@ func (d *Departures) markCaughtUp() {
 	d.mu.current = true
 }
 
-func (d *Departures) addMoved(id metadata.PartitionID) {
+func (d *Departures) addMoved(id metadata.PartitionID, how departure) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mu.moved[id] = true
+	d.mu.moved[id] = how
 }
 
-func (d *Departures) movedOrDeleted(id metadata.PartitionID) (moved, deleted bool) {
+func (d *Departures) movedOrDeleted(id metadata.PartitionID) (how departure, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.moved[id], d.mu.deleted[id.Topic]

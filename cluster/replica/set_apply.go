@@ -275,7 +275,8 @@ func (p *Partition) publish(f *fetchers) {
 
 // removeMovedReplica stops a replica that was moved to another broker, and deletes its log in the
 // background. If this broker was fenced meanwhile, an operator may have given the replica up
-// although it was the last copy. The log is then only set aside.
+// although it was the last copy. The log is then only set aside, and so it is after a move that
+// leaves one unchecked replica.
 func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m metadata.Partition) {
 	p := t.partition(index)
 	if p == nil {
@@ -289,11 +290,12 @@ func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m me
 		})
 		return
 	}
-	if !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+	how := departureOf(s.self, &p.role.Load().meta, &m)
+	if how == moved && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
 		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return
 	}
-	s.strays.departures.addMoved(partitionID(t.id, index))
+	s.strays.departures.addMoved(partitionID(t.id, index), how)
 	s.stopAndRemoveLog(p, why, func(tp files.TopicPartition) error { return s.dirs.Stray(tp) })
 	tick.Wake(s.strays.more)
 }

@@ -25,7 +25,8 @@ import (
 //   - Departures has seen its topic's id deleted, or
 //   - Departures has seen the replica moved, all replicas are in sync, and the leader has committed
 //     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
-//     its log is a prefix of the leader's (KIP-101).
+//     its log is a prefix of the leader's (KIP-101). That says nothing about damage, so it is no
+//     proof after a move that has left one unchecked replica.
 //
 // A stray with records that the leader lacks is a loss if those were committed, or if the partition
 // has a mark.Break since. It then waits for a person, like the records of a follower. Otherwise it
@@ -211,14 +212,14 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 }
 
 func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
-	moved, deleted := j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
+	how, deleted := j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := j.set.Image().TopicByID(stray.TopicID)
 	switch {
 	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
 		return strayVerdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
 	case !known && deleted:
 		return j.deleteStray(stray, "its topic was deleted")
-	case !known || !moved || int(stray.Partition) >= len(t.Partitions):
+	case !known || how == notMoved || int(stray.Partition) >= len(t.Partitions):
 		return strayVerdict{final: true}
 	}
 	if last == nil {
@@ -235,6 +236,8 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last
 	switch {
 	case err != nil:
 		return strayVerdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
+	case holding == Held && how == movedUnchecked:
+		return strayVerdict{final: true, reason: "a move has left one replica, and has not checked it for damage"}
 	case holding == Held:
 		return j.deleteStray(stray, "the replicas have all its records")
 	case holding == NotHeld || holding == Lost:

@@ -120,3 +120,33 @@ func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
 		t.Errorf("left: %+v", strays)
 	}
 }
+
+func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
+	type ids = []metadata.BrokerID
+	for _, c := range []struct {
+		before, after ids
+		kept          int
+	}{{ids{1, 2, 3}, ids{2}, 1}, {ids{1, 2, 3}, ids{2, 3}, 0}} {
+		s := newSite(t, vfs.NewMem(1))
+		s.register()
+		for _, id := range c.before[1:] {
+			s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: newID()}})
+		}
+		s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: []ids{c.before}})
+		change, _, err := controller.View{Image: s.im}.Reassign("t", 0, c.after)
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{change}})
+		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return Held, nil }
+		s.strays.checkAll(t.Context())
+		if strays := s.Strays(); len(strays) != c.kept {
+			t.Errorf("after a move to %v, the strays are %+v", c.after, strays)
+		}
+	}
+	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
+		if departureOf(1, &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}, &metadata.Partition{Replicas: ids{2}}) != moved {
+			t.Errorf("a move that was adding %v keeps the log", adding)
+		}
+	}
+}

@@ -29,7 +29,7 @@ func (h *Handlers) sumStrays() (sums []private.Strays) {
 		}
 		sum := &sums[len(sums)-1]
 		sum.Partitions, sum.Bytes = append(sum.Partitions, s.Partition), sum.Bytes+s.Bytes
-		sum.ExpiresInMs = min(sum.ExpiresInMs, left)
+		sum.Paths, sum.ExpiresInMs = append(sum.Paths, absolute(s.Path)), min(sum.ExpiresInMs, left)
 	}
 	return sums
 }

@@ -61,12 +61,12 @@ func logsDamaged(s *Snapshot) []Finding {
 		p := s.partitionOf(l)
 		fix := fmt.Sprintf("stop the broker. On its machine and as its user, `kctl storage repair %s --dry-run` shows "+
 			"which records it has lost, and `kctl storage repair %[1]s --yes` gives them up. Then start it", directoryOf(l))
-		copies := s.otherCopies(l.Topic, l.Copies, l.From, l.To)
+		copies, aside := s.otherCopies(l.Topic, l.Copies, l.From, l.To), s.rescueFromStrays(l)
 		switch {
-		case len(p.Replicas) <= 1 && len(copies) == 0:
+		case len(p.Replicas) <= 1 && len(copies) == 0 && aside == "":
 			fix = "it is the only copy that this cluster knows of, so " + fix
 		case len(p.Replicas) <= 1:
-			fix = nameCopies(copies) + "it is the only replica, so " + fix
+			fix = aside + nameCopies(copies) + "it is the only replica, so " + fix
 		case slices.ContainsFunc(p.ISR, func(id int32) bool { return id != broker }):
 			fix = "nothing, as long as another replica is in sync: it is copied anew from there. Look at the disk"
 		default:

@@ -2,6 +2,7 @@ package health
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -43,4 +44,26 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s",
 			commandOn(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic), otherwise),
 	}
+}
+
+// rescueFromStrays begins the advice for a damaged log with the stray logs of its partition, such as
+// those of former replicas. It returns "" if there are none.
+func (s *Snapshot) rescueFromStrays(l private.Log) string {
+	var places []string
+	for _, a := range s.Logs {
+		for _, strays := range a.Strays {
+			for i, path := range strays.Paths {
+				if strays.Topic == l.Topic && strays.Partitions[i] == l.Partition && len(places) < namedLosses {
+					places = append(places, fmt.Sprintf("on the machine of broker %d, `kctl log dump --committed %s`",
+						a.Broker, humanize.ShellWord(path)))
+				}
+			}
+		}
+	}
+	if len(places) == 0 {
+		return ""
+	}
+	return "a log that was set aside may still have the records, so save them before it expires: " +
+		strings.Join(places, ", or ") + " prints them, and docs/operations.md shows how to write them back. " +
+		"Apart from that, "
 }

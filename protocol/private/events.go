@@ -19,7 +19,7 @@ const (
 	EventBegan  EventKind = "began"  // a finding has begun
 	EventEnded  EventKind = "ended"  // a finding has ended
 	EventChange EventKind = "change" // a user has changed something
-	EventBroker EventKind = "broker" // a broker has started or stopped
+	EventBroker EventKind = "broker" // a broker has started or stopped, or has let offsets expire
 )
 
 // Event is an entry of the history. Brokers also store it in this form.

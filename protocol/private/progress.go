@@ -105,6 +105,8 @@ type TopicProgress struct {
 	// and the coordinator has seen unread records for UnreadMs, whatever their timestamps say.
 	ArrivalMs int64 `json:"arrival_ms,omitempty"`
 	UnreadMs  int64 `json:"unread_ms,omitempty"`
+	// ExpiresAtMs is when the first offset with unread records behind it expires, if that is soon.
+	ExpiresAtMs int64 `json:"expires_at_ms,omitempty"`
 
 	Queue QueueProgress `json:"queue,omitzero"`
 }

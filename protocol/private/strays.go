@@ -37,4 +37,6 @@ type Strays struct {
 	Kept        bool    `json:"kept,omitempty"`
 	ExpiresInMs int64   `json:"expires_in_ms"`  // until the first log expires, unless the logs are kept
 	Path        string  `json:"path,omitempty"` // of the first log; releases up to level 4 send none
+	// Paths has the directory for each entry of Partitions; releases up to level 5 send none.
+	Paths []string `json:"paths,omitempty"`
 }
