@@ -58,7 +58,8 @@ type directory struct {
 	reaper       deletionQueue
 	strays       strayList
 	losses       lossList
-	trims        retentionQueue
+	trims        logQueue // need retention; see commitlog.Options.OnTrimmed
+	scrubs       logQueue // see Dirs.ScrubSoon
 	hooks        logHooks
 	createMu     sync.Mutex // held from the check that a name is free until its directory is made
 }
@@ -96,7 +97,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.checkpoints.progress.wake = make(chan struct{}, 1)
 	dir.syncs.queue.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.syncs.flushes.wake = make(chan struct{}, 1)
-	dir.trims.wake = make(chan struct{}, 1)
+	dir.trims.wake, dir.scrubs.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	dir.reaper.wake = make(chan struct{}, 1)
 	return dir
 }

@@ -19,19 +19,18 @@ const unlinkInterval = time.Second
 // retentionRetry is the pause after a failure of retention.
 const retentionRetry = 30 * time.Second
 
-// retentionQueue holds the logs of a directory that need retention at once; see
-// commitlog.Options.OnTrimmed.
-type retentionQueue struct {
+// logQueue holds the logs of a directory that need some work at once.
+type logQueue struct {
 	logs sync.Map // keys are *Log
 	wake chan struct{}
 }
 
-func (q *retentionQueue) add(l *commitlog.Log) {
+func (q *logQueue) add(l *commitlog.Log) {
 	q.logs.Store(l, nil)
 	tick.Wake(q.wake)
 }
 
-func (q *retentionQueue) take() (logs []*commitlog.Log) {
+func (q *logQueue) take() (logs []*commitlog.Log) {
 	for l := range q.logs.Range {
 		q.logs.Delete(l)
 		logs = append(logs, l.(*commitlog.Log))
@@ -40,7 +39,7 @@ func (q *retentionQueue) take() (logs []*commitlog.Log) {
 }
 
 // runRetention applies retention to all logs of a directory once per RetentionInterval, the first
-// time soon after the start. A log in the retentionQueue gets it at once. It also unlinks deleted
+// time soon after the start. A log that was trimmed gets it at once. It also unlinks deleted
 // segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
@@ -102,5 +101,5 @@ func (dir *directory) unlinkDueFiles(l *commitlog.Log) error {
 	if l.Err() != nil {
 		return nil // the files were removed with the log, or the next Open removes them
 	}
-	return l.Trash().Unlink(dir.o.Expiry())
+	return l.Trash().Unlink(dir.o.Wall())
 }

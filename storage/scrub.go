@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/karstlog/karst/internal/failing"
@@ -33,13 +34,16 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 	limiter := pace.Pacer{Clock: dir.o.Mono, Slack: time.Millisecond}
 	limiter.SetRate(float64(o.BytesPerSecond))
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { dir.scrubOnRequest(ctx, &limiter) })
 	var began time.Time // when the last pass over all logs began
 	var logs []*commitlog.Log
 	for wait := min(scrubDelay, o.Interval); tick.Sleep(ctx.Done(), wait); {
 		if now := dir.o.Mono(); len(logs) == 0 || now.Sub(began) >= o.Interval {
 			began, logs = now, slices.Clone(dir.table.logsOf(dir))
 		}
-		logs = slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return dir.scrubLog(ctx, l, &limiter) == nil })
+		logs = slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return dir.scrubLog(ctx, l, &limiter, false) == nil })
 		if dir.offline() != nil {
 			return
 		}
@@ -50,13 +54,34 @@ func (dir *directory) runScrubber(ctx context.Context) {
 	}
 }
 
+// ScrubSoon has a whole log verified in the background, without waiting for the next pass.
+func (d *Dirs) ScrubSoon(l *commitlog.Log) {
+	if s := d.table.slotOf(l); s != nil && d.o.Scrub.BytesPerSecond > 0 {
+		s.dir.scrubs.add(l)
+	}
+}
+
+func (dir *directory) scrubOnRequest(ctx context.Context, limiter *pace.Pacer) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-dir.scrubs.wake:
+		}
+		for _, l := range dir.scrubs.take() {
+			_ = dir.scrubLog(ctx, l, limiter, true) // it is reported, and the next pass tries again
+		}
+	}
+}
+
 // scrubLog scrubs one log, and returns an error if the log could not be read. Damage that it finds
 // goes to reportDamage and is no error.
-func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Pacer) error {
+func (dir *directory) scrubLog(ctx context.Context, l *commitlog.Log, limiter *pace.Pacer, active bool) error {
 	if ctx.Err() != nil || dir.offline() != nil {
 		return nil
 	}
 	dmg, err := l.Scrub(ctx, commitlog.ScrubHooks{
+		Active: active,
 		Pace: func(n int64) error {
 			dir.metrics.scrubbed.Add(float64(n))
 			return limiter.Wait(ctx, n)

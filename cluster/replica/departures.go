@@ -42,13 +42,19 @@ const (
 // departureOf judges a change that takes a replica from self. The unfinished copy of a cancelled
 // move is not worth keeping.
 func departureOf(self metadata.BrokerID, before, after *metadata.Partition) departure {
-	had := func(id metadata.BrokerID) bool {
-		return slices.Contains(before.Replicas, id) && !slices.Contains(before.Adding, id)
-	}
-	if len(after.Replicas) == 1 && had(after.Replicas[0]) && had(self) {
+	if leavesUnchecked(before, after) && hadReplica(before, self) {
 		return movedUnchecked
 	}
 	return moved
+}
+
+func leavesUnchecked(before, after *metadata.Partition) bool {
+	return len(before.Replicas) > 1 && len(after.Replicas) == 1 && hadReplica(before, after.Replicas[0])
+}
+
+// hadReplica reports whether a broker had a replica before any move that is running.
+func hadReplica(m *metadata.Partition, id metadata.BrokerID) bool {
+	return slices.Contains(m.Replicas, id) && !slices.Contains(m.Adding, id)
 }
 
 // NewDepartures returns an empty Departures for the broker self.

@@ -53,7 +53,7 @@ func TestTruncationDuringCompactionCostsNoKey(t *testing.T) {
 	unread := l.Size()
 	afterTheKeysAreRead := func(_ context.Context, n int64) (err error) {
 		if unread -= n; unread == 0 {
-			_, err = l.Truncate(1, l.End()-1)
+			err = l.TruncateTo(1, l.End()-1)
 		}
 		return err
 	}

@@ -41,6 +41,7 @@ func (l *Log) MarkDamaged(d Damage) bool { return l.damage.CompareAndSwap(nil, &
 type ScrubHooks struct {
 	Pace     func(bytes int64) error // returns when the next bytes may be read
 	Verified func(Sum)               // receives each intact range
+	Active   bool                    // also verify what the active segment has so far
 }
 
 // Scrub verifies the checksums of all closed segments and returns the first damage. It skips a log that has failed or is
@@ -50,17 +51,21 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 		return nil, nil
 	}
 	for _, s := range l.segments.all() {
-		if s.mem.Load() != nil && s == l.segments.active() {
+		end := l.segments.endOf(s, l.End())
+		if w.Active {
+			end = l.segments.endOf(s, noLimit) // the log may grow meanwhile
+		} else if s.mem.Load() != nil && s == l.segments.active() {
 			break
 		}
 		var pos int64
-		dmg, err := s.scrub(l.segments.endOf(s, l.End()), ScrubHooks{Verified: w.Verified, Pace: func(n int64) error {
+		dmg, err := s.scrub(end, ScrubHooks{Verified: w.Verified, Pace: func(n int64) error {
 			l.reader.noteRead(0, s, pos, n, false)
 			pos += n
 			return w.Pace(n)
 		}})
 		switch {
 		case dmg != nil && !s.file.retired():
+			dmg.To = min(dmg.To, l.End())
 			return dmg, nil
 		case ctx.Err() != nil:
 			return nil, nil
@@ -71,7 +76,7 @@ func (l *Log) Scrub(ctx context.Context, w ScrubHooks) (*Damage, error) {
 	return nil, nil
 }
 
-// scrub checks every batch of a closed segment, which ends before offset end.
+// scrub checks every batch of a segment, which ends before offset end.
 func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
 	f, err := s.file.acquire()
 	if err != nil {

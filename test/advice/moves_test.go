@@ -25,7 +25,6 @@ func TestDamageInTheLastReplicaLeadsToTheFormerOnes(t *testing.T) {
 	s.must(file.Close())
 	s.kctl("partition reassign t -r 1 --to 1 --wait --yes")
 
-	s.Kctl("consume", "t", "-s", "start", "--exit")
 	s.FollowAdviceBy("log-damaged", func(f proc.Finding) {
 		s.kctl("topic create rescued -p 1")
 		s.MustShell(f.Commands()[0] + " | kctl produce rescued --input jsonl")
