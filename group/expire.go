@@ -1,5 +1,21 @@
 package group
 
+import (
+	"math"
+	"time"
+)
+
+// Term says how old offsets may get. Its times are in milliseconds since 1970.
+type Term struct {
+	// Oldest is the time since which the cluster has run for offsets.retention.minutes.
+	Oldest int64
+	// Cutoff gives that time for an offset with a retention of its own.
+	Cutoff func(time.Duration) time.Time
+	// Restored is when offsets were last restored from a backup. No retention counts from earlier,
+	// because no group could commit while its cluster was gone.
+	Restored int64
+}
+
 // Expire removes expired offsets, and the group together with its last offset. The expiry time depends on the group
 // (KIP-211):
 //   - a group that had members: offsets.retention.minutes after the last of them left. While it is rebalancing nothing
@@ -7,22 +23,30 @@ package group
 //   - a group that never had members: counted from the commit;
 //   - an offset with a retention of its own: at its time, under the same conditions.
 //
-// Offsets with a write in flight or a pending transactional commit do not expire.
-func (g *Group) Expire(now Now) Decision {
+// Offsets with a write in flight or a pending transactional commit do not expire. If the decision has
+// a write, t gets an *ExpireAnswer once that is committed.
+func (g *Group) Expire(now Now, t Ticket, term Term) Decision {
 	s := &step{now: now}
 	if !g.exists() || g.writes.deleting != 0 || g.kind.typ == Share {
 		return s.out
 	}
-	var tps []TopicPartition
+	a := &ExpireAnswer{}
+	f := &pendingWrite{}
+	if t != 0 {
+		f.held = []Reply{{Ticket: t, Answer: a}}
+	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if !inFlight[o.TopicPartition] && g.expired(&o, now) {
-			tps = append(tps, o.TopicPartition)
+		if left, ok := g.MillisLeft(&o, term); ok && left <= 0 && !inFlight[o.TopicPartition] {
+			f.offsets, a.Offsets = append(f.offsets, o.TopicPartition), append(a.Offsets, o)
 		}
 	}
-	g.removeOffsets(s, &pendingWrite{offsets: tps})
+	g.removeOffsets(s, f)
 	return s.out
 }
+
+// ExpireAnswer lists the offsets that have expired.
+type ExpireAnswer struct{ Offsets []CommittedOffset }
 
 // removeOffsets writes the tombstones of the stored offsets in f, and of the group if nothing else
 // is left of it.
@@ -34,16 +58,18 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 	}
 }
 
-// expired reports whether an offset's retention has passed.
-func (g *Group) expired(o *CommittedOffset, now Now) bool {
+// MillisLeft returns for how long the cluster must still run until an offset expires. It returns
+// false while the offset cannot expire.
+func (g *Group) MillisLeft(o *CommittedOffset, term Term) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
-		return false
+		return 0, false
 	}
 	if o.ExpireTime >= 0 {
-		return now.Wall >= o.ExpireTime
+		own := time.Duration(min(o.ExpireTime-o.CommitTime, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond
+		since, term.Oldest = o.CommitTime, term.Cutoff(own).UnixMilli()
 	}
-	return now.Wall-since >= g.conf.Retention.Milliseconds()
+	return max(since, term.Restored) - term.Oldest, true
 }
 
 // unusedSince returns the time from which an offset's retention counts. It returns false while the

@@ -57,7 +57,7 @@ import (
 // Now is one reading of the wall clock and the monotonic clock.
 type Now struct {
 	Mono time.Duration // monotonic: for sessions and rebalances, which a wall clock step must not end
-	Wall int64         // milliseconds since 1970: times in records, retention of offsets
+	Wall int64         // milliseconds since 1970: times in records
 }
 
 // Config holds the broker's group settings. It does not change while a Group uses it.
@@ -65,7 +65,6 @@ type Config struct {
 	MinSession        time.Duration   // group.min.session.timeout.ms
 	MaxSession        time.Duration   // group.max.session.timeout.ms
 	InitialDelay      time.Duration   // group.initial.rebalance.delay.ms
-	Retention         time.Duration   // offsets.retention.minutes
 	MaxSize           int             // group.max.size, in members
 	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
 	Kinds             map[Type]Loader // the types that are served besides Classic
@@ -75,7 +74,7 @@ type Config struct {
 func DefaultConfig() Config {
 	return Config{
 		MinSession: 6 * time.Second, MaxSession: 30 * time.Minute, InitialDelay: 3 * time.Second,
-		Retention: 7 * 24 * time.Hour, MaxSize: 1<<31 - 1, MaxMetadataLength: 4096,
+		MaxSize: 1<<31 - 1, MaxMetadataLength: 4096,
 	}
 }
 

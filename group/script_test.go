@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -34,6 +35,7 @@ func TestScripts(t *testing.T) {
 }
 
 type script struct {
+	retention time.Duration
 	*shell
 	out    strings.Builder
 	who    map[Ticket]string // the call that a ticket names
@@ -105,7 +107,7 @@ func (s *script) line(line string) {
 	case "conf":
 		s.conf.MaxSize = int(a.num("max-size", int64(s.conf.MaxSize)))
 		s.conf.InitialDelay = a.dur("delay", s.conf.InitialDelay.String())
-		s.conf.Retention = a.dur("retention", s.conf.Retention.String())
+		s.retention = a.dur("retention", s.retention.String())
 	case "pass":
 		d, err := time.ParseDuration(a.words[0])
 		if err != nil {
@@ -141,7 +143,7 @@ func (s *script) line(line string) {
 	case "tick":
 		s.handle(s.g.Tick(s.now))
 	case "expire":
-		s.handle(s.g.Expire(s.now))
+		s.handle(s.g.Expire(s.now, 0, termAt(s.now, cmp.Or(s.retention, 7*24*time.Hour))))
 	default:
 		if !s.look(words[0], a) {
 			s.call(words[0], a)
@@ -390,4 +392,10 @@ func (s *script) written(rs []Record) {
 		}
 	}
 	s.say("write %s", strings.Join(out, "; "))
+}
+
+// termAt is the Term of a cluster that has always run.
+func termAt(now Now, retention time.Duration) Term {
+	cutoff := func(d time.Duration) time.Time { return time.UnixMilli(now.Wall).Add(-d) }
+	return Term{Oldest: cutoff(retention).UnixMilli(), Cutoff: cutoff}
 }

@@ -178,7 +178,6 @@ func runSim(t *testing.T, seed uint64) *sim {
 		conf: DefaultConfig(), state: map[TopicPartition]int64{}, calls: map[Ticket]*simCall{}, told: map[string]bool{}, now: time.Hour,
 	}
 	s.conf.InitialDelay = s.between(0, 3*time.Second)
-	s.conf.Retention = 20 * time.Second
 	s.g = New("g", &s.conf)
 	for i := range 1 + s.rng.IntN(6) {
 		s.clients = append(s.clients, s.newClient(i))
@@ -221,7 +220,7 @@ func (s *sim) mischief() {
 	case 0:
 		s.failover()
 	case 1:
-		d := s.g.Expire(s.clock())
+		d := s.g.Expire(s.clock(), 0, termAt(s.clock(), 20*time.Second))
 		if d.Write != 0 && s.g.class.state != Empty {
 			s.failf("offsets expire while the group is %s", s.g.class.state)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/pattern"
 )
 
@@ -16,6 +17,8 @@ const (
 	clockSlack = time.Minute
 	// handover is the longest time between the end of one group and the start of its successor.
 	handover = 5 * time.Minute
+	// expiryHorizon is how far ahead the expiry of offsets is announced. It outlasts a weekend.
+	expiryHorizon = 3 * 24 * time.Hour
 )
 
 // queueTailProbes asks for the last record of each partition of a topic, which shows whether
@@ -63,6 +66,24 @@ func (a *absence) observe(o *observation, nowMs int64) {
 		a.unreadAtMs = cmp.Or(a.unreadAtMs, nowMs)
 		o.ArrivalMs, o.UnreadMs = max(o.ArrivalMs, a.arrivalMs), nowMs-a.unreadAtMs
 	}
+}
+
+// expiringOffsets returns the milliseconds that are left to those offsets of a group without members
+// that expire soon. With a short retention, that is in its second half.
+func (m *Model) expiringOffsets(g *group.Group) (expiring map[group.TopicPartition]int64) {
+	if g.Members() > 0 {
+		return nil
+	}
+	term, retention := m.o.Groups.Term()
+	g.Progress(func(o group.CommittedOffset) {
+		if left, ok := g.MillisLeft(&o, term); ok && left < min(expiryHorizon, retention/2).Milliseconds() {
+			if expiring == nil {
+				expiring = map[group.TopicPartition]int64{}
+			}
+			expiring[o.TopicPartition] = max(0, left)
+		}
+	})
+	return expiring
 }
 
 // generatedPart matches a UUID, a hash or a time in a group id.

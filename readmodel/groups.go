@@ -91,8 +91,9 @@ type groupState struct {
 	metadata   []*metadata.Topic // the metadata of each entry of Topics
 	probes     [][]*probe        // for each entry of Topics, by partition
 	subscribed []string
-	missed     map[string]private.Missed // by topic
-	earlier    []group.CommittedOffset   // committed under an earlier leader, whose log may have been longer
+	missed     map[string]private.Missed      // by topic
+	expiring   map[group.TopicPartition]int64 // milliseconds until the offsets that expire soon do so
+	earlier    []group.CommittedOffset        // committed under an earlier leader, whose log may have been longer
 
 	shared     []share.Position                         // of a share group, whose offsets are stored elsewhere
 	starts     map[group.TopicPartition]coordinator.Lag // its stored states
@@ -150,6 +151,7 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
+	s.expiring = m.expiringOffsets(g)
 	g.Progress(func(o group.CommittedOffset) {
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
 		s.addMissed(o.Topic, o.Missed)

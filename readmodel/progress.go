@@ -1,6 +1,7 @@
 package readmodel
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -196,6 +197,9 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 		o.sample.end += at.End - at.Queue.Delayed // a delayed record arrives when it is due
 		o.sample.lag += int64(p.Lag) - at.Waiting()
 		readsUncommitted = readsUncommitted || log.Stable < log.HighWatermark && at.Committed > log.Stable
+		if left, ok := g.expiring[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok && at.Unread() > 0 {
+			o.ExpiresAtMs = min(s.now+left, cmp.Or(o.ExpiresAtMs, s.now+left))
+		}
 		if at.Unread() > 0 {
 			s.observeUnread(o, metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}, log, at)
 		}

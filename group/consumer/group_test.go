@@ -298,15 +298,15 @@ func TestOffsetsExpire(t *testing.T) {
 	r.ask(&group.Commit{MemberID: "m", Generation: m.Epoch, KnowsEpochs: true, Retention: -1, Offsets: offsets}, nil)
 	after := func(d time.Duration) string {
 		r.now.Wall += d.Milliseconds()
-		r.take(r.g.Expire(r.now))
+		r.take(r.g.Expire(r.now, 0, group.Term{Oldest: r.now.Wall - time.Hour.Milliseconds()}))
 		r.drain()
 		r.failOver()
 		return fmt.Sprint(r.g.State(), len(r.g.Offsets()), r.g.Vacant())
 	}
-	r.equal(after(r.conf.Retention), "Stable 1 false")
+	r.equal(after(time.Hour), "Stable 1 false")
 	m.Epoch = roster.LeaveEpoch
 	r.beat(m)
-	r.equal(after(r.conf.Retention-time.Second), "Empty 1 false")
+	r.equal(after(time.Hour-time.Second), "Empty 1 false")
 	r.equal(after(time.Second), "Dead 0 true")
 }
 

@@ -31,6 +31,7 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Topic is the internal topic that stores groups and their offsets.
@@ -52,10 +53,12 @@ type Options struct {
 	// Subscribe subscribes to the same metadata images that Set follows.
 	Subscribe func() replica.Subscription
 	Wall      func() time.Time // nil: time.Now
-	Steady    func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
-	Logger    *slog.Logger
-	Failures  *failing.Tracker
-	Registry  prometheus.Registerer // nil: nothing is counted
+	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	Cutoff   func(term time.Duration) time.Time
+	Record   func(private.Event) // adds to the history; it may be nil
+	Logger   *slog.Logger
+	Failures *failing.Tracker
+	Registry prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
 	ShareStates  *store.Store
 	ShareBacklog ShareBacklog
@@ -71,7 +74,8 @@ type Coordinator struct {
 	set      *replica.Set
 	sub      func() replica.Subscription
 	wall     func() time.Time
-	steady   func() time.Time
+	cutoff   func(time.Duration) time.Time
+	record   func(private.Event)
 	logger   *slog.Logger
 	failures *failing.Tracker
 	conf     config.Groups
@@ -102,8 +106,8 @@ func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
-	if o.Steady == nil {
-		o.Steady = o.Wall
+	if o.Cutoff == nil {
+		o.Cutoff = func(term time.Duration) time.Time { return o.Wall().Add(-term) }
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -112,10 +116,10 @@ func New(o Options) *Coordinator {
 		self: o.BrokerID, set: o.Set, remote: o.Remote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
 		groups: &group.Config{
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
-			Retention: o.Config.Retention, MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
+			MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
 		states:  o.ShareStates,
-		backlog: o.ShareBacklog, steady: o.Steady, start: time.Now(), wake: make(chan struct{}, 1),
+		backlog: o.ShareBacklog, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
 	c.failures = o.Failures

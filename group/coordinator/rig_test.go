@@ -49,7 +49,10 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
-	r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler)})
+	r.set = replica.NewSet(replica.Options{
+		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler),
+		Static: map[string]string{"offsets.retention.minutes": "60"},
+	})
 	r.register()
 	configs := map[string]string{"cleanup.policy": "compact"}
 	if o.durable {
@@ -61,7 +64,7 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	r.topic(Topic, 1, configs)
 	r.topic("t", 4, nil)
 	c := config.Groups{
-		MinSession: time.Millisecond, MaxSession: time.Hour, MaxSize: 100, MaxMetadataBytes: 4096, Retention: time.Hour,
+		MinSession: time.Millisecond, MaxSession: time.Hour, MaxSize: 100, MaxMetadataBytes: 4096,
 		RetentionCheck: time.Hour, CommitTimeout: time.Hour, LoadBufferBytes: 200, Partitions: 1,
 	}
 	if o.conf != nil {
@@ -70,7 +73,7 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	r.Coordinator = New(Options{
 		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r.feed },
 		Wall:   func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
-		Steady: func() time.Time { return time.UnixMilli(r.wall.Load()) },
+		Cutoff: func(term time.Duration) time.Time { return time.UnixMilli(r.wall.Load()).Add(-term) },
 	})
 	r.run()
 	t.Cleanup(func() {

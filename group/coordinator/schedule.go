@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/tick"
 )
@@ -117,40 +116,6 @@ func (s *shard) failWritesLocked(out outbox, now group.Now, until time.Duration,
 
 // expireChunk is how many groups are searched for expired offsets before the shard's lock is released.
 const expireChunk = 100
-
-// expireOffsetsLoop removes expired offsets every offsets.retention.check.interval.ms.
-func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
-	ticker := time.NewTicker(c.conf.RetentionCheck)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
-			return
-		}
-		for _, s := range *c.shards.Load() {
-			if s != nil && ctx.Err() == nil {
-				s.expireOffsets()
-			}
-		}
-	}
-}
-
-// expireOffsets removes the offsets whose retention has passed by both the wall clock and the
-// monotonic clock, so a wall clock that jumps ahead expires nothing. The retention of restored
-// offsets starts at the restore, because no group could commit while the cluster was gone.
-func (s *shard) expireOffsets() {
-	steady, keepUntil := s.c.steady().UnixMilli(), int64(0)
-	if r := metadata.RestoreOf(s.c.set.Image()); r != nil && r.GroupsMillis > 0 {
-		keepUntil = r.GroupsMillis + s.c.conf.Retention.Milliseconds()
-	}
-	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
-		if now.Wall = min(now.Wall, steady); now.Wall < keepUntil && len(e.Offsets()) > 0 {
-			return group.Decision{}
-		}
-		return e.Expire(now)
-	})
-}
 
 // decideForEachGroup calls decide for every group and applies its decision. It releases the lock
 // after each chunk of groups.

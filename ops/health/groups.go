@@ -30,6 +30,7 @@ const (
 	FallingBehind Reason = "falling-behind"
 	NotKnown      Reason = "unknown"
 	NoMembers     Reason = "no-members"
+	Expiring      Reason = "expiring"
 	Behind        Reason = "behind"
 	CatchingUp    Reason = "catching-up"
 	Waiting       Reason = "waiting"
@@ -40,7 +41,7 @@ const (
 // reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
 	Lost, GaveUp, WillLose, Held, Rebalancing, Stuck, WindowFull, Throttled, FallingBehind, NotKnown, NoMembers,
-	Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
+	Expiring, Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
 }
 
 const (
@@ -198,7 +199,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
 			t.throttled(), t.waitsTooLong(), t.windowFull())
 	}
-	all = append(all, t.missed()...)
+	all = slices.Concat(all, t.missed(), t.expiring())
 	if t.Ahead > 0 && (abandoned || len(t.Beyond) == 0) {
 		all = append(all, Sentence{
 			Reason: NotKnown, Severity: Info,

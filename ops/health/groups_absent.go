@@ -67,6 +67,31 @@ func (t topicProgress) keepsCrashing() (s Sentence, ok bool) {
 	return s, true
 }
 
+// expiring foretells the expiry of offsets with unread records behind them. That is a warning for a
+// service or a periodic job, unless the job's usual pause ends before.
+func (t topicProgress) expiring() []Sentence {
+	if t.ExpiresAtMs == 0 {
+		return nil
+	}
+	left, when := time.UnixMilli(t.ExpiresAtMs).Sub(t.now).Seconds(), "at any moment"
+	if left >= 1 {
+		when = "in " + roundedDuration(left)
+	}
+	s := Sentence{
+		Reason: Expiring, Severity: Info, weight: -left, check: expiringID,
+		Text: fmt.Sprintf("Its offsets%s expire %s, with %s unread. Its consumers then start where auto.offset.reset says.",
+			t.topicPhrase("in"), when, humanize.Count(t.Lag-t.Uncommitted, "record")),
+		Advice: "start its consumers, or keep the offsets for another offsets.retention.minutes: " +
+			commandOn("`kctl group reset %s --to current --yes`", groupArgument(t.group)),
+	}
+	returnMs := t.activity.LastMs + t.activity.PauseMs
+	returnsInTime := t.now.UnixMilli() < returnMs && returnMs < t.ExpiresAtMs
+	if t.activity.Established() && !t.replaced && !returnsInTime {
+		s.Severity = Warning
+	}
+	return []Sentence{s}
+}
+
 // missed tells of deleted records that the group has gone past.
 func (t topicProgress) missed() []Sentence {
 	records := max(t.Missed.Records, t.Queue.Deleted)

@@ -12,6 +12,7 @@ import (
 const (
 	groupStoppedID = "group-stopped"
 	groupLostID    = "group-lost-records"
+	expiringID     = "offsets-expiring"
 	givenUpID      = "records-given-up"
 )
 

@@ -139,6 +139,7 @@ func Checks() []Check {
 			Groups, groupsWith(groupStoppedID), nil,
 		},
 		{groupLostID, "groups that have gone past deleted records", Groups, groupsWith(groupLostID), nil},
+		{expiringID, "groups with unread records whose offsets will soon expire", Groups, groupsWith(expiringID), nil},
 		{givenUpID, "records that share groups gave up without a dead letter", Groups, groupsWith(givenUpID), nil},
 		{"groups-left-out", "groups whose lag is not watched, because there are too many", Groups, groupsLeftOut, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{

@@ -233,6 +233,9 @@ var faults = []example{
 	{"group-trouble", "warning group g: Reads", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, reading(late(1, 9)))
 	}},
+	{"offsets-expiring", "warning group g: Its offsets expire in 24 hours", false, func(s *Snapshot) {
+		s.Groups = append(s.Groups, expiringTomorrow())
+	}},
 	{"group-stopped", "warning group g: Has no members", false, func(s *Snapshot) {
 		s.Groups = append(s.Groups, goneFor(time.Hour))
 	}},

@@ -52,7 +52,7 @@ func groupColumns() []output.Column[groupops.ConsumerGroup] {
 func whyColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
-			Key: "progress", Doc: "up-to-date, keeps-up, catching-up, behind, no-members, unknown, " +
+			Key: "progress", Doc: "up-to-date, keeps-up, catching-up, behind, no-members, expiring, unknown, " +
 				"falling-behind, throttled, stuck, rebalancing, held, will-lose or lost; " +
 				"for a share group also waiting, window-full or gave-up",
 			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },

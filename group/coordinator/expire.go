@@ -1,0 +1,126 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	measureTimeout = 5 * time.Second // for the lag of one chunk of expired groups
+	namedOffsets   = 20              // in the text of an event; the log has all
+)
+
+// Term returns how old offsets may get now, and the offsets.retention.minutes that is in force.
+func (c *Coordinator) Term() (group.Term, time.Duration) {
+	im := c.set.Image()
+	layers := c.set.Layers(im, "")
+	retention := layers.BrokerDuration("offsets.retention.minutes")
+	term := group.Term{Oldest: c.cutoff(retention).UnixMilli(), Cutoff: c.cutoff}
+	if r := metadata.RestoreOf(im); r != nil {
+		term.Restored = r.GroupsMillis
+	}
+	return term, retention
+}
+
+// expireOffsetsLoop removes expired offsets every offsets.retention.check.interval.ms.
+func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
+	for tick.Sleep(ctx.Done(), c.conf.RetentionCheck) {
+		for _, s := range *c.shards.Load() {
+			if s != nil && ctx.Err() == nil {
+				for some := range slices.Chunk(s.expireOffsets(), expireChunk) {
+					c.recordExpiries(ctx, some)
+				}
+			}
+		}
+	}
+}
+
+// expiry is the removal of a group's offsets. Its channel gets nil if the write has failed.
+type expiry struct {
+	group  string
+	answer chan group.Answer
+}
+
+// expireOffsets begins to remove the offsets whose retention has passed.
+func (s *shard) expireOffsets() (begun []expiry) {
+	term, _ := s.c.Term()
+	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
+		s.mu.tickets++
+		d := e.Expire(now, s.mu.tickets, term)
+		if d.Write != 0 {
+			x := expiry{e.ID(), make(chan group.Answer, 1)}
+			s.mu.calls[s.mu.tickets] = func(a group.Answer, _ error) { x.answer <- a }
+			begun = append(begun, x)
+		}
+		return d
+	})
+	return begun
+}
+
+// recordExpiries waits for removals of offsets, and tells of those that had unread records.
+func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
+	var lags []Lag
+	bounds := []int{0}
+	for _, x := range begun {
+		select {
+		case a := <-x.answer:
+			if expired, ok := a.(*group.ExpireAnswer); ok {
+				lags = append(lags, c.unmeasuredLags(expired.Offsets)...)
+			}
+		case <-ctx.Done():
+		}
+		bounds = append(bounds, len(lags))
+	}
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	c.MeasureAll(ctx, lags)
+	for i, x := range begun {
+		c.recordExpiry(x.group, lags[bounds[i]:bounds[i+1]])
+	}
+}
+
+// recordExpiry names a group's expired offsets, so that a user can set them again.
+func (c *Coordinator) recordExpiry(id string, lags []Lag) {
+	e := private.Event{Kind: private.EventBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
+	var offsets []string
+	records, known := int64(0), true
+	for _, l := range lags {
+		if l.Known && l.Position().Unread() == 0 {
+			continue
+		}
+		if known = known && l.Known; known {
+			records += l.Position().Unread()
+		}
+		if len(offsets) < namedOffsets {
+			e.Names = slices.Compact(append(e.Names, private.EventName{Type: int8(acl.Topic), Name: l.Topic}))
+		}
+		offsets = append(offsets, fmt.Sprintf("%s-%d at %d", l.Topic, l.Partition, l.Offset))
+	}
+	if len(offsets) == 0 {
+		return
+	}
+	unread := "an unknown number of records"
+	if known {
+		unread = humanize.Count(records, "record")
+	}
+	c.logger.Warn("offsets of a group have expired with unread records", "group", id, "reason",
+		unread+" left, in "+strings.Join(offsets, ", "))
+	if more := len(offsets) - namedOffsets; more > 0 {
+		offsets = append(offsets[:namedOffsets], fmt.Sprintf("and %d more in the broker's log", more))
+	}
+	e.Severity = "info"
+	e.Text = fmt.Sprintf("offsets of group %s expired: it had %s to read, in %s", id, unread, strings.Join(offsets, ", "))
+	if c.record != nil {
+		c.record(e)
+	}
+}
