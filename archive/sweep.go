@@ -54,9 +54,11 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	var horizon PointHead
 	current := metadata.StampOf(im).Generation
 	complete, _ := ChoosePoint(points, 0, false)
+	made := credibleTimes(points, nowMillis)
 	for i, h := range points {
+		expires := h.ExpiresMillis + made[i] - h.TimeMillis
 		// Many backups may be spared, so the oldest of them becomes a horizon, and not each a root.
-		stale := !h.Kept() && h.ExpiresMillis <= nowMillis && (h == complete || !spared[h.Name])
+		stale := !h.Kept() && expires <= nowMillis && (h == complete || !spared[h.Name])
 		// A generation's first point says which pieces of the earlier generations it has adopted. If
 		// a catalog and the Origin are lost, nothing else tells those from the abandoned ones.
 		adopts := i > 0 && points[i-1].Name.Generation != h.Name.Generation
@@ -84,6 +86,23 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 		return SweepPlan{}, errors.New("the object store has no recent backup that shows which objects are needed")
 	}
 	return plan, nil
+}
+
+// credibleTimes returns when each of the sorted points was made, as far as their order shows it. A
+// point that a slow clock has dated is no older than those before it, and so does not expire early.
+// One from the future is no younger than the next; as a horizon, it would keep all garbage until then.
+func credibleTimes(points []PointHead, nowMillis int64) []int64 {
+	made, latest := make([]int64, len(points)), int64(0)
+	for i, h := range points {
+		made[i] = max(latest, h.TimeMillis)
+		if made[i] <= nowMillis {
+			latest = made[i]
+		}
+	}
+	for i := len(made) - 2; i >= 0; i-- {
+		made[i] = min(made[i], made[i+1])
+	}
+	return made
 }
 
 func checkPoints(im *metadata.Image, points []PointHead) error {

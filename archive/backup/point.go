@@ -189,7 +189,7 @@ func (t *term) writePoint(ctx context.Context, p *archive.Point, stamp metadata.
 		retention = max(retention, minInterimTime)
 	}
 	if !keep {
-		p.ExpiresMillis = t.o.Steady().UnixMilli() + retention.Milliseconds()
+		p.ExpiresMillis = t.o.Wall().UnixMilli() + retention.Milliseconds()
 	}
 	object, err := p.Encode()
 	if err != nil {

@@ -73,12 +73,11 @@ type Options struct {
 	Deleted *DeletedTopics
 	Store   objects.Store
 	Sealed  bool // the store's objects are encrypted
-	// Wall is the clock for a backup's time. Steady is the same clock without its jumps, so that a
-	// clock that is set forward expires no backups.
-	Wall, Steady func() time.Time
-	Logger       *slog.Logger
-	Failures     *failing.Tracker
-	Registry     prometheus.Registerer
+	// Wall dates and schedules backups. Now is the clock by which they expire, which may be far behind.
+	Wall, Now func() time.Time
+	Logger    *slog.Logger
+	Failures  *failing.Tracker
+	Registry  prometheus.Registerer
 }
 
 // Service is one broker's part in backups. List and Verify work on any broker. The other requests

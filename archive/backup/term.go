@@ -88,7 +88,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		writing: make(tasks.Semaphore, 1),
 	}
 	t.sweeper = sweep.New(sweep.Options{
-		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Now: s.o.Steady,
+		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Wall: s.o.Wall, Now: s.o.Now,
 		Interval: s.settings(s.o.Quorum.Image()).SweepInterval,
 		Deleted:  func(n int) { s.metrics.deleted.Add(float64(n)) },
 		Spared: func(im *metadata.Image, heads []archive.PointHead) map[metadata.ObjectName]bool {
@@ -96,7 +96,7 @@ func newTerm(s *Service, ended <-chan struct{}) *term {
 		},
 	})
 	t.auditor = audit.New(audit.Options{
-		Store: s.o.Store, Image: t.image, Scan: t.sweeper.Scan, Mend: t.mend, Compacted: s.compacted, Now: s.o.Steady,
+		Store: s.o.Store, Image: t.image, Scan: t.sweeper.Scan, Mend: t.mend, Compacted: s.compacted, Now: s.o.Wall,
 		RetryPause: s.taskInterval, Logger: s.o.Logger, Mended: func(n int) { s.metrics.mended.Add(float64(n)) },
 	})
 	t.stale.Store(true)

@@ -37,7 +37,8 @@ type Options struct {
 	WriteInterim func(context.Context) error
 	// Spared returns those of the store's backups that must stay even if they have expired.
 	Spared   func(*metadata.Image, []archive.PointHead) map[metadata.ObjectName]bool
-	Now      func() time.Time // a clock that ignores jumps
+	Wall     func() time.Time // the clock that dates backups
+	Now      func() time.Time // the clock by which they expire
 	Interval time.Duration    // the time between two garbage collections
 	Deleted  func(objects int)
 }
@@ -96,7 +97,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
-	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, s.o.Now().Add(s.o.Interval)})
+	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, time.Now().Add(s.o.Interval)})
 }
 
 // addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
@@ -105,7 +106,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := s.o.Now()
+	now := time.Now()
 	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmedBackup) bool { return !now.Before(d.until) })
 	var generation uint32
 	for _, d := range s.mu.unconfirmed {
@@ -184,7 +185,7 @@ func (s *Sweeper) renewInterim(ctx context.Context, generation uint32) (used boo
 			return false, err
 		}
 	}
-	if archive.NeedsInterim(generation, l.Heads, s.o.Now().UnixMilli(), s.o.Interval.Milliseconds()) {
+	if archive.NeedsInterim(generation, l.Heads, s.o.Wall().UnixMilli(), s.o.Interval.Milliseconds()) {
 		err = s.o.WriteInterim(ctx)
 	}
 	return true, err

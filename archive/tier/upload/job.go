@@ -178,7 +178,7 @@ func (j *job) makePlan(ctx context.Context) error {
 		v.End = min(v.End, v.log.SyncedEnd())
 	}
 	if err = j.u.measureBacklog(v); err == nil {
-		j.plan, err = v.Decide(j.u.o.Now())
+		j.plan, err = v.Decide(j.u.o.Wall())
 	}
 	return err
 }

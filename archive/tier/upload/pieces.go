@@ -89,7 +89,7 @@ func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.Sta
 	defer reservation.Release()
 
 	d, w := &pendingPiece{batches: pieceReader{log: j.log}}, archive.PieceBuilder{BlockBytes: j.u.o.Config.BlockBytes}
-	now, table, end := j.u.o.Now().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), q.from
+	now, table, end := j.u.o.Wall().UnixMilli(), crc32.MakeTable(crc32.Castagnoli), q.from
 	visit := func(b batch.Batch) error {
 		d.sum, end = crc32.Update(d.sum, table, b), b.NextOffset()
 		if producers != nil {
@@ -119,8 +119,24 @@ func (j *job) preparePiece(ctx context.Context, q draft, producers *producer.Sta
 	}
 	aborted = slices.DeleteFunc(aborted, func(a files.AbortedTxn) bool { return a.Last >= end })
 	d.Piece, d.index = w.Finish(j.id, q.name, aborted)
-	d.UploadedMillis = now
+	d.UploadedMillis = j.uploadTime(d.Piece, now)
 	return d, nil
+}
+
+// uploadTime dates a piece. Timestamps in the future count as that time, so a clock that is behind
+// would make the piece expire early. It is therefore never older than its segments.
+func (j *job) uploadTime(p archive.Piece, now int64) int64 {
+	if p.MaxMillis >= 0 && p.MaxMillis <= now {
+		return now
+	}
+	spans, err := spansOf(j.log, p.Start, p.End)
+	if err != nil {
+		return max(now, p.MaxMillis)
+	}
+	for _, s := range spans {
+		now = max(now, s.Millis)
+	}
+	return now
 }
 
 // putPiece uploads a prepared piece, and releases its segment file.

@@ -98,7 +98,8 @@ func (r *rig) start() {
 			CopyBytesPerSecond: math.MaxInt64,
 		},
 		RetentionCheck: r.minPause, Suspect: func(archive.Key) { r.suspected.Add(1) },
-		Memory: memory.New(memory.Options{Cache: 1}), Now: time.Now, Logger: quiet, Registry: prometheus.NewRegistry(),
+		Memory: memory.New(memory.Options{Cache: 1}), Wall: time.Now, Now: time.Now,
+		Logger: quiet, Registry: prometheus.NewRegistry(),
 	})
 	stops := []func(){testkit.Run(r.t, r.dirs.Run), testkit.Run(r.t, owner.Run), testkit.Run(r.t, r.Run)}
 	r.stop = func() {

@@ -56,7 +56,8 @@ type Options struct {
 	// Suspect is told of a catalog that is missing or damaged. It must not block.
 	Suspect  func(archive.Key)
 	Memory   *memory.Budget
-	Now      func() time.Time // the clock by which records expire
+	Wall     func() time.Time // dates and schedules uploads
+	Now      func() time.Time // the clock by which records expire, which may be far behind
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 	Registry prometheus.Registerer
@@ -130,7 +131,7 @@ func (u *Uploader) SetBackupRetention(d time.Duration) { u.backupRetention.Store
 func (u *Uploader) startDueJobs(ctx context.Context, g *sync.WaitGroup) {
 	tracked := map[metadata.PartitionID]bool{}
 	for v := range u.ledPartitions(u.o.Replicas.Image()) {
-		tracked[v.id] = v.err == nil && (u.measureCompaction(v) != nil || !v.idle(u.o.Now()))
+		tracked[v.id] = v.err == nil && (u.measureCompaction(v) != nil || !v.idle(u.o.Wall(), u.o.Now()))
 		if tracked[v.id] && u.needsJob(v) && u.jobs.Acquire(ctx) == nil {
 			u.startJob(ctx, g, v)
 		}
@@ -156,7 +157,7 @@ func (u *Uploader) needsJob(v *partitionView) bool {
 	var plan archive.Plan
 	err := u.measureBacklog(v)
 	if err == nil {
-		plan, err = v.Decide(u.o.Now())
+		plan, err = v.Decide(u.o.Wall())
 	}
 	due := err != nil || plan != archive.Plan{} || v.MayExpire(u.o.Now())
 	if due && err == nil && !plan.Clear {

@@ -94,7 +94,7 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	if c.Retention.Compact { // compaction waits for the upload
 		v.MinPause = min(v.MinPause, c.Compaction.MaxLag)
 	}
-	v.Rested, v.SinceAnew = u.pastOf(v).ages(u.o.Now())
+	v.Rested, v.SinceAnew = u.pastOf(v).ages(u.o.Wall())
 	v.Pointer = metadata.ArchivesOf(im).Pointer(t.ID, p.Index())
 	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
 		return v
@@ -116,12 +116,12 @@ func (u *Uploader) eraseWithin(c *config.TopicConfig) time.Duration {
 }
 
 // idle reports whether the partition has no records to upload or expire, and no archive to drop.
-func (v *partitionView) idle(now time.Time) bool {
+func (v *partitionView) idle(now, expiry time.Time) bool {
 	if v.End > v.Unarchived() || !v.logContinuesArchive() {
 		return false
 	}
 	plan, err := v.Decide(now)
-	return err == nil && plan == archive.Plan{} && !v.MayExpire(now)
+	return err == nil && plan == archive.Plan{} && !v.MayExpire(expiry)
 }
 
 // logContinuesArchive reports whether the local log continues the archive: it reaches the archive's

@@ -1,0 +1,27 @@
+package archive
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/metadata"
+)
+
+func TestBackupThatAWrongClockHasDatedExpiresWithItsNeighbours(t *testing.T) {
+	claim := metadata.Claim{State: metadata.ClaimHeld, Generation: 1}
+	im, _, err := metadata.Empty().Apply(9, metadata.SetClaim{Claim: claim})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var heads []PointHead
+	var names []metadata.ObjectName
+	for i, made := range []int64{1000, 5, 9000, 1030, 1100} {
+		names = append(names, metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: uint64(i)}})
+		heads = append(heads, PointHead{Name: names[i], TimeMillis: made, ExpiresMillis: made + 200})
+	}
+	for now, expired := range map[int64]int{0: 0, 1199: 0, 1200: 2, 1230: 4} {
+		if plan, err := PlanSweep(im, heads, now, nil); err != nil || !slices.Equal(plan.Expired, names[:expired]) {
+			t.Errorf("at %d, the plan is %+v, %v", now, plan, err)
+		}
+	}
+}
