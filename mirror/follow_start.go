@@ -9,6 +9,16 @@ import "time"
 // pending start at a time, so a log start that moves all day costs one metadata write per delay.
 // Records are thus deleted here between one and two delays after the source has deleted them.
 
+// DelayAt returns how long before now a deletion must have been seen for it to be due. The delay
+// gives a person time to notice a mistake, so only time in which this cluster has run counts. cutoff
+// returns the time since which it has run for a duration.
+func DelayAt(now time.Time, delay time.Duration, cutoff func(time.Duration) time.Time) time.Duration {
+	if delay <= 0 {
+		return 0
+	}
+	return max(delay, now.Sub(cutoff(delay)).Truncate(time.Second))
+}
+
 // PendingStart is a log start of the source that is applied here once the delete delay has passed.
 // The zero value means that none is pending.
 type PendingStart struct {

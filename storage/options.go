@@ -38,10 +38,13 @@ type DirsOptions struct {
 	Registered uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Expiry is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
-	Expiry     func() time.Time
-	Logger     *slog.Logger // nil discards
-	Failures   *failing.Tracker
+	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is
+	// used, or the system's clock if Mono is nil too.
+	Uptime   func() time.Time
+	Logger   *slog.Logger // nil discards
+	Failures *failing.Tracker
+	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	Cutoff     func(term time.Duration) time.Time
 	Registerer prometheus.Registerer
 	BootID     func() string // changes with every start of the machine; nil reads the kernel's
 	Rand       io.Reader     // for ids; nil is crypto/rand
@@ -148,5 +151,9 @@ func (o *DirsOptions) setDefaults() {
 	o.RetentionInterval = cmp.Or(o.RetentionInterval, 5*time.Minute)
 	o.HighWatermarkInterval = cmp.Or(max(o.HighWatermarkInterval, 0), 5*time.Second)
 	o.RecoveryPointInterval = cmp.Or(o.RecoveryPointInterval, time.Minute)
+	if o.Cutoff == nil {
+		wall := o.Wall
+		o.Cutoff = func(term time.Duration) time.Time { return wall().Add(-term) }
+	}
 	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
 }

@@ -35,10 +35,13 @@ type Stray struct {
 	TopicID              uuid.UUID // zero if it is not known
 	Path                 string
 	Bytes                int64
-	Since, Expires       time.Time // by the monotonic clock
-	Kept                 bool      // the directory holds dirstate.KeepFile, so the log does not expire
-	Recent               bool      // the log was in service, or had its partition's name, earlier in this run
-	HighWatermark        int64     // of a Recent one
+	Since                time.Time     // when this run found it or set it aside, by the monotonic clock
+	Left                 time.Duration // until it expires
+	Kept                 bool          // the directory holds dirstate.KeepFile, so the log does not expire
+	Recent               bool          // the log was in service, or had its partition's name, earlier in this run
+	HighWatermark        int64         // of a Recent one
+
+	dated time.Time // see dateStray
 }
 
 // strayList holds the stray logs of one log directory, except the logs that Replace has set aside.
@@ -62,6 +65,14 @@ func (l *strayList) drop(path string) {
 	if i := slices.IndexFunc(l.mu.all, func(s Stray) bool { return s.Path == path }); i >= 0 {
 		l.mu.bytes -= l.mu.all[i].Bytes
 		l.mu.all = slices.Delete(l.mu.all, i, i+1)
+	}
+}
+
+func (l *strayList) update(s Stray) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.IndexFunc(l.mu.all, func(old Stray) bool { return old.Path == s.Path }); i >= 0 {
+		l.mu.all[i] = s
 	}
 }
 
@@ -104,27 +115,39 @@ func (dir *directory) addStray(path string, from *slot) {
 			s.Bytes += info.Size()
 		}
 	}
-	s.Since = dir.o.Mono()
-	if !dir.isKept(path) {
-		s.Since = s.Since.Add(-min(max(0, dir.strayAge(path)), dir.o.StrayKeep))
-	}
-	s.Expires = s.Since.Add(dir.o.StrayKeep)
+	s.Since, s.dated = dir.o.Mono(), dir.dateStray(path)
 	dir.strays.add(s)
 	tick.Wake(dir.reaper.wake)
 }
 
-// strayAge returns how long ago the stray at path was set aside, according to its strayFile. If
-// that file is missing, it writes it and returns 0.
-func (dir *directory) strayAge(path string) time.Duration {
+// dateStray returns when the stray at path was set aside, according to its strayFile. If that file
+// is missing, or its time lies in the future, it writes the present time. It returns zero for a
+// stray that is kept, and while the clock is in doubt, as it is early in a start.
+func (dir *directory) dateStray(path string) time.Time {
 	now, note := dir.o.Wall(), filepath.Join(path, strayFile)
+	if dir.isKept(path) {
+		return time.Time{}
+	}
 	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
-	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil {
-		return now.Sub(time.UnixMilli(ms))
+	if ms, perr := files.ParseNumber(string(b), 64); err == nil && perr == nil && ms <= now.UnixMilli() {
+		return time.UnixMilli(ms)
+	}
+	if now.Sub(dir.o.Expiry()) > time.Hour {
+		return time.Time{}
 	}
 	if err := vfs.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
 		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
 	}
-	return 0
+	return now
+}
+
+// timeLeft returns the time until a stray expires. It waits for a person, so time in which the
+// cluster was off does not count.
+func (dir *directory) timeLeft(s Stray) time.Duration {
+	if s.dated.IsZero() {
+		return dir.o.StrayKeep
+	}
+	return max(0, s.dated.Round(0).Sub(dir.o.Cutoff(dir.o.StrayKeep)))
 }
 
 // isKept reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
@@ -140,8 +163,12 @@ func (dir *directory) isKept(path string) bool {
 func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 	wait := time.Hour
 	for _, s := range dir.strays.list() {
-		if left := s.Expires.Sub(dir.o.Mono()); left > 0 {
-			wait = min(wait, left)
+		if s.dated.IsZero() || s.dated.After(dir.o.Wall()) {
+			s.dated = dir.dateStray(s.Path)
+			dir.strays.update(s)
+		}
+		if left := dir.timeLeft(s); left > 0 {
+			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stand still, or catch up
 		} else if ctx.Err() == nil && !dir.isKept(s.Path) {
 			if err := dir.deleteStray(s, "set aside "+dir.o.StrayKeep.String()+" ago"); err != nil {
 				dir.reportUnlink(s.Path, err)
@@ -181,7 +208,7 @@ func (d *Dirs) Strays() (all []Stray) {
 				dir.forgetStray(s)
 				continue
 			}
-			s.Kept = dir.isKept(s.Path)
+			s.Kept, s.Left = dir.isKept(s.Path), min(dir.timeLeft(s), d.o.StrayKeep)
 			all = append(all, s)
 		}
 	}

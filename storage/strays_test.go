@@ -48,3 +48,28 @@ func TestStrayIsListedAndAKeepFileSavesItAtOnce(t *testing.T) {
 		r.close(d)
 	})
 }
+
+func TestStrayDoesNotAgeWhileTheClusterIsOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const off = 48 * time.Hour
+		r := newRig(t, 1)
+		r.o.StrayKeep = time.Hour
+		d := r.start()
+		r.fill(r.log(d, orders, 1), 10)
+		r.must(d.Stray(orders))
+		after(40 * time.Minute)
+		r.close(d)
+		after(off)
+		r.o.Cutoff = func(term time.Duration) time.Time { return time.Now().Add(-term - off) }
+		d = r.start()
+		stop := r.run(d)
+		for _, want := range []int{1, 0} {
+			after(15 * time.Minute)
+			if got := d.Strays(); len(got) != want {
+				t.Errorf("the strays are %+v, want %d", got, want)
+			}
+		}
+		stop()
+		r.close(d)
+	})
+}

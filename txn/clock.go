@@ -60,18 +60,19 @@ func (r Rules) timeout(t *metadata.Txn) time.Duration {
 const keptGrace = 7 * 24 * time.Hour
 
 // Expired returns up to limit commands that remove transactional ids unused for longer than Expiry.
-func (r Rules) Expired(im *metadata.Image, nowMillis int64, limit int) []metadata.Command {
-	var out []metadata.Command
+// cutoff returns the time since which the cluster has run for a duration.
+func (r Rules) Expired(im *metadata.Image, cutoff func(time.Duration) time.Time, limit int) (out []metadata.Command) {
 	if r.Expiry <= 0 {
 		return nil
 	}
-	oldest, kept := nowMillis-r.Expiry.Milliseconds(), metadata.LedgerOf(im)
+	oldest, oldestKept := cutoff(r.Expiry).UnixMilli(), cutoff(r.Expiry+keptGrace).UnixMilli()
+	kept := metadata.LedgerOf(im)
 	for t := range im.Txns() {
 		if len(out) == limit {
 			break
 		}
 		if t.State != metadata.TxnOngoing && !t.State.Prepared() && t.UpdatedMillis < oldest &&
-			(!kept.Has(t.ID) || t.UpdatedMillis < oldest-keptGrace.Milliseconds()) {
+			(!kept.Has(t.ID) || t.UpdatedMillis < oldestKept) {
 			out = append(out, metadata.ForgetTxn{ID: t.ID, Revision: t.Revision})
 		}
 	}

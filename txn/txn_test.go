@@ -208,21 +208,25 @@ func TestClockGoesByTheTimeSinceItSawTheTransaction(t *testing.T) {
 func TestOnlyIdleTransactionalIDsExpire(t *testing.T) {
 	m := newMachine(t, Rules{Expiry: time.Minute})
 	p, _ := m.init(none())
-	if got := m.rules.Expired(m.im, 60_000, 10); len(got) != 0 {
+	if got := m.rules.Expired(m.im, ranUntil(60_000), 10); len(got) != 0 {
 		t.Errorf("expired after a minute: %v", got)
 	}
-	idle := m.rules.Expired(m.im, 60_001, 10)
+	idle := m.rules.Expired(m.im, ranUntil(60_001), 10)
 	if len(idle) != 1 {
 		t.Fatalf("not expired: %v", idle)
 	}
 	if err := m.add(p); err != nil {
 		t.Fatal(err)
 	}
-	if got := m.rules.Expired(m.im, 1<<50, 10); len(got) != 0 {
+	if got := m.rules.Expired(m.im, ranUntil(1<<50), 10); len(got) != 0 {
 		t.Errorf("expired with a transaction open: %v", got)
 	}
 	var conflict *metadata.TxnConflictError
 	if _, _, err := m.im.Apply(99, idle[0]); !errors.As(err, &conflict) {
 		t.Errorf("forgotten although it was used since: %v", err)
 	}
+}
+
+func ranUntil(millis int64) func(time.Duration) time.Time {
+	return func(term time.Duration) time.Time { return time.UnixMilli(millis).Add(-term) }
 }

@@ -35,7 +35,7 @@ type Keeper struct {
 	Memory       bool // there is no data directory
 	Store        cluster.Security
 	IsController func() bool
-	Wall         func() time.Time
+	Now          func() time.Time // the clock by which tokens are removed
 	Logger       *slog.Logger
 	Failures     *failing.Tracker
 	Audit        *audit.Logger
@@ -65,7 +65,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 	k.Failures.Report(firstUsersWork(), nil)
 	removal := failing.Work{Part: failing.Controller, Name: "expired delegation tokens"}
 	for tick.Sleep(ctx.Done(), k.Config.Tokens.CheckInterval) {
-		now := k.Wall().UnixMilli()
+		now := k.Now().UnixMilli()
 		if !k.IsController() || len(delegation.Expired(k.Store.State().AllTokens(), now)) == 0 {
 			k.Failures.Report(removal, nil)
 			continue

@@ -10,19 +10,20 @@ import (
 // minShare is the least room that is worth giving to a source of events.
 const minShare = 8 << 10
 
-// expire drops the events that are too old both by the clock and by the time for which the broker
-// has run since. So a clock that jumps deletes nothing. It reports whether it dropped any.
-func (c *contents) expire(now time.Time, running time.Duration) bool {
-	before := len(c.entries)
-	c.entries = slices.DeleteFunc(c.entries, func(e *entry) bool {
-		// An event that still lies in the future was dated by a wrong clock.
-		age := now.Sub(e.Event.Time)
-		return running-time.Duration(e.Ran)*time.Second > maxAge && (age > maxAge || age < 0)
-	})
-	if len(c.entries) == before {
+// expire drops the events from before oldest, and reports whether there were any. An event that lies
+// in the future was dated by a wrong clock, and goes with the first that was added after it.
+func (c *contents) expire(oldest, now time.Time) bool {
+	gone := map[*entry]bool{}
+	for _, e := range slices.Backward(c.entries) {
+		if e.Event.Time.Before(oldest) || len(gone) > 0 && e.Event.Time.After(now) {
+			gone[e] = true
+		}
+	}
+	if len(gone) == 0 {
 		return false
 	}
-	c.Begins, c.bytes = now.Add(-maxAge), sizeOf(c.entries)
+	c.entries = slices.DeleteFunc(c.entries, func(e *entry) bool { return gone[e] })
+	c.Begins, c.bytes = oldest, sizeOf(c.entries)
 	return true
 }
 

@@ -65,9 +65,10 @@ func (l *Log) Run(ctx context.Context) error {
 }
 
 func (l *Log) expire() {
+	oldest, now := stamp(l.o.Cutoff(maxAge)), l.o.Wall()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.mu.rewrite = l.mu.expire(stamp(l.o.Wall()), l.running()) || l.mu.rewrite
+	l.mu.rewrite = l.mu.expire(oldest, now) || l.mu.rewrite
 }
 
 // load reads the file, unless it has been read. Its events go before those appended meanwhile.
@@ -83,9 +84,6 @@ func (l *Log) load() error {
 	l.file.size = int64(len(b))
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, e := range entries {
-		l.mu.ran = max(l.mu.ran, time.Duration(e.Ran)*time.Second)
-	}
 	s.Thinned = later(s.Thinned, l.mu.Thinned)
 	meanwhile := l.mu.entries
 	l.mu.contents, l.mu.loaded, l.mu.saved = contents{state: s}, true, len(entries)

@@ -20,7 +20,6 @@ type line struct {
 // entry is a stored event. It never changes.
 type entry struct {
 	Event private.Event `json:"event,omitzero"`
-	Ran   int64         `json:"ran_s,omitempty"` // Log.running when it was added
 	size  int           // of its line
 }
 

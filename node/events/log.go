@@ -33,6 +33,7 @@ type Options struct {
 	Dir      string // the data directory
 	Broker   int32
 	Wall     func() time.Time
+	Cutoff   func(term time.Duration) time.Time // the time since which the cluster has run for term
 	Failures *failing.Tracker
 	// NoFindings says that the broker does not examine the cluster, even as its controller.
 	NoFindings bool
@@ -41,25 +42,23 @@ type Options struct {
 // Log is one broker's part of the history. All of it is in memory, and Run keeps the file up to
 // date. So neither writers nor readers wait for the disk.
 type Log struct {
-	o      Options
-	opened time.Time
-	wake   chan struct{}
-	file   file // only Run uses it
+	o    Options
+	wake chan struct{}
+	file file // only Run uses it
 
 	mu struct {
 		sync.Mutex
 		contents
-		loaded  bool          // the file has been read; until then it must not be written
-		ran     time.Duration // how long the broker had run before this start
-		saved   int           // how many of the entries have been handed to the file
-		rewrite bool          // the file has something else than the first of the entries
+		loaded  bool // the file has been read; until then it must not be written
+		saved   int  // how many of the entries have been handed to the file
+		rewrite bool // the file has something else than the first of the entries
 	}
 }
 
 // Open reads the history of a data directory. It cannot fail: Run reports an unreadable file, and
 // tries again.
 func Open(o Options) *Log {
-	l := &Log{o: o, opened: time.Now(), wake: make(chan struct{}, 1)}
+	l := &Log{o: o, wake: make(chan struct{}, 1)}
 	_ = l.load()
 	return l
 }
@@ -84,7 +83,7 @@ func (l *Log) Append(e private.Event) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	en := &entry{Event: e, Ran: int64(l.running() / time.Second)}
+	en := &entry{Event: e}
 	en.size = len(appendLine(nil, line{entry: *en}))
 	l.add(en)
 	tick.Wake(l.wake)
@@ -112,9 +111,6 @@ func (l *Log) add(entries ...*entry) {
 		l.mu.rewrite = true
 	}
 }
-
-// running returns for how long the broker has run since the file was made. It needs the lock.
-func (l *Log) running() time.Duration { return l.mu.ran + time.Since(l.opened) }
 
 // stamp returns a time as it is after a way through the file or to another broker.
 func stamp(t time.Time) time.Time { return t.UTC().Truncate(time.Microsecond) }

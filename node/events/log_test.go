@@ -42,7 +42,8 @@ func (r *rig) restart() {
 	r.stop()
 	shift := r.shift
 	log := Open(Options{
-		FS: r.disk, Dir: "/", Broker: 1, Failures: failing.NewTracker(),
+		Cutoff: func(term time.Duration) time.Time { return time.Now().Add(-term) },
+		FS:     r.disk, Dir: "/", Broker: 1, Failures: failing.NewTracker(),
 		Wall: func() time.Time { return time.Now().Add(shift) },
 	})
 	ctx, cancel := context.WithCancel(r.Context())

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"time"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster/replica"
@@ -21,7 +20,7 @@ func (h *Handlers) sortedStrays() []replica.Stray {
 
 func (h *Handlers) sumStrays() (sums []private.Strays) {
 	for _, s := range h.sortedStrays() {
-		left := max(0, time.Until(s.Expires).Milliseconds())
+		left := s.Left.Milliseconds()
 		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
 			sums = append(sums, private.Strays{
 				Topic: s.Topic, Reason: s.Reason, Kept: s.Kept, ExpiresInMs: left, Path: absolute(s.Path),

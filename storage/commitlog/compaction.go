@@ -101,7 +101,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 		return 0, 0, err
 	}
 	if cp.config.Load().MaxCompactionLag != math.MaxInt64 {
-		if err := cp.writer.rollAged(now); err != nil {
+		if err := cp.writer.rollAged(cp.wallAt(now)); err != nil {
 			return 0, 0, err
 		}
 	}
@@ -142,7 +142,9 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 	if err := cp.log.Sync(); err != nil {
 		return CompactStats{}, err
 	}
-	p := &compactionPass{cp: cp, ctx: ctx, o: o, c: c, horizon: o.Now.Add(cp.config.Load().DeleteRetention).UnixMilli()}
+	p, term := &compactionPass{cp: cp, ctx: ctx, o: o, c: c}, cp.config.Load().DeleteRetention
+	p.horizon = cp.wallAt(o.Now).Add(term).UnixMilli()
+	p.passed = cp.withoutPauses(o.Now, term).UnixMilli()
 	p.stats.From = c.dirty
 	if p.aborted, err = cp.reader.abortedAmong(c.segs, c.end); err != nil {
 		return p.stats, err

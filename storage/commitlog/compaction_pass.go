@@ -26,6 +26,7 @@ type compactionPass struct {
 	lastOf  map[int64]producer.LastBatch // each producer's last batch, by producer id
 	markers map[int64]int64              // by producer id: offset of its last marker in [c.dirty, upper)
 	horizon int64                        // ms: delete horizon for tombstones that have none yet
+	passed  int64                        // ms: the delete horizons up to this one have passed
 	epoch   int32                        // leader epoch of the previously read batch
 	stats   CompactStats
 	records keyReader
@@ -285,7 +286,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 	p.epoch = b.LeaderEpoch()
 	if b.Control() {
 		h, ok := b.DeleteHorizon()
-		drop = txnEmpty && ok && h <= p.o.Now.UnixMilli() && b.BaseOffset() < p.keepFrom && !p.isProducersLastMarker(b)
+		drop = txnEmpty && ok && h <= p.passed && b.BaseOffset() < p.keepFrom && !p.isProducersLastMarker(b)
 	}
 	if drop && b.Control() {
 		entry, p.removedBelow = nil, b.NextOffset()
@@ -367,7 +368,7 @@ func (p *compactionPass) filterRecords(b batch.Batch) (keep recordSet, tombstone
 		}
 	}
 	h, marked := b.DeleteHorizon()
-	expired := marked && h <= p.o.Now.UnixMilli()
+	expired := marked && h <= p.passed
 	keep = make(recordSet, (max(0, b.RecordCount())+63)/64)
 	err = p.records.read(b, p.keys, func(i int, rec *recordKey) error {
 		if b.Control() {

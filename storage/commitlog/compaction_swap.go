@@ -144,7 +144,7 @@ func (cp *Compactor) publishOutput(w *outputWriter) {
 // finishReplace renames the files of the replaced segments to .deleted, and gives compaction's
 // .swap files their final names.
 func (cp *Compactor) finishReplace(w *outputWriter, now time.Time) error {
-	due := now.Add(cp.config.Load().FileDeleteDelay)
+	due := cp.wallAt(now).Add(cp.config.Load().FileDeleteDelay)
 	for i, s := range w.group {
 		suffixes := segmentSuffixes()
 		if i > 0 { // the first segment keeps its producer snapshot, because the output has the same base

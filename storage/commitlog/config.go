@@ -147,7 +147,10 @@ type Options struct {
 	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now
-	Logger  *slog.Logger                      // nil discards
+	// Cutoff returns the time of Wall since which the cluster has run for a term. Producers and
+	// tombstones expire by it. nil: it always ran.
+	Cutoff func(term time.Duration) time.Time
+	Logger *slog.Logger // nil discards
 
 	// OnSynced is called, without locks, after a sync, with the end that is now on disk.
 	OnSynced func(l *Log, end int64)

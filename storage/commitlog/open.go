@@ -45,7 +45,7 @@ func newLog(o *Options) *Log {
 	l := &Log{state: state{gaps: newGapMarks()}}
 	o.Logger = slog.New(partitionNameHandler{o.Logger.Handler(), &l.o})
 	l.o = retainedOptions{
-		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Logger: o.Logger, Configs: o.Configs,
+		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Cutoff: o.Cutoff, Logger: o.Logger, Configs: o.Configs,
 		OnSynced: o.OnSynced, OnDamaged: o.OnDamaged,
 	}
 	st := &l.state

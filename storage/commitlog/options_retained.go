@@ -14,6 +14,7 @@ type retainedOptions struct {
 	Topic     string
 	Partition int32
 	Wall      func() time.Time
+	Cutoff    func(time.Duration) time.Time
 	Logger    *slog.Logger
 	Configs   *ConfigPool
 	OnSynced  func(l *Log, end int64)

@@ -84,20 +84,21 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	c := l.config.Load()
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
-		err = l.writer.rollAgedLocked(now)
-		l.writer.mu.producers.Expire(now, c.ProducerExpiry, c.KeepProducersBelow)
+		err = l.writer.rollAgedLocked(l.wallAt(now))
+		l.writer.mu.producers.Expire(l.withoutPauses(now, c.ProducerExpiry), c.ProducerExpiry, c.KeepProducersBelow)
 	}
 	l.writer.mu.Unlock()
 	if err == nil {
 		err = l.FinishRolls()
 	}
-	if at := l.OldestUnsynced(); err == nil && c.FlushInterval > 0 && !at.IsZero() && now.Sub(at) >= c.FlushInterval {
+	at := l.OldestUnsynced()
+	if err == nil && c.FlushInterval > 0 && !at.IsZero() && l.wallAt(now).Sub(at) >= c.FlushInterval {
 		err = l.Sync()
 	}
 	if err == nil {
 		l.retention.updateBlockage(now, decides)
 	}
-	return errors.Join(err, l.trash.Unlink(now))
+	return errors.Join(err, l.trash.Unlink(l.wallAt(now)))
 }
 
 // deleteOldSegments deletes the segments that findExpired selects.
@@ -129,7 +130,7 @@ func (r *retention) deleteOldSegments(now time.Time, decides bool) error {
 	}
 	r.writer.mu.Lock()
 	if err = r.health.check(); err == nil && x.end == r.end.Load() { // the active segment goes too
-		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, now))
+		err = files.IgnoreDiskFull(r.writer.rollLocked(x.end, r.wallAt(now)))
 	}
 	segs := r.segments.all()
 	r.writer.mu.Unlock()
@@ -368,7 +369,7 @@ func (r *retention) moveToTrash(segs []*segment, reasons []string, now time.Time
 }
 
 func (r *retention) trashRemovedSegments(now time.Time) error {
-	due := now.Add(r.config.Load().FileDeleteDelay)
+	due := r.wallAt(now).Add(r.config.Load().FileDeleteDelay)
 	for ; len(r.unlisted) > 0; r.unlisted = r.unlisted[1:] {
 		s := r.unlisted[0]
 		names := []string{s.path, s.stem + files.SuffixIndex, s.stem + files.SuffixTime, s.stem + files.SuffixTxn}

@@ -55,12 +55,14 @@ func (t *Trash) Pending() bool {
 	return len(t.mu.entries) > 0
 }
 
-// take returns the files that are due at now; all of them when now is zero.
+// take returns the files that are due at now; all of them when now is zero. A clock that was
+// set back by much does not prolong their delay.
 func (t *Trash) take(now time.Time) (due []trashEntry) {
+	latest := now.Add(t.config.Load().FileDeleteDelay).Add(time.Hour)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.mu.entries = slices.DeleteFunc(t.mu.entries, func(f trashEntry) bool {
-		if now.IsZero() || !now.Before(f.due) {
+		if now.IsZero() || !now.Before(f.due) || f.due.After(latest) {
 			due = append(due, f)
 			return true
 		}

@@ -172,7 +172,7 @@ func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
 // in the future.
 func (s *segment) ageMillis(now int64) (int64, error) {
 	t, _, err := s.maxTime()
-	if err != nil || t >= 0 && t <= now {
+	if err != nil || t >= 0 && (t <= now || t <= s.dir.log.o.Wall().UnixMilli()) {
 		return t, err
 	}
 	written, err := s.modified()

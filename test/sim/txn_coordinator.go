@@ -87,7 +87,8 @@ func (n *node) proposeOne(c metadata.Command, done func(error)) {
 func (b *activeController) sweep() {
 	n, rules := b.n.txns(), b.n.w.o.TxnRules
 	now := n.wall().UnixMilli()
-	for _, c := range append(b.clock.Overdue(n.image, n.w.now, now, rules), rules.Expired(n.image, now, 10)...) {
+	cutoff := func(term time.Duration) time.Time { return time.UnixMilli(now).Add(-term) }
+	for _, c := range append(b.clock.Overdue(n.image, n.w.now, now, rules), rules.Expired(n.image, cutoff, 10)...) {
 		n.proposeOne(c, func(error) {})
 	}
 	n.completeAll()

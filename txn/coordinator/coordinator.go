@@ -81,10 +81,13 @@ type Options struct {
 	// (transaction.remove.expired.transaction.cleanup.interval.ms). Zero selects Kafka's default.
 	AbortInterval, ExpireInterval time.Duration
 	Wall                          func() time.Time // nil: time.Now
-	Steady                        func() time.Time // the wall clock without its jumps, for expiry; nil: Wall
-	Logger                        *slog.Logger
-	Failures                      *failing.Tracker
-	Registry                      prometheus.Registerer // nil: metrics are not registered
+	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
+	Cutoff func(term time.Duration) time.Time
+	// Expiry returns the transactional.id.expiration.ms that is in force. nil: Rules.Expiry.
+	Expiry   func() time.Duration
+	Logger   *slog.Logger
+	Failures *failing.Tracker
+	Registry prometheus.Registerer // nil: metrics are not registered
 }
 
 // Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.
@@ -118,8 +121,8 @@ func New(o Options) *Coordinator {
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}
-	if o.Steady == nil {
-		o.Steady = o.Wall
+	if o.Cutoff == nil {
+		o.Cutoff = func(term time.Duration) time.Time { return o.Wall().Add(-term) }
 	}
 	if o.IntactSince == nil {
 		o.IntactSince = func() (uint64, bool) { return 0, true }

@@ -307,7 +307,9 @@ func TestClockJumpExpiresNoTransactionalID(t *testing.T) {
 		var jump atomic.Int64
 		c, s := l.join(1, func(o *Options) {
 			o.Wall = func() time.Time { return time.Now().Add(time.Duration(jump.Load())) }
-			o.Steady, o.ExpireInterval, o.Rules.Expiry = time.Now, time.Second, time.Minute
+			o.Cutoff = func(term time.Duration) time.Time { return time.Now().Add(-term) }
+			o.ExpireInterval, o.Rules.Expiry = time.Second, time.Second
+			o.Expiry = func() time.Duration { return time.Minute } // that of another broker
 		})
 		s.lead(1)
 		if _, err := c.initX(); err != nil {

@@ -73,8 +73,11 @@ func (c *Coordinator) pruneParked() {
 func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), c.o.ExpireInterval) {
 		if c.checkIsCoordinator(ctx) == nil {
-			now := min(c.wallMillis(), c.o.Steady().UnixMilli()) // a clock that jumps ahead expires nothing
-			c.proposeAll(ctx, c.o.Rules.Expired(c.o.Quorum.Image(), now, metadata.MaxTxns))
+			rules := c.o.Rules
+			if c.o.Expiry != nil {
+				rules.Expiry = c.o.Expiry()
+			}
+			c.proposeAll(ctx, rules.Expired(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
 		}
 	}
 }

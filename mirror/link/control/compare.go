@@ -13,7 +13,8 @@ import (
 func (s *Service) Compare(ctx context.Context, q private.CompareRequest) (found []private.MirrorFinding, err error) {
 	err = s.proposeChange(ctx, q.Name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		settings, _ := mirror.ParseSettings(t.Mirror.Settings) // the settings were validated before they were stored
-		poll := mirror.Poll{View: v, Mirror: t.Mirror, Settings: settings, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay}
+		now := s.o.Wall()
+		poll := mirror.Poll{View: v, Mirror: t.Mirror, Settings: settings, Now: now, Delay: s.delayAt(now)}
 		found = poll.Compare(q, s.o.Extras.SuperUsers())
 		return metadata.AlterMirror{}, nil
 	})

@@ -41,6 +41,7 @@ type Options struct {
 	// Truncate writes a shorter archive into the object store.
 	Truncate func(context.Context, *metadata.Image, mirror.Truncation) (metadata.Pointer, error)
 	Wall     func() time.Time
+	Cutoff   func(time.Duration) time.Time // see mirror.DelayAt
 	Logger   *slog.Logger
 	Failures *failing.Tracker
 }
@@ -152,12 +153,18 @@ func (s *Service) proposeChange(ctx context.Context, name string, topics []strin
 	})
 }
 
+// delayAt returns the delete delay on which the brokers agree; see mirror.DelayAt.
+func (s *Service) delayAt(now time.Time) time.Duration {
+	return mirror.DelayAt(now, config.MirrorOf(s.o.Replicas.Layers(s.o.Quorum.Image(), "")).DeleteDelay, s.o.Cutoff)
+}
+
 // differences compares a mirror's topics with the source's. adopt is mirror.Poll.Adopt.
 func (s *Service) differences(v controller.View, m *metadata.Mirror, found sourceListing, adopt bool,
 ) mirror.Differences {
 	settings, _ := mirror.ParseSettings(m.Settings) // the settings were validated before they were stored
+	now := s.o.Wall()
 	return mirror.Poll{
-		View: v, Mirror: m, Settings: settings, Source: found.topics, Now: s.o.Wall(), Delay: s.o.Config.DeleteDelay,
+		View: v, Mirror: m, Settings: settings, Source: found.topics, Now: now, Delay: s.delayAt(now),
 		Draw: randomTopicInputs, Adopt: adopt, Origins: found.origins, LevelError: s.originsLevelError(v.Image),
 		Replaced: found.replaced,
 	}.Differences()

@@ -241,7 +241,7 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	}
 	p.mu.meter.Describe(now, &out)
 	out.Topic, out.Partition, out.Epoch, out.Missed = p.key.topic, p.key.index, p.epoch, p.mu.missed
-	p.describePendingLocked(now, log, &out)
+	p.describePendingLocked(log, &out)
 	switch {
 	case p.mu.failure != nil:
 		out.Problem = p.mu.failure.Text

@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/mirror"
 )
 
@@ -65,13 +66,21 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 	p.mu.Unlock()
 }
 
-// startRules returns how the log start follows the source's, whatever has moved that.
+// deleteDelay returns the time with which a deletion is dated now, and the delay that goes with it.
+func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
+	o := &p.source.set.o
+	if !p.topic.view.Load().mirrored.ApplyDeletions {
+		delay = config.MirrorOf(o.Replicas.Layers(o.Replicas.Image(), "")).DeleteDelay
+	}
+	now = o.Wall()
+	return now, mirror.DelayAt(now, delay, o.Cutoff)
+}
+
+// startRules returns how the log start follows the source's, whatever has moved that. It leaves out
+// the delay.
 func (p *partition) startRules() mirror.StartRules {
 	t := p.topic.view.Load().mirrored
-	rules := mirror.StartRules{Follows: p.source.followsStart, Delay: p.source.settings.DeleteDelay}
-	if t.ApplyDeletions {
-		rules.Delay = 0
-	}
+	rules := mirror.StartRules{Follows: p.source.followsStart}
 	if int(p.key.index) < len(t.Adopted.Starts) {
 		rules.AdoptedAt = t.Adopted.Starts[p.key.index]
 	}
@@ -89,16 +98,17 @@ func (p *partition) assessedRulesLocked() mirror.StartRules {
 }
 
 // describePendingLocked adds the pending log start to a partition's progress.
-func (p *partition) describePendingLocked(now time.Time, log mirror.LogState, out *mirror.Progress) {
+func (p *partition) describePendingLocked(log mirror.LogState, out *mirror.Progress) {
 	record, rules, a := p.storedState(), p.assessedRulesLocked(), p.mu.assessed
 	start := max(out.SourceStart, record.PendingStart)
 	out.Unassessed = p.fetches && p.startRules().Apply(log) && start > max(log.Start, a.of.sourceStart)
 	if !rules.Apply(log) || start <= log.Start {
 		return
 	}
-	out.PendingStart, out.PendingDue = start, now.Add(rules.Delay)
+	now, delay := p.deleteDelay()
+	out.PendingStart, out.PendingDue = start, now.Add(delay)
 	if record.PendingStart > log.Start {
-		out.PendingDue = time.UnixMilli(record.PendingSinceMillis).Add(rules.Delay)
+		out.PendingDue = time.UnixMilli(record.PendingSinceMillis).Add(delay)
 	}
 	out.Unexpired = max(0, min(a.unexpired, min(start, log.End)-log.Start))
 }

@@ -42,6 +42,8 @@ type Options struct {
 	Replicas  *replica.Set
 	Subscribe func() replica.Subscription
 	Propose   func(context.Context, metadata.Command) error
+	Wall      func() time.Time
+	Cutoff    func(time.Duration) time.Time // see mirror.DelayAt
 	Memory    *memory.Pool
 	Logger    *slog.Logger
 	Failures  *failing.Tracker

@@ -110,7 +110,7 @@ func (d *Destination) build(dirs *storage.Dirs, static map[string]string) {
 		BrokerID: BrokerID, Set: d.Replicas, Config: d.Config.Groups, Subscribe: subscribe, Logger: d.Logger,
 	})
 	d.Fetchers = fetcher.New(fetcher.Options{
-		Self: BrokerID, Replicas: d.Replicas, Subscribe: subscribe, Propose: propose,
+		Self: BrokerID, Replicas: d.Replicas, Subscribe: subscribe, Propose: propose, Wall: time.Now, Cutoff: Ago,
 		Memory: memory.NewPool("mirror", 64<<20), Logger: d.Logger, Failures: d.Failures,
 	})
 	d.Extras = extras.New(extras.Options{
@@ -220,3 +220,6 @@ func (d *Destination) Offset(id, topic string) int64 {
 	}))
 	return offset
 }
+
+// Ago is the Cutoff of a cluster that has always run.
+func Ago(term time.Duration) time.Time { return time.Now().Add(-term) }

@@ -1,0 +1,17 @@
+package mirror
+
+import (
+	"testing"
+	"time"
+)
+
+func TestDeleteDelayLeavesOutAPause(t *testing.T) {
+	const pause = 48 * time.Hour
+	now := time.UnixMilli(1e12)
+	cutoff := func(term time.Duration) time.Time { return now.Add(-term - pause) }
+	for delay, want := range map[time.Duration]time.Duration{0: 0, time.Hour: time.Hour + pause} {
+		if got := DelayAt(now, delay, cutoff); got != want {
+			t.Errorf("a delay of %v takes %v, want %v", delay, got, want)
+		}
+	}
+}

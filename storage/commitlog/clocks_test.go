@@ -1,0 +1,23 @@
+package commitlog
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/storage/internal/fixture"
+)
+
+func TestTombstoneGetsItsWholeTimeWhateverTheClocksDo(t *testing.T) {
+	var ran time.Duration
+	l := openTest(t, fixture.NewDisk(1), with(compacting), func(o *Options) {
+		o.Wall = func() time.Time { return fixture.T0 }
+		o.Cutoff = func(term time.Duration) time.Time { return fixture.T0.Add(ran - term) }
+	})
+	putAll(t, l, kv("k", "v"), kv("k", ""))
+	cleanLogAt(t, l, time.Unix(0, 0)) // the time of expiry stands far behind
+	compactAfter(t, l, 48)            // the cluster was off
+	wantRemovedBelow(t, l, 0)
+	ran = time.Hour
+	compactAfter(t, l, 49)
+	wantRemovedBelow(t, l, 2)
+}
