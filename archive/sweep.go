@@ -54,11 +54,10 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	var horizon PointHead
 	current := metadata.StampOf(im).Generation
 	complete, _ := ChoosePoint(points, 0, false)
-	made := credibleTimes(points, nowMillis)
+	expires := credibleExpiries(points, nowMillis)
 	for i, h := range points {
-		expires := h.ExpiresMillis + made[i] - h.TimeMillis
 		// Many backups may be spared, so the oldest of them becomes a horizon, and not each a root.
-		stale := !h.Kept() && expires <= nowMillis && (h == complete || !spared[h.Name])
+		stale := !h.Kept() && expires[i] <= nowMillis && (h == complete || !spared[h.Name])
 		// A generation's first point says which pieces of the earlier generations it has adopted. If
 		// a catalog and the Origin are lost, nothing else tells those from the abandoned ones.
 		adopts := i > 0 && points[i-1].Name.Generation != h.Name.Generation
@@ -88,21 +87,32 @@ func PlanSweep(im *metadata.Image, points []PointHead, nowMillis int64, spared m
 	return plan, nil
 }
 
-// credibleTimes returns when each of the sorted points was made, as far as their order shows it. A
-// point that a slow clock has dated is no older than those before it, and so does not expire early.
-// One from the future is no younger than the next; as a horizon, it would keep all garbage until then.
-func credibleTimes(points []PointHead, nowMillis int64) []int64 {
-	made, latest := make([]int64, len(points)), int64(0)
+// credibleExpiries returns when each of the sorted points expires. Their order does not depend on
+// clocks, so it shows wrong dates. A point that a slow clock has dated stays as long as the one before
+// it. One from the future goes with the next: as a horizon, it would keep all garbage until its time.
+func credibleExpiries(points []PointHead, nowMillis int64) []int64 {
+	const slackMillis = 60_000
+	expires := make([]int64, len(points))
+	var last PointHead // with a credible date
+	var ahead []int    // the points from the future since then
 	for i, h := range points {
-		made[i] = max(latest, h.TimeMillis)
-		if made[i] <= nowMillis {
-			latest = made[i]
+		expires[i] = h.ExpiresMillis
+		switch {
+		case h.Kept():
+		case h.TimeMillis > nowMillis+slackMillis:
+			ahead = append(ahead, i)
+		case h.TimeMillis < last.TimeMillis-slackMillis:
+			expires[i] = max(expires[i], last.ExpiresMillis)
+		default:
+			for _, j := range ahead {
+				if points[j].TimeMillis-nowMillis > nowMillis-h.ExpiresMillis { // or else h is further off
+					expires[j] = min(expires[j], h.ExpiresMillis)
+				}
+			}
+			last, ahead = h, nil
 		}
 	}
-	for i := len(made) - 2; i >= 0; i-- {
-		made[i] = min(made[i], made[i+1])
-	}
-	return made
+	return expires
 }
 
 func checkPoints(im *metadata.Image, points []PointHead) error {
