@@ -19,7 +19,7 @@ func (n *Node) openAccounts(ctx context.Context, parts *stages) error {
 	}
 	k := &accounts.Keeper{
 		Config: c, Memory: n.o.Memory, Store: n.cluster.Security(), IsController: n.quorum.IsLeader,
-		Wall: n.o.Wall, Logger: n.log, Audit: n.audit, Failures: n.failures,
+		Now: n.agreement.Now, Logger: n.log, Audit: n.audit, Failures: n.failures,
 	}
 	if err := k.Start(ctx); err != nil {
 		return errors.Join(err, n.server.Close())

@@ -42,8 +42,8 @@ func (n *Node) awaitAgreement(ctx context.Context) {
 }
 
 func (n *Node) applyAgreedSettings() {
+	n.applySettings() // first, since it may turn the cleaner off
 	n.set.ReloadSettings()
-	n.applySettings()
 }
 
 func (n *Node) agreeingCluster() agree.Cluster {

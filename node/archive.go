@@ -83,7 +83,8 @@ func (n *Node) buildArchive() *kctlapi.Archive {
 	a.uploader = upload.New(upload.Options{
 		Self: n.id, Config: n.o.Config.Archive, Store: a.store, Owner: a.owner, Replicas: n.set,
 		Propose: func(ctx context.Context, c metadata.Command) error { return n.quorum.Propose(ctx, c) },
-		Image:   n.quorum.Image, Memory: n.budget, Now: n.agreement.Now, Logger: n.log, Registry: n.registry,
+		Image:   n.quorum.Image, Memory: n.budget, Wall: n.agreement.Stamp, Now: n.agreement.Now,
+		Logger: n.log, Registry: n.registry,
 		Failures: n.failures, RetentionCheck: n.o.Config.Storage.RetentionCheckInterval, Suspect: a.suspect,
 	})
 	a.backups = n.newBackups()

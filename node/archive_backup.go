@@ -22,7 +22,7 @@ func (n *Node) newBackups() *backup.Service {
 	return backup.New(backup.Options{
 		Self: n.id, Quorum: n.quorum, Level: n.cluster.Level, Set: n.set, Peers: peers, Gate: &n.archive.gate,
 		Uploads: n.archive.uploader, Store: n.archive.store, Sealed: n.o.Config.Store.Key != "", Deleted: n.archive.deleted,
-		Wall: n.o.Wall, Steady: n.agreement.Now, Logger: n.log, Registry: n.registry, Failures: n.failures,
+		Wall: n.agreement.Stamp, Now: n.agreement.Now, Logger: n.log, Registry: n.registry, Failures: n.failures,
 	})
 }
 

@@ -19,7 +19,7 @@ func (n *Node) newRestores() *restore.Service {
 	o := restore.Options{
 		Self: n.id, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers, Groups: n.mirrors.extras,
 		Open: func(url string) (*objects.Client, error) { return open.From(url, n.o.Static) },
-		Wall: n.o.Wall, Logger: n.log,
+		Wall: n.agreement.Stamp, Logger: n.log,
 	}
 	if a := &n.archive; a.store != nil {
 		o.Store, o.StoreURL, o.WritePoint = a.store, n.o.Config.Store.URL, a.backups.WriteInterim

@@ -56,6 +56,8 @@ func (n *Node) applySettings() {
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
 	n.quotas.SetReplayRate(replayRate(b.Storage))
+	agreed := n.set.Layers(im, "")
+	b.Storage.Cleaner.Enable = agreed.BrokerBool("log.cleaner.enable")
 	n.dirs.SetCleaner(cleanerOptions(b.Storage.Cleaner))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)

@@ -16,8 +16,8 @@ import (
 // openHistory opens this broker's part of the history, and records its start and later its stop.
 func (n *Node) openHistory(ctx context.Context, parts *stages) error {
 	n.events = events.Open(events.Options{
-		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.o.Wall, Failures: n.failures,
-		NoFindings: !n.examinesOnTimer(),
+		FS: n.o.FS, Dir: n.o.Config.Data, Broker: n.ID(), Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
+		Failures: n.failures, NoFindings: !n.examinesOnTimer(),
 	})
 	peers := n.modelPeers()
 	brokers := func() []*metadata.Broker { return n.quorum.Image().Brokers() }

@@ -13,7 +13,7 @@ import (
 func (n *Node) newMirrorExtras() *extras.Service {
 	c := n.o.Config
 	o := extras.Options{
-		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.o.Wall,
+		ID: n.id, Image: n.quorum.Image, Replicas: n.set, Wall: n.agreement.Stamp,
 		Propose: func(ctx context.Context, cmd metadata.Command) error { return n.quorum.Propose(ctx, cmd) },
 		View:    n.cluster.View,
 		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,

@@ -292,7 +292,8 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	var err error
 	parts.start("retries of failed loads", n.failures.Run, nil)
 	n.groups, n.share = n.newGroups(coordinator.Options{
-		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.o.Wall, Steady: n.agreement.Now, Logger: n.log, Registry: n.registry,
+		BrokerID: n.id, Set: n.set, Config: c.Groups, Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
+		Record: n.events.Append, Logger: n.log, Registry: n.registry,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() }, Remote: n.peers.Measure, Static: n.o.Static,
 		Failures: n.failures,
 	})

@@ -27,7 +27,7 @@ func (n *Node) newReadModel(kctl *kctlapi.Handlers, pushes *telemetry.Receiver) 
 	return readmodel.New(readmodel.Options{
 		ID: n.id, Quorum: n.quorum, Set: n.set, Groups: n.groups, Telemetry: pushes, Node: kctl.DescribeNode, Peer: peers.Peer,
 		Server: func() *protocol.Server { return n.server }, HistoryBytes: n.o.Config.Metrics.HistoryBytes,
-		Wall: n.o.Wall, Registry: n.registry, Security: n.securityReport, Impairments: n.cluster.Impairments,
+		Wall: n.agreement.Stamp, Registry: n.registry, Security: n.securityReport, Impairments: n.cluster.Impairments,
 	})
 }
 

@@ -27,13 +27,14 @@ func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *brok
 		peers.Link = n.member.Link()
 	}
 	states := store.New(store.Options{
-		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log, Failures: n.failures,
+		BrokerID: n.id, Set: n.set, Config: conf, Peers: peers, Wall: n.agreement.Stamp,
+		Logger: n.log, Failures: n.failures,
 		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
 	})
 	o.ShareStates = states
 	var groups *coordinator.Coordinator
 	queues := delivery.New(delivery.Options{
-		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.o.Wall, Logger: n.log,
+		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.agreement.Stamp, Logger: n.log,
 		Registry: n.registry, Failures: n.failures,
 		Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
 		CreateDeadLetterTopic: n.createDeadLetterTopic,

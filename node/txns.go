@@ -1,6 +1,8 @@
 package node
 
 import (
+	"time"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
@@ -22,7 +24,11 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		BrokerID: n.id, Quorum: n.txnQuorum(), Set: n.set, IDs: n.cluster, Offsets: n.groups, Peers: peers,
 		Subscribe: func() replica.Subscription { return n.quorum.Subscribe() },
 		Rules:     txn.Rules{MaxTimeout: c.MaxTimeout, Expiry: c.Expiry}, AbortInterval: c.AbortInterval, ExpireInterval: c.ExpireInterval,
-		Wall: n.o.Wall, Steady: n.agreement.Now, Logger: n.log, Registry: n.registry,
+		Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff, Logger: n.log, Registry: n.registry,
+		Expiry: func() time.Duration {
+			agreed := n.set.Layers(n.quorum.Image(), "")
+			return agreed.BrokerDuration("transactional.id.expiration.ms")
+		},
 		IntactSince: n.cluster.IntactSince,
 		Failures:    n.failures,
 	})

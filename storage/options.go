@@ -38,9 +38,8 @@ type DirsOptions struct {
 	Registered uuid.UUID
 
 	Wall, Mono func() time.Time // nil is time.Now
-	// Uptime is a monotonic clock that also runs while the machine is suspended. If it is nil, Mono is
-	// used, or the system's clock if Mono is nil too.
-	Uptime   func() time.Time
+	// Expiry is the time by which anything is deleted for its age; nil is Wall. It can be far behind.
+	Expiry   func() time.Time
 	Logger   *slog.Logger // nil discards
 	Failures *failing.Tracker
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.

@@ -30,7 +30,7 @@ const (
 	FallingBehind Reason = "falling-behind"
 	NotKnown      Reason = "unknown"
 	NoMembers     Reason = "no-members"
-	Expiring      Reason = "expiring"
+	WillExpire    Reason = "expiring"
 	Behind        Reason = "behind"
 	CatchingUp    Reason = "catching-up"
 	Waiting       Reason = "waiting"
@@ -41,7 +41,7 @@ const (
 // reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
 	Lost, GaveUp, WillLose, Held, Rebalancing, Stuck, WindowFull, Throttled, FallingBehind, NotKnown, NoMembers,
-	Expiring, Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
+	WillExpire, Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
 }
 
 const (

@@ -78,7 +78,7 @@ func (t topicProgress) expiring() []Sentence {
 		when = "in " + roundedDuration(left)
 	}
 	s := Sentence{
-		Reason: Expiring, Severity: Info, weight: -left, check: expiringID,
+		Reason: WillExpire, Severity: Info, weight: -left, check: expiringID,
 		Text: fmt.Sprintf("Its offsets%s expire %s, with %s unread. Its consumers then start where auto.offset.reset says.",
 			t.topicPhrase("in"), when, humanize.Count(t.Lag-t.Uncommitted, "record")),
 		Advice: "start its consumers, or keep the offsets for another offsets.retention.minutes: " +

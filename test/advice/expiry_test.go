@@ -35,14 +35,17 @@ func TestExpiringOffsetsAreKept(t *testing.T) {
 	s.awaitSound()
 }
 
-// The odd broker leads a partition of each topic, and is the controller.
-func TestOneBrokersSettingsDeleteNoBackup(t *testing.T) {
+// Only broker 1 has the right settings. It leads neither the partitions nor the cluster.
+func TestBrokersThatLackTheirSettingsDeleteNoBackup(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 3, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"karst.store.sweep.interval.ms=200", "karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=50")
-	s.restart(3, "karst.backup=false", "karst.backup.retention.ms=1", "log.retention.ms=1")
+	for _, id := range []int{2, 3} {
+		s.restart(id, "karst.backup=false", "karst.backup.retention.ms=1", "log.retention.ms=1")
+		s.AwaitHealth()
+	}
+	s.restart(1)
 	s.AwaitHealth()
-	s.await("cluster transfer 3", "")
 	s.kctl("topic create plain --assignments 0:3,1,2")
 	s.kctl("topic create tiered --assignments 0:3,1,2 -c remote.storage.enable=true -c local.retention.ms=1")
 	s.write("plain", "a b")
