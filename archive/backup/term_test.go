@@ -47,6 +47,16 @@ func TestScheduleSurvivesControllersAndClocks(t *testing.T) {
 	}, "karst.backup.interval.ms", "60000")
 }
 
+func TestJumpOfTheClockExpiresNoBackup(t *testing.T) {
+	inBubble(t, func(r *rig) {
+		r.wantBackups(25*time.Second, 3)
+		r.set("karst.backup.interval.ms", "0")
+		r.jump.Store(int64(24 * time.Hour))
+		r.wantBackups(time.Minute, 3)
+		r.wantBackups(2*time.Minute, 1)
+	}, "karst.backup.interval.ms", "10000", "karst.backup.retention.ms", "120000", "karst.store.sweep.interval.ms", "5000")
+}
+
 func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 	inBubble(t, func(r *rig) {
 		kept, err := r.create(true)
@@ -54,7 +64,6 @@ func TestIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		r.wantBackups(time.Minute, 1)
 		r.set("karst.backup.retention.ms", "25000")
 		r.set("karst.backup.interval.ms", "10000")
-		r.jump.Store(int64(24 * time.Hour)) // a jump of the clock expires no backup
 		r.wantBackups(25*time.Second, 1+3)
 		r.wantBackups(100*time.Second, 1+3)
 		r.set("karst.backup.interval.ms", "0")

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"testing"
 	"time"
 
@@ -12,7 +13,14 @@ import (
 func TestExpiryOfOffsetsIsForetoldAndRecordedAndSkipsAPause(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newScene(t, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Setting("offsets.retention.minutes", "8"),
-		karsttest.Setting("offsets.retention.check.interval.ms", "50"))
+		karsttest.Setting("offsets.retention.check.interval.ms", "50"), karsttest.OnDisk(t.TempDir()))
+	await := func(line, pattern string) { // the brokers must first compare their clocks
+		t.Helper()
+		testkit.AwaitCostly(t, func() error {
+			out, said, _ := execute(t, "", s.argv(line)...)
+			return testkit.Unless(regexp.MustCompile(pattern).MatchString(out), "%s lacks %q:\n%s%s", line, pattern, out, said)
+		})
+	}
 	s.write(s.cl, "t", 0, 10)
 	for range 4 {
 		s.pass(4 * time.Minute)
@@ -24,16 +32,19 @@ func TestExpiryOfOffsetsIsForetoldAndRecordedAndSkipsAPause(t *testing.T) {
 
 	const doctor = "doctor --only offsets-expiring -o jsonl"
 	const advice = "group reset service --to current --yes"
+	for _, group := range []string{"service", "trial"} {
+		await("group describe "+group, "Its offsets expire in 3 minutes")
+	}
 	s.says(doctor, exit.Unhealthy, `"warning".*group service.*in 3 minutes, with 6 records.*`+advice,
 		`"info".*group trial`, "!finished")
-	s.says("group describe trial", 0, "Its offsets expire in 3 minutes")
 	s.says(advice, 0)
 	s.says(doctor, 0, "!service")
-	s.pass(4 * time.Minute)
-	s.says("events", 0, "offsets of group trial expired: it had 6 records to read, in t-0 at 4", "!finished expired")
+	s.pass(4*time.Minute + 10*time.Second)
+	await("events", "offsets of group trial expired: it had 6 records to read, in t-0 at 4")
+	s.says("events", 0, "!finished expired")
 
 	s.cluster.Stop()
 	s.pass(8 * 24 * time.Hour)
 	s.cluster.Restart()
-	s.says("group describe service", 0, "Its offsets expire in [1-4] minute")
+	await("group describe service", "Its offsets expire in [1-4] minute")
 }

@@ -251,7 +251,7 @@ func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	now := time.Unix(1e9, 0).UTC()
 	last := appendLine(nil, line{entry: entry{Event: private.Event{ID: "last", Time: now}}})
-	f.Add(appendLine(last, line{State: &state{Begins: now}}), []byte(`{"event":{"id":"x"},"ran_s":-1}`))
+	f.Add(appendLine(last, line{State: &state{Begins: now}}), []byte(`{"event":{"id":"x"}}`))
 	f.Add([]byte("\x00\x00\n \n"), []byte("null"))
 	f.Fuzz(func(t *testing.T, raw, body []byte) {
 		b := fmt.Appendf(nil, "%s\n%s %s\n%s", raw, checksum(body), body, last)
@@ -260,7 +260,7 @@ func FuzzDecode(f *testing.F) {
 			t.Fatal(entries)
 		}
 		c := contents{state: s, entries: entries}
-		c.expire(now, day)
+		c.expire(now.Add(-day), now)
 		c.thin(len(b) / 2)
 		if c.bytes > len(b)/2 || c.bytes != sizeOf(c.entries) {
 			t.Fatal(c)
