@@ -194,7 +194,8 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 			s.byName.put(t.Name, here)
 		}
 		here.grow(len(t.Partitions))
-		if p := here.partition(int32(i)); p != nil && p.log != nil && i < old && leavesUnchecked(&c.Before.Partitions[i], &m) {
+		unchecked := i < old && leavesUnchecked(&c.Before.Partitions[i], &m)
+		if p := here.partition(int32(i)); unchecked && p != nil && p.log != nil {
 			s.dirs.ScrubSoon(p.log) // while the former replicas still have their logs
 		}
 		settled := i < old && (sameEpochs(&c.Before.Partitions[i], &m) || becameLeader(s.self, &c.Before.Partitions[i], &m))

@@ -146,7 +146,8 @@ func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
 		}
 	}
 	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
-		if departureOf(1, &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}, &metadata.Partition{Replicas: ids{2}}) != moved {
+		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
+		if departureOf(1, before, &metadata.Partition{Replicas: ids{2}}) != moved {
 			t.Errorf("a move that was adding %v keeps the log", adding)
 		}
 	}

@@ -51,13 +51,13 @@ func TestInterruptedCompactionRemembersItsReach(t *testing.T) {
 func TestTruncationDuringCompactionCostsNoKey(t *testing.T) {
 	l := overwrittenLate(t, fixture.NewDisk(1))
 	unread := l.Size()
-	afterTheKeysAreRead := func(_ context.Context, n int64) (err error) {
+	afterTheKeys := func(_ context.Context, n int64) (err error) {
 		if unread -= n; unread == 0 {
 			err = l.TruncateTo(1, l.End()-1)
 		}
 		return err
 	}
-	_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, Throttle: afterTheKeysAreRead})
+	_, err := l.compactor.Run(t.Context(), CompactOptions{Now: fixture.T0, MaxBytes: 1 << 20, Throttle: afterTheKeys})
 	if !errors.Is(err, ErrReplaced) || !hasOffsetZero(t, l) {
 		t.Errorf("k=1 is there: %v, after %v", hasOffsetZero(t, l), err)
 	}
