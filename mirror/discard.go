@@ -98,12 +98,14 @@ func (r Recovery) discards(t *metadata.MirrorTopic, partition int32, source *Sou
 		loss.Reason = olderAtSource
 	case record.Cause == metadata.MirrorDiverged && !record.Anew && fork > p.Start:
 		loss.From, loss.Anew = fork, false
-		return loss, nil
 	}
-	if int(partition) >= len(source.Starts) {
-		return loss, refused("the source does not report where %s starts, so the loss is unknown", name)
+	older, how := int64(0), fmt.Sprintf("again from offset %d", fork)
+	if loss.Anew {
+		if int(partition) >= len(source.Starts) {
+			return loss, refused("the source does not report where %s starts, so the loss is unknown", name)
+		}
+		older, how = min(fork, source.Starts[partition])-p.Start, "anew"
 	}
-	older := min(fork, source.Starts[partition]) - p.Start
 	lost := "the records that the source has lost"
 	if older > 0 {
 		lost = fmt.Sprintf("%s from %d on that the source no longer has", humanize.Count(older, "older offset"), p.Start)
@@ -111,8 +113,8 @@ func (r Recovery) discards(t *metadata.MirrorTopic, partition int32, source *Sou
 		return loss, nil
 	}
 	if !r.DiscardOlder {
-		return loss, refused("%s can only be copied anew, which would also discard %s; save the records with `kctl "+
-			"consume` and add --discard-older, or leave the topic out with --topics", name, lost)
+		return loss, refused("%s can only be copied %s, which would also discard %s; save the records with `kctl "+
+			"consume` and add --discard-older, or leave the topic out with --topics", name, how, lost)
 	}
 	loss.Reason += "; this also discards " + lost
 	return loss, nil

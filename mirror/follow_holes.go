@@ -105,24 +105,51 @@ func fillersOf(p Page) (all []mark.Range) {
 }
 
 // sourceHasHole ends the reason of a failure whose recovery needs Recovery.DiscardOlder.
-const sourceHasHole = "; the source has also lost its oldest records, which this copy has"
+const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
 
 // NoteSourceHole adds to a failure that its recovery would discard records in whose place the
-// source's log begins with a hole. The source's log start does not show that.
+// source's log has a hole. The source's offsets do not show that, only its batches do.
+//
+// The recovery of a repaired copy is meant to bring records back, so all that it would replace is
+// read. Otherwise the user is told of a loss anyway, and only the front of the log is read.
 func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 	log := local.State()
-	if !f.Anew && !log.Suspicion.Unchecked {
+	replaced, repaired := mark.Range{From: f.At, To: log.End}, f.Reason == Diverged && !log.Holes.Empty()
+	if f.Anew || log.Suspicion.Unchecked {
+		replaced.From = log.Start
+	} else if !repaired {
 		return
 	}
-	page, _ := source.Read(log.Start, false) // the failure must be stored even if the source is gone
-	for _, hole := range fillersOf(page) {
-		hole.From = max(hole.From, log.Start)
-		own, _ := local.Read(hole.From, false)
-		if found, _, _ := firstRecordIn(own, hole); found >= 0 {
-			f.Text += sourceHasHole
-			return
+	if !repaired {
+		replaced.To = replaced.From + 1
+	}
+	if found, err := fillsHole(local, source, replaced); found || repaired && err != nil {
+		f.Text += sourceHasHole
+	}
+}
+
+// fillsHole reports whether the local log has a record in a hole of the source's pages that cover r.
+func fillsHole(local LocalLog, source SourceLog, r mark.Range) (bool, error) {
+	for !r.Empty() {
+		page, err := source.Read(r.From, false)
+		if err != nil {
+			return false, err
+		}
+		for _, hole := range fillersOf(page) {
+			hole.From = max(hole.From, r.From)
+			own, _ := local.Read(hole.From, false) // the hole may lie beyond the local log's end
+			if found, _, _ := firstRecordIn(own, hole); found >= 0 {
+				return true, nil
+			}
+		}
+		if len(page.Records) > 0 {
+			r.To = min(r.To, page.HighWatermark)
+		}
+		if r.From, err = page.walk(r.From, func(batch.Batch) error { return nil }); err != nil {
+			return false, err
 		}
 	}
+	return false, nil
 }
 
 // A HoleCheck asks the source for the offsets that repairs of the local log have given up. One

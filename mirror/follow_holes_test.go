@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -117,10 +118,10 @@ func TestHoleAtTheSourceIsNoDeletedKey(t *testing.T) {
 }
 
 func TestRecordsThatTheSourceHasLostAreDiscardedOnlyWithConsent(t *testing.T) {
-	for _, lost := range [][]int64{nil, {0}} {
+	for _, lost := range [][]int64{nil, {0}, {5}} {
 		c := newRepairedCopy(t)
 		c.source.repair(lost...)
-		f, topic := &Failure{Reason: Diverged, Anew: true}, &metadata.MirrorTopic{Name: "t"}
+		f, topic := &Failure{Reason: Diverged, At: 1, Anew: slices.Contains(lost, 0)}, &metadata.MirrorTopic{Name: "t"}
 		f.NoteSourceHole(&c.local, memSource{memLog: &c.source})
 		topic.SetPartition(f.StoreIn(metadata.MirrorPartition{}))
 		for _, consent := range []bool{false, true} {

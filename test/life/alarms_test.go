@@ -28,7 +28,7 @@ import (
 var intended = []string{
 	"mirror-deletion-pending", "KarstMirrorDeletionPending", "KarstMirrorTrimPending",
 	"mirror-missed-records", "KarstMirrorMissedRecords", "group-trouble", "retention-held",
-	"group-lost-records",
+	"group-lost-records", "offsets-expiring",
 }
 
 // lowMinISR is intended for the notes.
