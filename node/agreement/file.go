@@ -56,7 +56,7 @@ func (s *Service) runSaves(ctx context.Context, wake <-chan struct{}) {
 		s.mu.Lock()
 		m := s.state.Message(s.read())
 		s.mu.Unlock()
-		if m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
+		if !ended && m.Steady.Sub(saved.Steady).Abs() < saveInterval && m.Ran.Sub(saved.Ran).Abs() < saveInterval &&
 			maps.EqualFunc(m.Reports, saved.Reports, sameRun) {
 			continue
 		}
