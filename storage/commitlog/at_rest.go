@@ -28,6 +28,14 @@ func EndAtRest(fsys vfs.FS, dir string) (EpochEnd, error) {
 	return last, err
 }
 
+// AgreedStartAtRest is Front.Agreed for a log that is not open.
+func AgreedStartAtRest(fsys vfs.FS, dir string) (int64, error) {
+	entries, err := fsys.ReadDir(dir)
+	agreed := &newGapMarks().agreed
+	agreed.read(entries)
+	return agreed.get(), err
+}
+
 func lastBatchIn(fsys vfs.FS, path string, base int64) (EpochEnd, error) {
 	last := EpochEnd{Epoch: -1}
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)

@@ -62,6 +62,7 @@ type dumper struct {
 	jsonl   bool
 	records bool
 	from    int64
+	hasFrom bool
 	file    string
 	bad     int
 	reader  *batch.Reader
@@ -72,7 +73,8 @@ func logDump(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	d := &dumper{
-		s: s, records: c.Bool("records"), from: c.Int64("from"), reader: batch.NewReader(recordio.MaxRecordsBytes),
+		s: s, records: c.Bool("records"), from: c.Int64("from"), hasFrom: c.IsSet("from"),
+		reader: batch.NewReader(recordio.MaxRecordsBytes),
 	}
 	defer d.reader.Close()
 	switch o := c.String("output"); o {

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/inspect"
 )
@@ -28,12 +29,18 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 		return err
 	}
 	tp := cmp.Or(files.PartitionOf(path), files.PartitionAside(path))
-	counts := map[inspect.Outcome]int{}
+	counts, from, deleted := map[inspect.Outcome]int{}, d.from, false
+	if !d.hasFrom { // a segment still holds the records that a trim has deleted
+		if from, err = commitlog.AgreedStartAtRest(vfs.OS(), dir); err != nil {
+			return err
+		}
+	}
 	damage, err := inspect.Outcomes(vfs.OS(), dir, func(b batch.Batch, outcome inspect.Outcome) error {
 		bad := d.reader.Reset(b)
 		for bad == nil && d.reader.Next() {
 			r := d.record()
-			if r.Offset < d.from {
+			if r.Offset < from {
+				deleted = !d.hasFrom
 				continue
 			}
 			counts[outcome]++
@@ -60,6 +67,9 @@ func (d *dumper) export(dir string, want inspect.Outcome) error {
 	}
 	d.s.Say("%s: %s, %d aborted, %d undecided", dir, humanize.Count(counts[inspect.Committed], "committed record"),
 		counts[inspect.Aborted], counts[inspect.Undecided])
+	if deleted {
+		d.s.Say("the records before offset %d were deleted, and are left out; --from 0 prints them too", from)
+	}
 	if want != inspect.Undecided && counts[inspect.Undecided] > 0 {
 		d.s.Warn("the records of transactions without a marker are left out; --undecided prints them")
 	}
