@@ -37,7 +37,7 @@ func (g *Group) Expire(now Now, t Ticket, term Term) Decision {
 	}
 	inFlight := g.writes.partitionsInFlight()
 	for _, o := range g.Offsets() {
-		if left, ok := g.MillisLeft(&o, term); ok && left <= 0 && !inFlight[o.TopicPartition] {
+		if margin, ok := g.Margin(&o, term); ok && margin <= 0 && !inFlight[o.TopicPartition] {
 			f.offsets, a.Offsets = append(f.offsets, o.TopicPartition), append(a.Offsets, o)
 		}
 	}
@@ -58,9 +58,9 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 	}
 }
 
-// MillisLeft returns for how long the cluster must still run until an offset expires. It returns
+// Margin returns by how many milliseconds an offset is newer than the oldest that may stay. It returns
 // false while the offset cannot expire.
-func (g *Group) MillisLeft(o *CommittedOffset, term Term) (int64, bool) {
+func (g *Group) Margin(o *CommittedOffset, term Term) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
 		return 0, false

@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/running"
 )
 
 // What is measured only for groups whose consumers have gone.
@@ -75,12 +76,14 @@ func (m *Model) expiringOffsets(g *group.Group) (expiring map[group.TopicPartiti
 		return nil
 	}
 	term, retention := m.o.Groups.Term()
+	soon := term.Cutoff(retention - min(expiryHorizon, retention/2)).UnixMilli()
 	g.Progress(func(o group.CommittedOffset) {
-		if left, ok := g.MillisLeft(&o, term); ok && left < min(expiryHorizon, retention/2).Milliseconds() {
+		if margin, ok := g.Margin(&o, term); ok && term.Oldest+margin < soon {
 			if expiring == nil {
 				expiring = map[group.TopicPartition]int64{}
 			}
-			expiring[o.TopicPartition] = max(0, left)
+			left := running.Left(time.UnixMilli(term.Oldest+margin), retention, term.Cutoff)
+			expiring[o.TopicPartition] = left.Milliseconds()
 		}
 	})
 	return expiring

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/running"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -147,7 +148,7 @@ func (dir *directory) timeLeft(s Stray) time.Duration {
 	if s.dated.IsZero() {
 		return dir.o.StrayKeep
 	}
-	return max(0, s.dated.Round(0).Sub(dir.o.Cutoff(dir.o.StrayKeep)))
+	return running.Left(s.dated.Round(0), dir.o.StrayKeep, dir.o.Cutoff)
 }
 
 // isKept reports whether the stray at path holds dirstate.KeepFile. It checks the disk each time,
