@@ -41,6 +41,7 @@ type LogState struct {
 	Suspicion                 Suspicion // as the metadata stores it
 	Fork                      metadata.Fork
 	Holes                     mark.Range // spans the offsets that repairs have given up
+	Damaged                   bool       // it has unreadable records, which a repair will turn into a hole
 }
 
 // LocalLog is the local partition's log as a Follower reads it. Only State is called for every

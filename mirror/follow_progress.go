@@ -119,7 +119,7 @@ type Progress struct {
 	Unexpired  int64
 	Unassessed bool
 	// PendingStart is the source's log start if the local log start is lower and will follow it, and
-	// else 0. PendingDue is when the first records below PendingStart are deleted here.
+	// else 0. PendingDue is the earliest time at which records below PendingStart are deleted here.
 	PendingStart int64
 	PendingDue   time.Time
 	Problem      string // why the partition is not being copied; "" if all is well
@@ -137,7 +137,7 @@ func (f *Follower) Progress(now time.Time, log LogState) Progress {
 		Start: log.Start, End: log.End, HighWatermark: log.HighWatermark, Known: s.known, Lag: -1, BytesLeft: -1,
 		Verified: f.Verified() && !f.OldestUnchecked(log), KeysUnchecked: f.KeysUnchecked(),
 	}
-	unproven := f.HolesUnproven(log) || f.phase == comparing && f.filledFrom < log.End
+	unproven := log.Damaged || f.HolesUnproven(log) || f.phase == comparing && f.filledFrom < log.End
 	p.Verified = p.Verified && !unproven
 	if !s.known {
 		return p

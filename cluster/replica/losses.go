@@ -182,5 +182,8 @@ func (s *Set) HasUndismissedHoles(p *Partition, r mark.Range) bool {
 // Holes spans the offsets that repairs have given up; see commitlog.Holes.
 func (c Copier) Holes() mark.Range { return commitlog.Holes(c.p.log) }
 
+// Damaged reports whether the log has records that are known to be unreadable.
+func (c Copier) Damaged() bool { return c.p.log.Damaged() != nil }
+
 // MarkMended records that the log has no hole left.
 func (c Copier) MarkMended() error { return commitlog.MarkMended(c.p.log) }

@@ -86,6 +86,26 @@ func TestHolesOfAMirrorAreFilledFromItsSource(t *testing.T) {
 	s.kctl("mirror status main --wait")
 }
 
+func TestADamagedCopyHasNotCaughtUp(t *testing.T) {
+	_, s := startStandby(t)
+	s.Broker(1).Stop()
+	path := s.segments(s.Broker(1).Data, "second")[1]
+	segment, err := os.ReadFile(path)
+	s.must(err)
+	segment[len(segment)-2]++
+	s.must(os.WriteFile(path, segment, 0o600))
+	s.Broker(1).AddSettings("karst.scrub.interval.ms=100")
+	s.Broker(1).Start()
+	s.AwaitFinding("log-damaged")
+	testkit.AwaitCostly(t, func() error {
+		out, said, status := s.Kctl("mirror", "status", "main", "--wait", "--timeout", "2s")
+		if status == 0 {
+			t.Fatalf("it has caught up:\n%s%s", out, said)
+		}
+		return testkit.Unless(strings.Contains(out+said, "damaged"), "the cause is not named:\n%s%s", out, said)
+	})
+}
+
 func TestStandbyKeepsWhatTheMainSiteHasLostAndGivesItBack(t *testing.T) {
 	main, standby := startStandby(t)
 	main.loseAndRepair("the standby whose mirror connects from 127.")
@@ -186,4 +206,15 @@ func TestNewReplicaCopiesAHoleAndLeads(t *testing.T) {
 	b.Start()
 	s.AwaitHealth()
 	s.await("consume t -s 2 --exit", "c")
+}
+
+func TestARescueBringsNoTrimmedRecordBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startSite(t, 1)
+	s.kctl("topic create t")
+	s.write("t", "a b c")
+	s.kctl("topic trim t --before-offset 2 --yes")
+	dump := "kctl log dump --committed " + filepath.Join(s.Broker(1).Data, "log", "t-0")
+	s.demandText(s.MustShell(dump), "1 committed record,")
+	s.demandText(s.MustShell(dump+" --from 0"), "3 committed records")
 }

@@ -153,9 +153,13 @@ func (s *Service) proposeChange(ctx context.Context, name string, topics []strin
 	})
 }
 
-// delayAt returns the delete delay on which the brokers agree; see mirror.DelayAt.
+// deleteDelay returns the delay on which the brokers agree.
+func (s *Service) deleteDelay() time.Duration {
+	return config.MirrorOf(s.o.Replicas.Layers(s.o.Quorum.Image(), "")).DeleteDelay
+}
+
 func (s *Service) delayAt(now time.Time) time.Duration {
-	return mirror.DelayAt(now, config.MirrorOf(s.o.Replicas.Layers(s.o.Quorum.Image(), "")).DeleteDelay, s.o.Cutoff)
+	return mirror.DelayAt(now, s.deleteDelay(), s.o.Cutoff)
 }
 
 // differences compares a mirror's topics with the source's. adopt is mirror.Poll.Adopt.

@@ -22,7 +22,7 @@ const reportTimeout = 3 * time.Second
 // It works without a controller. For an unknown name it returns an empty list.
 func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.Mirrors {
 	im := s.o.Quorum.Image()
-	options := mirror.StatusOptions{Delay: s.delayAt(s.o.Wall()), Partitions: q.Partitions}
+	options := mirror.StatusOptions{Delay: s.deleteDelay(), Partitions: q.Partitions}
 	answer := private.Mirrors{Mirrors: []private.Mirror{}}
 	for m := range metadata.MirrorsOf(im).All() {
 		if q.Name != "" && q.Name != m.Name {

@@ -52,7 +52,7 @@ func (p *partition) log() (*localLog, error) {
 		Start: s.Start, End: s.End, HighWatermark: s.HighWatermark, LastEpoch: int32(s.LastEpoch),
 		Compacted: c.Compact, DeleteRetention: c.DeleteRetention, Retention: retention, Bytes: s.Bytes,
 		Stable: ends.Stable, Suspicion: mirror.SuspicionOf(p.storedState()), Fork: fork,
-		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: copier.Holes(),
+		CompactedTo: mirror.CompactedTo(s.CompactedTo, adopted), Holes: copier.Holes(), Damaged: copier.Damaged(),
 	}}, nil
 }
 

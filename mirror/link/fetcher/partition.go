@@ -245,6 +245,8 @@ func (p *partition) progress(now time.Time, log mirror.LogState) mirror.Progress
 	switch {
 	case p.mu.failure != nil:
 		out.Problem = p.mu.failure.Text
+	case log.Damaged:
+		out.Problem = "the copy is damaged; `kctl doctor` says how to repair it"
 	case p.source.connectErr != nil:
 		out.Problem = p.source.connectErr.Error()
 	case p.mu.attempts >= attemptsUntilShown:

@@ -66,14 +66,13 @@ func (p *partition) assessDeletion(ctx context.Context, now time.Time, log mirro
 	p.mu.Unlock()
 }
 
-// deleteDelay returns the time with which a deletion is dated now, and the delay that goes with it.
+// deleteDelay returns the time with which a deletion is dated now, and the delay without pauses.
 func (p *partition) deleteDelay() (now time.Time, delay time.Duration) {
 	o := &p.source.set.o
 	if !p.topic.view.Load().mirrored.ApplyDeletions {
 		delay = config.MirrorOf(o.Replicas.Layers(o.Replicas.Image(), "")).DeleteDelay
 	}
-	now = o.Wall()
-	return now, mirror.DelayAt(now, delay, o.Cutoff)
+	return o.Wall(), delay
 }
 
 // startRules returns how the log start follows the source's, whatever has moved that. It leaves out

@@ -92,6 +92,7 @@ func (r *recorder) reconcile(ctx context.Context, now time.Time, p *partition,
 	}
 	pending := mirror.PendingStart{Offset: has.PendingStart, Since: time.UnixMilli(has.PendingSinceMillis)}
 	now, rules.Delay = p.deleteDelay()
+	rules.Delay = mirror.DelayAt(now, rules.Delay, p.source.set.o.Cutoff)
 	to, pending := p.mu.follower.Trim(now, rules, pending, log)
 	want := stateToStore(p.key.index, pending, p.mu.missed, p.mu.failure)
 	suspicion := p.mu.follower.Suspicion(rules, log)
