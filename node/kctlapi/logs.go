@@ -37,6 +37,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 	if h.o.UnknownPolicy != nil {
 		a.UnknownPolicy = h.o.UnknownPolicy()
 	}
+	a.UnknownPolicy = slices.Concat(a.UnknownPolicy, inheritedNoPolicy(h.o.Cluster.View().Image))
 	if h.o.Security != nil {
 		a.Security = h.o.Security()
 	}
@@ -121,6 +122,19 @@ func describeBlockage(h *commitlog.Blockage) string {
 		return "compaction fails: " + h.Err.Error()
 	}
 	return string(h.Reason)
+}
+
+// inheritedNoPolicy lists the first topics that a restore or a mirror has taken from brokers whose
+// default cleanup policies differed. Either policy could delete records that those brokers kept.
+func inheritedNoPolicy(im *metadata.Image) (topics []private.UnknownPolicy) {
+	none := config.Stored{As: config.Inherited}.Text()
+	for t := range im.Topics() {
+		own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
+		if own["cleanup.policy"] == none && !metadata.CopyOf(t).Foreign() && len(topics) < maxProblems {
+			topics = append(topics, private.UnknownPolicy{Topic: t.Name, Kept: true})
+		}
+	}
+	return topics
 }
 
 // raisedLimits lists the settings that restores have raised, for the first topics that have any.

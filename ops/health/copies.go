@@ -58,7 +58,7 @@ func archivedCopy(topic string, c private.Copies) otherCopy {
 	fix := "a restore of the whole cluster brings back what was backed up before the loss (docs/backup.md)"
 	if !strings.HasPrefix(topic, "__") {
 		fix = fmt.Sprintf("`kctl backup restore --topic=%s --as=%.240[1]s-restored --yes` brings what was backed up "+
-			"before the loss into a new topic", topic)
+			"before the loss into a new topic; if that lacks the records, choose an earlier backup with --at", topic)
 	}
 	return otherCopy{"the backup" + offsets, fix}
 }

@@ -114,7 +114,7 @@ func Checks() []Check {
 		{"registry-full", "a schema registry that has used three quarters of its space", Logs, registryFull, nil},
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, logsHeld, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
-		{"policy-unknown", "imported topics whose cleanup policy under Kafka is not known", Logs, unknownPolicies, nil},
+		{"policy-unknown", "imported or copied topics whose cleanup policy is not known", Logs, unknownPolicies, nil},
 		{"retention-raised", "topics that still have the extra retention of a restore", Logs, raisedRetention, nil},
 		{"setting-outdated", "values that keep the meaning which an earlier release gave them", Logs, outdated, nil},
 		{"leaderless", "partitions without a leader", Topics, leaderless, nil},

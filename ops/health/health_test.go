@@ -123,6 +123,12 @@ var faults = []example{
 	})},
 	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
 	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{"records-lost", "broker 2 has /t-0.1-stray", false, logs(
+		private.Logs{Broker: 1, Losses: []private.LostRecords{{Topic: "t"}}},
+		private.Logs{Broker: 2, Strays: []private.Strays{
+			{Topic: "t", Partitions: []int32{0}, Paths: []string{"/t-0.1-stray"}},
+		}},
+	)},
 	{"settings-differ", "info log.retention.ms: it is -1 on brokers 1 and 3, but 5 on broker 2", false, differing(0)},
 	{"settings-differ", "warning log.retention.ms", false, differing(rollingChange)},
 	{"clock-skew", "warning broker 2: its clock is 2h behind", false, logs(private.Logs{

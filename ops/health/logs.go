@@ -182,8 +182,8 @@ func unknownPolicies(s *Snapshot) (out []Finding) {
 	for _, topic := range slices.Sorted(maps.Keys(running)) {
 		f := Finding{
 			Severity: Warning, Subject: topic, Topic: topic,
-			Evidence: "its cleanup policy under Kafka is not known, so it keeps every record and grows without limit",
-			Fix: "set its cleanup.policy or retention.ms (docs/migration.md); to keep every record: " + commandOn(
+			Evidence: "the cleanup policy that it came with is not known, so it keeps every record and grows without limit",
+			Fix: "set its cleanup.policy (docs/migration.md); to keep every record: " + commandOn(
 				"`kctl topic alter %s -c cleanup.policy=delete -c retention.ms=-1 -c retention.bytes=-1`", topic),
 		}
 		if running[topic] {

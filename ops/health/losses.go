@@ -62,6 +62,10 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 			addFix("docs/operations.md shows how to get the records out of a log that was set aside")
 			continue
 		}
+		if places := s.straysOf(topic, l.Partition, "broker %d has %s"); len(places) > 0 && len(fixes) < namedLosses {
+			addFix("save the records from a log that was set aside before it expires, if it has them (" +
+				strings.Join(places, ", and ") + "); docs/operations.md shows how")
+		}
 		for _, c := range s.otherCopies(topic, l.Copies, l.From, l.To) {
 			addFix(c.fix)
 		}

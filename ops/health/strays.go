@@ -49,21 +49,25 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 // rescueFromStrays begins the advice for a damaged log with the stray logs of its partition, such as
 // those of former replicas. It returns "" if there are none.
 func (s *Snapshot) rescueFromStrays(l private.Log) string {
-	var places []string
-	for _, a := range s.Logs {
-		for _, strays := range a.Strays {
-			for i, path := range strays.Paths {
-				if strays.Topic == l.Topic && strays.Partitions[i] == l.Partition && len(places) < namedLosses {
-					places = append(places, fmt.Sprintf("on the machine of broker %d, `kctl log dump --committed %s`",
-						a.Broker, humanize.ShellWord(path)))
-				}
-			}
-		}
-	}
+	places := s.straysOf(l.Topic, l.Partition, "on the machine of broker %d, `kctl log dump --committed %s`")
 	if len(places) == 0 {
 		return ""
 	}
 	return "a log that was set aside may still have the records, so save them before it expires: " +
 		strings.Join(places, ", or ") + " prints them, and docs/operations.md shows how to write them back. " +
 		"Apart from that, "
+}
+
+// straysOf names the first stray logs of a partition. The format gets a broker and a path.
+func (s *Snapshot) straysOf(topic string, partition int32, format string) (places []string) {
+	for _, a := range s.Logs {
+		for _, strays := range a.Strays {
+			for i, path := range strays.Paths {
+				if strays.Topic == topic && strays.Partitions[i] == partition && len(places) < namedLosses {
+					places = append(places, fmt.Sprintf(format, a.Broker, humanize.ShellWord(path)))
+				}
+			}
+		}
+	}
+	return places
 }

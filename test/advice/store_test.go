@@ -117,11 +117,31 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 		s.restart(2)
 	})
 	s.AwaitHealth()
-	s.FollowAdvice("settings-differ")
+	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "VALUE", "0")) })
 	s.kctl("topic create t -r 2 -c min.insync.replicas=1")
 	s.write("t", "a")
 	s.await("backup create", "complete")
 	s.awaitSound()
+}
+
+func TestCopiesOfATopicWithoutAnAgreedPolicyAreNamed(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newSite(t, 2, append(storeSettings(t.TempDir()), "karst.backup=true")...)
+	s.Broker(2).AddSettings("log.cleanup.policy=compact")
+	s.Start()
+	s.AwaitFinding("settings-differ")
+	s.kctl("topic create t")
+	s.write("t", "a")
+	s.await("backup create", "complete")
+	standby := startSite(t, 1)
+	standby.kctl("mirror create m --yes --from " + s.Broker(1).Addr)
+	standby.kctl("mirror cutover m --yes")
+	standby.FollowAdvice("policy-unknown")
+
+	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "VALUE", "delete")) })
+	s.kctl("backup restore --topic t --as again --yes")
+	s.FollowAdvice("policy-unknown")
+	s.awaitRecords("again", "a")
 }
 
 // The metadata is recovered from a copy that is older than the archive.

@@ -140,6 +140,7 @@ func (w *world) elect() {
 	}
 	w.sweeper = New(Options{
 		Store: store{w}, Image: image, Interval: interval * time.Millisecond, Deleted: func(int) {},
+		Wall:   func() time.Time { return time.UnixMilli(w.now) },
 		Now:    func() time.Time { return time.UnixMilli(w.now) },
 		Spared: func(*metadata.Image, []archive.PointHead) map[metadata.ObjectName]bool { return nil },
 		WriteInterim: func(context.Context) error {
