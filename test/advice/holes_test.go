@@ -94,7 +94,7 @@ func TestADamagedCopyHasNotCaughtUp(t *testing.T) {
 	s.must(err)
 	segment[len(segment)-2]++
 	s.must(os.WriteFile(path, segment, 0o600))
-	s.Broker(1).AddSettings("karst.scrub.interval.ms=100")
+	s.Broker(1).AddSettings("karst.scrub.interval.ms=1000")
 	s.Broker(1).Start()
 	s.AwaitFinding("log-damaged")
 	testkit.AwaitCostly(t, func() error {

@@ -97,7 +97,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.known[p.Name] = true
-	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, time.Now().Add(s.o.Interval)})
+	s.mu.unconfirmed = append(s.mu.unconfirmed, unconfirmedBackup{p.Image, s.o.Wall().Add(s.o.Interval)})
 }
 
 // addUnconfirmed keeps the objects of backups whose PUT may still take effect. For each ownership
@@ -106,7 +106,7 @@ func (s *Sweeper) Doubt(p *archive.Point) {
 func (s *Sweeper) addUnconfirmed(needed *archive.Needed) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	now := time.Now()
+	now := s.o.Now()
 	s.mu.unconfirmed = slices.DeleteFunc(s.mu.unconfirmed, func(d unconfirmedBackup) bool { return !now.Before(d.until) })
 	var generation uint32
 	for _, d := range s.mu.unconfirmed {
