@@ -36,6 +36,7 @@ func TestAnOldReportReplacesNoNewOne(t *testing.T) {
 	r.round()
 	r.stop(r.brokers[0])
 	r.start(r.brokers[2])
+	r.brokers[1].Hear(r.brokers[2].stored) // the outdated broker calls first
 	r.round()
 	r.wantRetention(year)
 }
