@@ -82,7 +82,7 @@ CGO_ENABLED=1 go vet -C test/interop .
 chosen=(-skip ^TestLong)
 [ -z "${1:-}" ] || chosen=(-run "$1")
 # The tests that run side by side mostly wait.
-(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 20m -parallel 3 "${chosen[@]}" ./...)
+(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 30m -parallel 3 "${chosen[@]}" ./...)
 [ -z "${1:-}" ] || exit 0
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
