@@ -1,0 +1,67 @@
+package metadata
+
+import (
+	"fmt"
+	"math"
+	"time"
+)
+
+// Metadata that was restored from a disk, or taken from a broker that was behind, has forgotten
+// which leader epochs, producer ids and producer epochs it gave out last. Logs and clients still
+// have them, and replication and deduplication take them for unique. So a recovery leaves them all
+// behind. No command can do that: the image is changed offline, and written as a snapshot.
+
+const (
+	// RecoveryGap is the least by which a recovery raises every leader epoch. It is several times what
+	// the end of a copy adds, which the metadata may have forgotten too.
+	RecoveryGap LeaderEpoch = 500_000
+	// idsPerEpoch is how many producer ids a recovery skips for each leader epoch.
+	idsPerEpoch = 100_000
+	// maxRecoveryAge is the highest age of metadata for which the clock is believed.
+	maxRecoveryAge = 5 * 365 * 24 * time.Hour
+)
+
+// RecoveryJump returns by how much a recovery raises the leader epochs of metadata of the given age.
+//
+// The same disks may be recovered twice, and then only the clock knows of the first time. So the
+// jump grows with the age, faster than a partition changes its leader: by 17 a second after a day,
+// and by about 1 after a year. A straight line that steep would use up an int32. If the age shows a
+// wrong clock, random, from 0 to 1, takes its place.
+func RecoveryJump(age time.Duration, random float64) LeaderEpoch {
+	if age <= 0 || age > maxRecoveryAge {
+		age = time.Duration(random * float64(30*24*time.Hour))
+	}
+	return RecoveryGap + LeaderEpoch(10_000*math.Sqrt(age.Seconds()))
+}
+
+// Recovered returns the image with which a cluster goes on after a recovery. The cluster also gives
+// up its object store, in which there may be newer records.
+func (im *Image) Recovered(jump LeaderEpoch) (*Image, error) {
+	next := *im
+	next.releaseStoreOwnership()
+	highest := next.copies.deletedEpoch
+	next.changeTopics(func(*Topic) func(*Partition) bool {
+		return func(p *Partition) bool {
+			highest = max(highest, p.LeaderEpoch)
+			p.LeaderEpoch += jump
+			return true
+		}
+	})
+	if jump < 0 || highest > math.MaxInt32-RecoveryGap-jump {
+		return nil, fmt.Errorf("leader epoch %d cannot be raised by %d: check this machine's clock", highest, jump)
+	}
+	if next.security.InUse(Copies) {
+		next.setCopyHistory(copyHistory{next.copies.localIDsBelow, next.copies.deletedEpoch + jump})
+	}
+	next.takeProducerIDs(int64(jump) * idsPerEpoch)
+	next.renewTxns()
+	return &next, nil
+}
+
+// takeProducerIDs moves the counter of producer ids, and returns the first id that it has passed.
+func (im *Image) takeProducerIDs(n int64) int64 {
+	first := im.nextProducerID
+	im.nextProducerID += n
+	im.checksum ^= sumNextProducerID(first) ^ sumNextProducerID(im.nextProducerID)
+	return first
+}
