@@ -99,7 +99,7 @@ func TestDamagedSnapshotStopsTheNode(t *testing.T) {
 			if err := breakIt(newestSnapshotDir(t, broken)); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := Recover(broken, true); !errors.As(err, new(*DamageError)) {
+			if _, err := Recover(broken, RecoverOptions{Dry: true}); !errors.As(err, new(*DamageError)) {
 				t.Errorf("the dry run of a recovery: %v", err)
 			}
 			wantDamage(t, broken, snapshotsDir)

@@ -18,6 +18,7 @@ import (
 type machine struct {
 	image      atomic.Pointer[metadata.Image]
 	members    atomic.Pointer[quorumMembers]
+	position   atomic.Pointer[Position] // see Quorum.Applied
 	sums       checksums
 	generation atomic.Uint64 // see Quorum.Generation; 0 before the first entry
 	commands   atomic.Int64  // commands applied since the last snapshot
@@ -67,6 +68,7 @@ func newMachine(im *metadata.Image, fail func(error)) *machine {
 	}
 	m.topics = func([]metadata.TopicChange) {}
 	m.image.Store(im)
+	m.position.Store(&Position{})
 	m.members.Store(&quorumMembers{})
 	return m
 }
@@ -80,6 +82,7 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 	im := m.image.Load()
 	var changes deltaMerger
 	var outcomes []appliedProposal
+	var last *raft.Log
 	for i, l := range logs {
 		if l.Index <= m.index {
 			continue // applied by an earlier instance of Raft in this process
@@ -89,13 +92,16 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
 		case raft.LogCommand:
 			var r *entryResult
 			im, r = m.applyEntry(im, l, &changes, &outcomes)
-			out[i] = r
+			out[i], last = r, l
 		case raft.LogConfiguration:
 			m.setMembers(quorumMembers{raft.DecodeConfiguration(l.Data).Servers, l.Index})
 		}
 	}
 	if m.generation.Load() == 0 {
 		m.generation.Store(1)
+	}
+	if last != nil && last.Index > m.position.Load().Index {
+		m.position.Store(new(positionOf(m.generation.Load(), last)))
 	}
 	m.publish(im, changes.take())
 	m.applied(logs[len(logs)-1].Index)

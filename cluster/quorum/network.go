@@ -210,7 +210,7 @@ func (serverAddr) Network() string { return "karst" }
 func (a serverAddr) String() string { return string(a) }
 
 // transport returns the Raft transport: over the network, or in memory for a single broker.
-func (q *Quorum) transport() raft.Transport {
+func (q *Quorum) transport(storedTerm uint64) raft.Transport {
 	if q.o.Network == nil {
 		return loopback(q.serverID)
 	}
@@ -224,8 +224,10 @@ func (q *Quorum) transport() raft.Transport {
 	idle := newCoalescer(s.closed)
 	idle.last, idle.committed = q.log.tail.last, q.commitIndex
 	t := &transport{
-		NetworkTransport: trans, log: q.log, idle: idle, asked: q.filterVotes(trans.Consumer(), s.closed), leads: q.leadsServer,
+		NetworkTransport: trans, log: q.log, idle: idle, leads: q.leadsServer,
+		guard: &guard{q: q, startTerm: storedTerm},
 	}
+	t.asked = q.filterVotes(trans.Consumer(), t.guard, s.closed)
 	idle.announce = t.announce
 	q.idle.Store(idle)
 	return t
@@ -259,6 +261,7 @@ type transport struct {
 	*raft.NetworkTransport
 	log   *logStore
 	idle  *coalescer
+	guard *guard
 	asked <-chan raft.RPC
 	leads func(follower raft.ServerID, term uint64) bool
 
@@ -320,7 +323,15 @@ func (t *transport) RequestPreVote(id raft.ServerID, to raft.ServerAddress, q *r
 	if t.log.watch.stalled() {
 		return &StallError{Path: t.log.path, After: t.log.watch.timeout}
 	}
-	return t.NetworkTransport.RequestPreVote(id, to, q, a)
+	err := t.NetworkTransport.RequestPreVote(id, to, q, a)
+	own := t.guard.q
+	node := own.node.Load()
+	if node == nil {
+		return errors.New("this server is still starting")
+	}
+	voters, _ := own.voters(node)
+	a.Granted = own.first.counts(id, err == nil, err == nil && a.Granted, len(voters), t.idle.closed)
+	return err
 }
 
 func loopback(id raft.ServerID) raft.Transport {

@@ -83,6 +83,12 @@ func (q *Quorum) open() error {
 	if err := q.checkTerm(last, snap.head.term); err != nil {
 		return err
 	}
+	if p := q.o.Applied; p.Generation == q.Generation() && !q.lacks(p) {
+		q.machine.position.Store(&p)
+	}
+	if q.stored.LastIndex == 0 {
+		q.first.end()
+	}
 	return q.bootstrap(index)
 }
 
@@ -144,6 +150,10 @@ func (q *Quorum) newMachine(snap restoredSnapshot) error {
 func (q *Quorum) onApplied(index uint64) {
 	q.log.releaseReplayCache(index)
 	q.announceCommit()
+	q.first.end()
+	if q.o.OnApplied != nil {
+		q.o.OnApplied()
+	}
 }
 
 // newestMembers is the configuration in the newest snapshot.

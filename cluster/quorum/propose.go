@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
 )
 
 const (
@@ -225,6 +226,7 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	defer settled()
 	a := q.machine.attempts.begin(term, commands, settled)
 	q.metrics.forwarded.Inc()
+	before := q.Applied()
 	answer, err := q.o.Network.Forward(asking, leader, Proposal{
 		Proposer: q.machine.proposer, First: a.first, Term: term, Commands: commands,
 	})
@@ -236,6 +238,11 @@ func (q *Quorum) forwardToLeader(ctx context.Context, leader metadata.BrokerID, 
 	}
 	switch answer.Outcome {
 	case OutcomeApplied:
+		if answer.Index <= before.Index {
+			tick.Sleep(ctx.Done(), shieldTime) // a guard that has entries to compare also tells the leader
+			q.fail(errLacks(before))
+			break
+		}
 		q.machine.attempts.recordLeaderAnswer(a, answer)
 		return q.awaitAttempt(ctx, a, nil)
 	case OutcomeNotLeader:

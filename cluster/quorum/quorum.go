@@ -86,6 +86,13 @@ type Options struct {
 	// OnDeletion is like OnTopics for each topic that the entry at index deletes. It gets the image
 	// from just before, and is called before anybody sees a later one.
 	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
+	// Applied is the newest result of Quorum.Applied that the caller has kept from an earlier run. A
+	// leader that lacks it is fatal (*GoneBackError); see also CheckApplied.
+	Applied Position
+	// OnApplied is called after entries were applied. OnGoneBack is called on a leader, with a broker
+	// that stops because this leader lacks its entries. They must not block, and may be nil.
+	OnApplied  func()
+	OnGoneBack func(metadata.BrokerID)
 
 	readOnly bool // Open changes nothing in Dir, and Run must not be called
 }
@@ -101,6 +108,7 @@ type Quorum struct {
 	machine     *machine
 	queue       *queue
 	lead        *leadership
+	first       *firstElection
 	metrics     *metrics
 	node        atomic.Pointer[raft.Raft]      // nil before Run
 	trans       atomic.Pointer[raft.Transport] // the transport of the running Raft instance
@@ -138,6 +146,7 @@ func Open(o Options) (*Quorum, error) {
 	q := &Quorum{
 		o: o, queue: newQueue(), lead: newLeadership(), metrics: newMetrics(), fatal: make(chan error, 1),
 		deadBrokers: make(chan metadata.BrokerID, 16), restart: make(chan struct{}, 1), packed: make(chan struct{}),
+		first: newFirstElection(),
 	}
 	if err := q.open(); err != nil {
 		return nil, errors.Join(withErrno(err), q.Close())
@@ -265,13 +274,13 @@ func (q *Quorum) handOver() {
 }
 
 func (q *Quorum) startRaft(notify chan<- bool, observed chan raft.Observation) (*raft.Raft, error) {
-	terms, err := q.newTermStore()
+	term, err := q.storedTerm()
 	if err != nil {
 		return nil, err
 	}
 	q.log.watch.stopping.Store(false)
-	trans := q.transport()
-	node, err := raft.NewRaft(q.config(notify), q.machine, q.log, terms, q.snaps, trans)
+	trans := q.transport(term)
+	node, err := raft.NewRaft(q.config(notify), q.machine, q.log, q.newTermStore(term), q.snaps, trans)
 	if err != nil {
 		return nil, readFailure(q.o.Dir, err)
 	}

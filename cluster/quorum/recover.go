@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -16,8 +17,8 @@ import (
 
 // Generation returns a number that rises with each recovery of the cluster from a lost quorum.
 // Brokers compare it in their handshake. It is 0 before the first entry, then 1, and each Recover
-// raises it. Snapshots carry it, because a recovered server always sends new members a snapshot
-// first.
+// raises it to the time in ms, so that two recoveries of the same disks differ. Snapshots carry it,
+// because a recovered server always sends new members a snapshot first.
 func (q *Quorum) Generation() uint64 { return q.machine.generation.Load() }
 
 // CheckGeneration compares a peer's generation with this node's. When the peer's is newer, the cluster was recovered from a lost
@@ -59,22 +60,39 @@ type Recovery struct {
 	Server     Server   // the only voter after the recovery
 	GivenUp    []Server // the other members: their directories must not take part again
 	Generation uint64   // the cluster's generation after the recovery
-	Index      uint64   // index of the last log entry that is kept
+	Index      uint64   // index of the last entry with commands; a refused start adds only others
 	Brokers    int      // number of brokers in the recovered metadata
 	Topics     int
 	ClusterID  uuid.UUID
+	// Changed is when the metadata got its last change, by the clock of the leader; zero if unknown.
+	Changed time.Time
 	// ReleasesStore says that the cluster gives up its ownership of its object store, because the
 	// archive pointers in the metadata may be out of date. The cluster then neither uploads nor
 	// deletes objects until it has taken ownership again.
 	ReleasesStore bool
 }
 
+// RecoverOptions configures Recover.
+type RecoverOptions struct {
+	Dry    bool // nothing is changed
+	Now    time.Time
+	Random float64 // from 0 to 1
+	// Generation and Ahead tell what else is known to be used: a generation, and by how much the
+	// leader epoch of some log exceeds that of its partition.
+	Generation uint64
+	Ahead      metadata.LeaderEpoch
+}
+
+// termGap is how many Raft terms a recovery leaves out. Transaction markers carry the term, and a
+// log refuses one whose term is lower than the last one's.
+const termGap = 100_000
+
 // Recover makes the server of a directory the only member of its quorum, when too many of the
 // others are lost for good. No process may have the directory open (*LockedError). All entries in
 // its log count as committed, even those that were not. Entries that only the lost servers had are
 // gone. The raised generation keeps the other members, should they come back, from taking part:
-// they must join again without their metadata. If dry is set, nothing is changed.
-func Recover(dir string, dry bool) (Recovery, error) {
+// they must join again without their metadata. The image becomes metadata.Image.Recovered.
+func Recover(dir string, o RecoverOptions) (Recovery, error) {
 	server, ok, err := Existing(dir)
 	if err != nil {
 		return Recovery{}, err
@@ -82,22 +100,23 @@ func Recover(dir string, dry bool) (Recovery, error) {
 	if !ok {
 		return Recovery{}, &IdentityError{Dir: dir}
 	}
-	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: dry})
+	q, err := Open(Options{Dir: dir, LocalID: server.Broker, readOnly: o.Dry})
 	if err != nil {
 		return Recovery{}, err
 	}
-	r, err := q.recover(server, dry)
+	r, err := q.recover(server, o)
 	return r, errors.Join(err, q.Close())
 }
 
-func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
+func (q *Quorum) recover(server Server, o RecoverOptions) (Recovery, error) {
 	if err := q.replayAll(); err != nil {
 		return Recovery{}, err
 	}
 	im := q.Image()
 	r := Recovery{
-		Server: server, Generation: q.Generation() + 1, Index: q.machine.index,
-		Brokers: len(im.Brokers()), Topics: im.TopicCount(), ClusterID: im.ClusterID(),
+		Server: server, Index: im.Index(), Changed: q.timeOf(im.Index()),
+		Generation: max(q.Generation()+1, o.Generation+1, uint64(max(o.Now.UnixMilli(), 0))),
+		Brokers:    len(im.Brokers()), Topics: im.TopicCount(), ClusterID: im.ClusterID(),
 	}
 	servers, _ := q.Servers()
 	for _, s := range servers {
@@ -106,25 +125,47 @@ func (q *Quorum) recover(server Server, dry bool) (Recovery, error) {
 		}
 	}
 	r.ReleasesStore = metadata.ArchivesOf(im).Claim().State != metadata.ClaimNone
-	if dry {
-		return r, nil
+	// The age counts from the oldest entry, which the brokers share, and which a start does not renew.
+	first, err := q.log.FirstIndex()
+	if err != nil {
+		return r, err
 	}
-	if r.ReleasesStore {
-		released, _, err := im.Apply(im.Index(), metadata.ReleaseClaim{})
-		if err != nil {
-			return r, err
-		}
-		q.machine.image.Store(released)
+	age := o.Now.Sub(q.timeOf(max(first, 2))) // the first configuration has no time
+	im, err = im.Recovered(metadata.RecoveryJump(age, o.Random) + o.Ahead)
+	if err != nil || o.Dry {
+		return r, err
 	}
+	term, err := q.storedTerm()
+	if err == nil {
+		err = q.stable.SetUint64(termKey, term+termGap)
+	}
+	if err != nil {
+		return r, err
+	}
+	q.machine.image.Store(im)
 	q.machine.generation.Store(r.Generation)
 	// Raft replays the log, which this machine skips as already applied, and takes a snapshot.
-	err := raft.RecoverCluster(q.config(nil), replayedMachine{q.machine}, q.log, q.stable, q.snaps, loopback(q.serverID), raft.Configuration{
+	err = raft.RecoverCluster(q.config(nil), replayedMachine{q.machine}, q.log, q.stable, q.snaps, loopback(q.serverID), raft.Configuration{
 		Servers: []raft.Server{{Suffrage: raft.Voter, ID: q.serverID, Address: raft.ServerAddress(q.serverID)}},
 	})
 	if err != nil {
 		return r, fmt.Errorf("recover %s: %w", q.o.Dir, err)
 	}
 	return r, nil
+}
+
+// timeOf returns when an entry was appended or, if it is gone, when the snapshot was stored.
+func (q *Quorum) timeOf(index uint64) time.Time {
+	var l raft.Log
+	if q.log.GetLog(index, &l) == nil {
+		return l.AppendedAt
+	}
+	name, _ := q.newestSnapshot() // Open has reported an error
+	var term, last, ms int64
+	if _, err := fmt.Sscanf(name, "%d-%d-%d", &term, &last, &ms); err != nil {
+		return time.Time{}
+	}
+	return time.UnixMilli(ms)
 }
 
 // replayAll applies the whole log, committed or not.

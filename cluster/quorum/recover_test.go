@@ -6,6 +6,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 )
@@ -16,18 +17,21 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 	tr := begin(t, shape{nodes: 3, disk: true})
 	tr.leader().create(t, 0, 20)
 	tr.agree()
-	im := tr.leader().Image()
-	if _, err := Recover(tr.dirs[0], true); !errors.As(err, new(*LockedError)) {
+	im, err := tr.leader().Image().Recovered(metadata.RecoveryGap)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Recover(tr.dirs[0], RecoverOptions{Dry: true}); !errors.As(err, new(*LockedError)) {
 		t.Errorf("with the directory in use: %v", err)
 	}
 	for _, m := range tr.all() {
 		tr.kill(m)
 	}
-	dry, err := Recover(tr.dirs[0], true)
+	dry, err := Recover(tr.dirs[0], RecoverOptions{Dry: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	done, err := Recover(tr.dirs[0], false)
+	done, err := Recover(tr.dirs[0], RecoverOptions{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,15 +74,44 @@ func TestRecoverFromALostQuorum(t *testing.T) {
 
 func TestDryRunFindsInASnapshotWhatTheRecoveryFinds(t *testing.T) {
 	dir, _ := filled(t, 2)
-	dry, err := Recover(dir, true)
-	done, err2 := Recover(dir, false)
+	dry, err := Recover(dir, RecoverOptions{Dry: true})
+	done, err2 := Recover(dir, RecoverOptions{})
 	if err != nil || err2 != nil || dry.Topics != 60 || !reflect.DeepEqual(dry, done) {
 		t.Errorf("announced %+v, %v; done %+v, %v", dry, err, done, err2)
 	}
 }
 
+func TestSameDiskIsRecoveredToHigherNumbersEachTime(t *testing.T) {
+	began := time.Now()
+	old := start(t, Options{Dir: t.TempDir()})
+	old.create(t, 0, 1)
+	old.mustStop(t)
+	numbers := func(r *running) [3]int64 {
+		first, _ := r.Image().Topic(topic(0).Name)
+		return [3]int64{int64(first.Partitions[0].LeaderEpoch), r.Image().NextProducerID(), int64(r.Generation())}
+	}
+	used := numbers(old)
+	for _, after := range []time.Duration{time.Minute, 2 * time.Minute, 24 * time.Hour, 25 * time.Hour} {
+		dir := copyDir(t, old.o.Dir)
+		done, err := Recover(dir, RecoverOptions{Now: time.Now().Add(after)})
+		if err != nil || done.Changed.Before(began.Add(-time.Second)) {
+			t.Fatalf("got %+v, %v", done, err)
+		}
+		r := start(t, Options{Dir: dir, Applied: old.Applied()})
+		if err := errors.Join(r.Barrier(t.Context()), r.CheckApplied()); err != nil || r.Term() < termGap {
+			t.Fatalf("term %d: %v", r.Term(), err)
+		}
+		for i, n := range numbers(r) {
+			if n < used[i]+10_000 {
+				t.Errorf("after %s, %v follow %v", after, numbers(r), used)
+			}
+		}
+		used = numbers(r)
+	}
+}
+
 func TestRecoverNeedsAMember(t *testing.T) {
-	_, err := Recover(t.TempDir(), true)
+	_, err := Recover(t.TempDir(), RecoverOptions{Dry: true})
 	if !errors.As(err, new(*IdentityError)) || !strings.Contains(err.Error(), "no broker has joined a cluster") {
 		t.Errorf("an empty directory: %v", err)
 	}

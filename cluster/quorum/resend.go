@@ -27,6 +27,7 @@ func (t *transport) deliver(id raft.ServerID, to raft.ServerAddress, q *raft.App
 		*a = raft.AppendEntriesResponse{}
 		err := t.NetworkTransport.AppendEntries(id, to, q, a)
 		t.idle.recordResponse(id, q, a, err)
+		t.noteRefusal(id, err)
 		judged := err == nil && (a.Success || a.NoRetryBackoff || a.Term > q.Term) // otherwise it could not write
 		if judged || isHeartbeat(q) || !t.awaitFollower(id, q.Term, resendBackoff.Pause(n)) {
 			return err
@@ -41,6 +42,7 @@ func (t *transport) InstallSnapshot(id raft.ServerID, to raft.ServerAddress, q *
 ) error {
 	err := t.NetworkTransport.InstallSnapshot(id, to, q, a, data)
 	if err != nil {
+		t.noteRefusal(id, err)
 		t.awaitFollower(id, q.Term, followerPause)
 	}
 	return err

@@ -17,11 +17,10 @@ type termStore struct {
 	stored chan uint64
 }
 
-func (q *Quorum) newTermStore() (*termStore, error) {
-	term, err := q.storedTerm()
+func (q *Quorum) newTermStore(term uint64) *termStore {
 	s := &termStore{StableStore: q.stable, watch: &q.log.watch, stored: make(chan uint64, 1)}
 	s.stored <- term
-	return s, err
+	return s
 }
 
 // Set implements raft.StableStore.

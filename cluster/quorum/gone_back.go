@@ -1,0 +1,89 @@
+package quorum
+
+import (
+	"cmp"
+	"encoding/binary"
+	"fmt"
+
+	"github.com/hashicorp/raft"
+)
+
+// Every leader has every entry that any server has applied, unless disks have gone back in time.
+// Raft takes that for granted. It would overwrite applied entries, or append to them as if they were
+// the leader's, because restored voters also use their terms a second time. So a server remembers
+// the last entry that it has applied, lets the leader show that entry before Raft gets anything
+// later, and stops if it is another one.
+
+// Position names an entry by its content. The zero Position names none.
+type Position struct {
+	Generation, Index, Term uint64
+	Sum                     uint32
+}
+
+func positionOf(generation uint64, l *raft.Log) Position {
+	return Position{generation, l.Index, l.Term, binary.BigEndian.Uint32(checksum(l))}
+}
+
+// Compare orders positions by their age.
+func (p Position) Compare(o Position) int {
+	return cmp.Or(cmp.Compare(p.Generation, o.Generation), cmp.Compare(p.Index, o.Index))
+}
+
+// excludes reports whether a log with p cannot also have an entry of the given index and term.
+func (p Position) excludes(index, term uint64) bool {
+	return index <= p.Index && term > p.Term || index >= p.Index && term < p.Term
+}
+
+// Applied returns the last proposal that this server has applied. See Options.Applied.
+func (q *Quorum) Applied() Position { return *q.machine.position.Load() }
+
+const goneBack = "the cluster's metadata has gone back"
+
+// GoneBackSteps is the advice for a cluster whose metadata has gone back.
+const GoneBackSteps = "stop all brokers, and run `kctl cluster recover --data DIRECTORY` on one of them: on one that " +
+	"has served clients since, or else on the one for which --dry-run shows the highest entry. On each other " +
+	"broker, move raft/ and cluster.json out of its --data, and keep its logs. Then start all brokers. " +
+	`docs/backup.md has these steps under "Restore disk snapshots"`
+
+// GoneBackError means that this broker has proof of later metadata than its cluster has.
+type GoneBackError struct{ Proof string }
+
+func (e *GoneBackError) Error() string {
+	return fmt.Sprintf("%s, as after a restore of older disks: %s. Records could be lost if this broker ran, so it "+
+		"stops with all that it has. To go on, %s", goneBack, e.Proof, GoneBackSteps)
+}
+
+func errLacks(p Position) error {
+	return &GoneBackError{fmt.Sprintf("this broker had applied entry %d of the metadata log, which the controller lacks",
+		p.Index)}
+}
+
+// lacks reports whether this server's log provably lacks an entry of its own generation.
+func (q *Quorum) lacks(p Position) bool {
+	var l raft.Log
+	if q.log.GetLog(p.Index, &l) == nil {
+		return positionOf(p.Generation, &l) != p
+	}
+	last, err := q.log.LastIndex()
+	return err == nil && p.Index > max(last, q.snapshotIndex())
+}
+
+func (q *Quorum) snapshotIndex() uint64 {
+	if list, _ := q.snaps.List(); len(list) > 0 { // Open has reported an error
+		return list[0].Index
+	}
+	return 0
+}
+
+// CheckApplied returns a *GoneBackError if the metadata log lacks Options.Applied, and has not been
+// recovered since. Call it after a Barrier. It finds what the guard cannot: this server's own log
+// was older or gone, or this server leads.
+func (q *Quorum) CheckApplied() error {
+	switch p := q.o.Applied; {
+	case p.Generation > q.Generation():
+		return &GoneBackError{"this broker has run after a recovery that the controller does not know of"}
+	case p.Generation == q.Generation() && q.lacks(p):
+		return errLacks(p)
+	}
+	return nil
+}
