@@ -49,12 +49,49 @@ func newMachines(t *testing.T) *machines {
 // TestOperations does what docs/operations.md says.
 func TestOperations(t *testing.T) {
 	testkit.SlowParallel(t)
-	text, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
 	m := newMachines(t)
-	for _, step := range steps.FindAllStringSubmatch(string(text), -1) {
+	m.follow(m.read("operations.md"))
+}
+
+// snapshotsSection is the part of docs/backup.md that needs several machines.
+var snapshotsSection = regexp.MustCompile(`(?s)\n## Restore disk snapshots.*?\n## `)
+
+// TestDiskSnapshotsPage restores the same copies twice, after the machines have started on them.
+func TestDiskSnapshotsPage(t *testing.T) {
+	testkit.SlowParallel(t)
+	m := newMachines(t)
+	m.net = strings.Replace(m.net, "127.2", "127.1", 1) // TestOperations runs beside this test
+	forming, _, _ := strings.Cut(m.read("operations.md"), "\n- Open the cluster port")
+	m.follow(forming)
+	onEach := func(line string) {
+		for _, host := range []string{"k1", "k2", "k3"} {
+			m.do(host, line)
+		}
+	}
+	onEach("systemctl kill karst")
+	onEach("cp -a data copy")
+	for range 2 {
+		onEach("rm -r data && cp -a copy data")
+		onEach("systemctl start karst")
+		m.do("k1", "kctl cluster health --wait --brokers 3")
+		m.follow(snapshotsSection.FindString(m.read("backup.md")))
+		m.do("k1", "kctl doctor --only records-lost")
+		m.do("k1", "kctl consume orders -s start --exit -o value")
+		m.do("k1", "echo later | kctl produce orders")
+		onEach("systemctl kill karst")
+	}
+}
+
+func (m *machines) read(page string) string {
+	text, err := os.ReadFile("../../docs/" + page)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return string(text)
+}
+
+func (m *machines) follow(text string) {
+	for _, step := range steps.FindAllStringSubmatch(text, -1) {
 		heading, lines := step[1]+step[3], strings.TrimSpace(step[2]+step[4])
 		hosts := named.FindAllString(heading, -1)
 		if hosts == nil {
