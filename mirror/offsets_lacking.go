@@ -31,8 +31,13 @@ func (l LackingOffset) Removes(local LocalOffset, movedHere bool) bool {
 // CutOf returns the offset at which a copying partition was last truncated in order to copy again.
 // It returns false if only an earlier copy did that. The partition's record of the truncation
 // outlives the copy, but the end of a copy raises the leader epoch by metadata.EpochGap.
+//
+// A recovery of either cluster raises the epoch further, and hides that. A truncation then still
+// counts, unless it only began the log: a group had better repeat records than skip them.
 func CutOf(p *metadata.Partition) (offset int64, ok bool) {
-	return p.Rewind.To, p.Rewind.Epoch != 0 && p.LeaderEpoch-p.Rewind.Epoch < metadata.EpochGap
+	r, rise := p.Rewind, p.LeaderEpoch-p.Rewind.Epoch
+	hidden := rise >= metadata.RecoveryGap && (r.To > 0 || r.Previous != 0)
+	return r.To, r.Epoch != 0 && (rise < metadata.EpochGap || hidden)
 }
 
 // AfterCut returns where a group with an offset from before the adoption goes on, in a log that was

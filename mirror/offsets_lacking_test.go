@@ -56,6 +56,10 @@ func TestOnlyTheCutOfTheRunningCopyMovesAnOffset(t *testing.T) {
 	if _, ok := CutOf(&p); ok {
 		t.Error("the cut of a copy that has ended still counts")
 	}
+	p.LeaderEpoch = 207 + metadata.RecoveryGap
+	if _, ok := CutOf(&p); !ok {
+		t.Error("a recovery is taken for the end of the copy")
+	}
 	if got := []int64{AfterCut(90, 100, 0), AfterCut(150, 100, 0), AfterCut(150, 0, 30)}; !slices.Equal(got,
 		[]int64{90, 100, 30}) {
 		t.Errorf("the groups go on at %v", got)

@@ -34,7 +34,7 @@ func ForgetCluster(data string, logDirs []string, dry bool) (Forgotten, error) {
 		return Forgotten{}, err
 	}
 	defer unlock()
-	r, err := quorum.Recover(filepath.Join(data, "raft"), true)
+	r, err := quorum.Recover(filepath.Join(data, "raft"), quorum.RecoverOptions{Dry: true})
 	switch {
 	case err != nil:
 		return Forgotten{}, err

@@ -47,7 +47,7 @@ func (n *Node) formCluster(ctx context.Context) error {
 			return &cluster.ForeignClusterError{Directories: n.clusterID, Log: id}
 		}
 		n.clusterID = id
-		return n.importOptions().RefuseOutdated()
+		return cmp.Or(n.importOptions().RefuseOutdated(), n.refuseOlderMetadata())
 	}
 	found, err := inspect.ImportScan(n.o.FS, n.o.Config.LogDirs)
 	if err != nil {
@@ -66,6 +66,9 @@ func (n *Node) formCluster(ctx context.Context) error {
 		if err := n.importOptions().Run(ctx, n.quorum); err != nil {
 			return err
 		}
+	}
+	if err := n.forgetPast(); err != nil {
+		return err
 	}
 	// The id is written last, so an interrupted start repeats the import and skips what exists.
 	founding := []metadata.Command{metadata.MarkFounded(), metadata.SetClusterID{ID: id}}

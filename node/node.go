@@ -89,6 +89,7 @@ type Node struct {
 	incarnation uuid.UUID
 	member      *member.Member // nil: this broker is alone
 	peers       peerapi.Client
+	past        past
 	quorum      *quorum.Quorum
 	agreement   *agreement.Service
 	dirs        *storage.Dirs
@@ -275,6 +276,7 @@ func (n *Node) openQuorum() error {
 		o.Dir = n.raftDir()
 	}
 	n.watchDeletedTopics(&o)
+	n.watchApplied(&o)
 	if n.member != nil {
 		n.member.ConfigureQuorum(&o)
 	}

@@ -110,7 +110,7 @@ const levelTimeout = 10 * time.Second
 // recoverAndRegister recovers the logs, registers this broker, and waits until its replicas have
 // become leaders or followers.
 func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
-	if err := n.set.Recover(ctx, n.quorum.Image()); err != nil {
+	if err := n.recoverLogs(ctx); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
 	b := metadata.Broker{ID: n.id, Incarnation: n.incarnation, Rack: n.o.Config.Rack, Endpoints: n.endpoints()}
@@ -149,5 +149,9 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	parts.start("settings", n.followSettings, nil)
 	parts.start("transactions", n.txns.Run, nil)
 	// The image is up to date, so a partition that it lacks was deleted.
-	return n.set.SetStraysAside()
+	if err := n.set.SetStraysAside(); err != nil {
+		return err
+	}
+	n.notePresent(parts)
+	return nil
 }

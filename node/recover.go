@@ -2,11 +2,14 @@ package node
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"path/filepath"
+	"time"
 
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/applied"
 )
 
 // Recover makes the broker with the given data directory the only voter of its cluster; see
@@ -17,7 +20,20 @@ func Recover(data string, dry bool) (quorum.Recovery, error) {
 		return quorum.Recovery{}, err
 	}
 	defer lock()
-	return quorum.Recover(filepath.Join(data, "raft"), dry)
+	known := applied.In(vfs.OS(), data)
+	dir, o := filepath.Join(data, "raft"), quorum.RecoverOptions{
+		Dry: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, Ahead: known.Ahead,
+	}
+	plan, err := quorum.Recover(dir, o)
+	if err != nil || dry {
+		return plan, err
+	}
+	// The report comes first, so that a crash leaves no recovery untold.
+	if err := vfs.WriteAtomic(vfs.OS(), filepath.Join(dir, recoveredFile), recoveryReport(plan)); err != nil {
+		return plan, err
+	}
+	o.Dry = false
+	return quorum.Recover(dir, o)
 }
 
 // ForgetPromise withdraws this broker's agreement to form a cluster whose proposer has lost its data. It returns that

@@ -106,6 +106,17 @@ func (d *Dirs) TellLossIn(s Stray, lost mark.Loss) error {
 	return dir.tellLoss(filepath.Base(s.Path), s.TopicPartition, lost, s.Path)
 }
 
+// TellLossOf is TellLoss for something that has no log here. It replaces that name's last loss.
+func (d *Dirs) TellLossOf(name, why string) (err error) {
+	lost := mark.Loss{Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Why: why}
+	for _, dir := range d.dirs {
+		if err = dir.offline(); err == nil {
+			return dir.tellLoss(name, files.TopicPartition{Topic: name}, lost, "")
+		}
+	}
+	return err
+}
+
 func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Loss, aside string) error {
 	l := Loss{
 		ID: id, Topic: tp.Topic, Partition: tp.Partition,

@@ -14,7 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/node/applied"
 )
 
 // A broker whose copy of the metadata log no longer counts keeps its id and its partitions, and
@@ -56,7 +56,8 @@ func (m *Member) hadOlderLog(ctx context.Context, q *quorum.Quorum) bool {
 	}
 	// The other voters may commit a registration just as its broker is killed. But the log
 	// directories record each run before it registers.
-	if !slices.Contains(q.Stored().Runs, me.Incarnation) && !m.logDirsRecord(me.Incarnation) {
+	if !slices.Contains(q.Stored().Runs, me.Incarnation) &&
+		!applied.IsLastRun(m.o.FS, m.o.Config.LogDirs, me.Incarnation) {
 		return true
 	}
 	// Of a copy from the last run only a leader knows, to which that run has reported its progress.
@@ -67,13 +68,6 @@ func (m *Member) hadOlderLog(ctx context.Context, q *quorum.Quorum) bool {
 	}
 	applied := raftServers(m.describeQuorum(ctx, id).GetServers()).of(me.ID).GetLogEnd()
 	return uint64(applied) > q.Stored().LastIndex
-}
-
-func (m *Member) logDirsRecord(run uuid.UUID) bool {
-	return slices.ContainsFunc(m.o.Config.LogDirs, func(dir string) bool {
-		r, _ := dirstate.ReadStart(m.o.FS, dir) // opening the directory reports an error
-		return r != nil && (r.Incarnation == run || slices.Contains(r.Known, run))
-	})
 }
 
 // RunQuorum runs q. The removal that Replace asks for is no error.

@@ -13,6 +13,9 @@ import (
 
 const recordsLostID = "records-lost"
 
+// metadataLog is the topic of a loss that concerns the whole cluster.
+const metadataLog = "__cluster_metadata"
+
 // namedLosses is how many losses of one topic and broker a finding describes.
 const namedLosses = 3
 
@@ -46,6 +49,14 @@ func recordsLost(s *Snapshot) (out []Finding) {
 func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Finding {
 	topic := losses[0].Topic
 	f := Finding{Severity: Critical, Subject: fmt.Sprintf("%s on broker %d", topic, broker), Topic: topic}
+	if topic == metadataLog {
+		f.Subject, f.Evidence = "cluster", DescribeLoss(losses[0])
+		f.Fix = "if a broker refuses to start, follow the steps in its error first. Check topics, settings, users and " +
+			"ACLs, and make again the changes that are missing; `kctl events --since 30d` lists those that the " +
+			"disks remember. Restart the clients, and write lost records again. Then " +
+			"`kctl partition dismiss-loss " + metadataLog + " --yes` ends this finding"
+		return f
+	}
 	var texts, fixes []string
 	addFix := func(fix string) {
 		if !slices.Contains(fixes, fix) {
@@ -83,6 +94,10 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 
 // DescribeLoss says in one clause what was lost, why and when, and where the records are kept.
 func DescribeLoss(l private.LostRecords) string {
+	if l.Topic == metadataLog {
+		return fmt.Sprintf("the cluster may have lost records (noticed %s): %s",
+			time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)
+	}
 	verb, what := "may have lost", "records at unknown offsets"
 	if l.Certain {
 		verb = "has lost"

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -316,9 +317,9 @@ func forgetBroker(ctx context.Context, l *admin.Client, c *cli.Context, b *kgo.B
 func clusterRecoverCommand(s *ui.Session) *cli.Command {
 	return cmdline.Asks.Command(&cli.Command{
 		Name:  "recover",
-		Usage: "rebuild the quorum from one broker's data when a majority of voters is permanently lost",
+		Usage: "rebuild the quorum from one broker's data after the loss of most voters, or a restore of disks",
 		Description: cmdline.Describe("Works on the data of a broker that does not run. What only the lost voters knew is given up; it "+
-			"shows what that is. "+
+			"shows how old the rest is. No leader epoch or producer id is used again, and producers must restart. "+
 			"The other brokers' metadata does not count any more: move raft/ and cluster.json in their data away and start them with --join.",
 			"kctl cluster recover --data /var/lib/karst --dry-run",
 			"kctl cluster recover --data /var/lib/karst",
@@ -368,6 +369,18 @@ func recoverQuorum(s *ui.Session, c *cli.Context, result *recovered) error {
 	}
 	ui.Prose(s, fmt.Sprintf("broker %d becomes the only voter, with the metadata up to entry %d: %s, %s",
 		r.Server.Broker, r.Index, humanize.Count(r.Brokers, "broker"), humanize.Count(r.Topics, "topic")))
+	age := "it is not known when this metadata last changed"
+	if !r.Changed.IsZero() {
+		result.changed = new(r.Changed.UTC().Format(time.RFC3339))
+		age = fmt.Sprintf("this metadata last changed at %s, which is in this machine's future", *result.changed)
+		if ago := time.Since(r.Changed); ago >= 0 {
+			age = fmt.Sprintf("this metadata is %s old: it last changed at %s", humanize.Duration(ago), *result.changed)
+		}
+	}
+	ui.Prose(s, "  "+age)
+	ui.Prose(s, "  later changes of topics, settings, users and ACLs are lost, and so are records that no remaining "+
+		"disk has; open transactions end, and producers must restart")
+	result.entry = new(int64(r.Index))
 	result.voter = new(int32(r.Server.Broker))
 	var losses []string
 	for _, g := range r.GivenUp {

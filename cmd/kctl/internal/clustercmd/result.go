@@ -33,6 +33,8 @@ func brokerChangeColumns(countKey, countDoc, statusDoc string) []output.Column[b
 type recovered struct {
 	voter   *int32
 	givenUp []int32
+	entry   *int64
+	changed *string
 	status  string
 }
 
@@ -48,6 +50,14 @@ func recoverAction(s *ui.Session, do func(*cli.Context, *recovered) error) cli.A
 			Value: func(r recovered) any { return output.NotNil(r.givenUp) },
 		},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(r recovered) any { return r.status }},
+		{
+			Key: "entry", Doc: "the last entry of the metadata log that is kept; null if no quorum is rebuilt",
+			Value: func(r recovered) any { return r.entry },
+		},
+		{
+			Key: "changed", Doc: "when that entry was written; null if unknown",
+			Value: func(r recovered) any { return r.changed },
+		},
 	}, func(_ *ui.Session, c *cli.Context) (*recovered, error) {
 		result := &recovered{}
 		switch err := do(c, result); {

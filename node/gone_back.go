@@ -1,0 +1,217 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/applied"
+	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A start compares the metadata with what the broker's disks remember of it. If the metadata is
+// older and nobody has recovered it, the broker stops. If it was recovered since the broker last
+// ran, the broker keeps every log that the metadata may have forgotten.
+
+// recoveredFile in raft/ carries the report of a recovery to the next start, because the offline
+// command does not know the log directories, in which losses are stored.
+const recoveredFile = "recovered"
+
+// past is what the disks remember of the metadata.
+type past struct {
+	last     applied.Note             // zero if nothing is known
+	ahead    metadata.LeaderEpoch     // applied.Note.Ahead of this start
+	changed  map[string]chan struct{} // wakes the applied.Keeper of each directory
+	refusers chan metadata.BrokerID   // see quorum.Options.OnGoneBack
+}
+
+func (n *Node) watchApplied(o *quorum.Options) {
+	if n.o.Memory {
+		return
+	}
+	c := n.o.Config
+	p := past{
+		last:    applied.Newest(n.o.FS, c.Data, c.LogDirs),
+		changed: map[string]chan struct{}{}, refusers: make(chan metadata.BrokerID, 1),
+	}
+	for _, dir := range append([]string{c.Data}, c.LogDirs...) {
+		p.changed[dir] = make(chan struct{}, 1)
+	}
+	n.past, o.Applied = p, p.last.Position
+	o.OnApplied = func() {
+		for _, c := range p.changed {
+			tick.Wake(c)
+		}
+	}
+	o.OnGoneBack = func(id metadata.BrokerID) {
+		select {
+		case p.refusers <- id:
+		default:
+		}
+	}
+}
+
+// forgetPast removes the notes of another metadata log, when a new one takes the directories over.
+func (n *Node) forgetPast() (err error) {
+	if n.past.last == (applied.Note{}) {
+		return nil
+	}
+	n.past.last = applied.Note{}
+	for dir := range n.past.changed {
+		err = errors.Join(err, applied.Remove(n.o.FS, dir))
+	}
+	return err
+}
+
+// mayBeRecoveredSince reports whether the cluster may have been recovered since the last run.
+func (n *Node) mayBeRecoveredSince() bool {
+	return n.quorum.Generation() > max(1, n.past.last.Generation)
+}
+
+// refuseOlderMetadata is called with current metadata, before a log directory is opened.
+func (n *Node) refuseOlderMetadata() error {
+	if n.past.last.Refused && !n.mayBeRecoveredSince() {
+		return errUnknownEpoch("a log")
+	}
+	return n.quorum.CheckApplied()
+}
+
+func errUnknownEpoch(log string) error {
+	return &quorum.GoneBackError{Proof: log + " on this broker has a leader epoch that the metadata had not given out"}
+}
+
+// recoverLogs opens the logs, and refuses those whose leader epochs prove that the metadata has gone
+// back. Logs with which the broker has run before, or of which it has no note, only go offline.
+func (n *Node) recoverLogs(ctx context.Context) error {
+	im, last := n.quorum.Image(), n.past.last
+	if last.Generation > 0 && n.mayBeRecoveredSince() {
+		if err := n.dirs.Stray(n.addedAgain(im)...); err != nil {
+			return err
+		}
+	}
+	if err := n.set.Recover(ctx, im); err != nil {
+		return err
+	}
+	var proof files.TopicPartition
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			tp, epoch := files.TopicPartition{Topic: t.Name, Partition: int32(i)}, t.Partitions[i].LeaderEpoch
+			if log, open := n.dirs.Get(tp); open && commitlog.IsAheadOf(log, int32(epoch)) {
+				proof, n.past.ahead = tp, max(n.past.ahead, metadata.LeaderEpoch(log.LastEpoch())-epoch)
+			}
+		}
+	}
+	if n.past.ahead == 0 || last.Ahead > 0 || last.Generation != n.quorum.Generation() {
+		return nil
+	}
+	last.Ahead, last.Refused = n.past.ahead, true
+	return errors.Join(errUnknownEpoch(fmt.Sprintf("the log of %s-%d", proof.Topic, proof.Partition)),
+		last.Store(n.o.FS, n.o.Config.Data))
+}
+
+// addedAgain lists the logs from before a recovery whose partitions were added to their topics
+// after it. Such a partition has the same name, topic id and leader epochs as a forgotten one.
+func (n *Node) addedAgain(im *metadata.Image) (logs []files.TopicPartition) {
+	for _, f := range n.dirs.Found() {
+		t, ok := im.TopicByID(f.TopicID)
+		if ok && int(f.Partition) < len(t.Partitions) && t.Partitions[0].LeaderEpoch >= metadata.RecoveryGap &&
+			t.Partitions[f.Partition].LeaderEpoch < metadata.RecoveryGap {
+			logs = append(logs, f.TopicPartition)
+		}
+	}
+	return logs
+}
+
+// notePresent ends the comparison, once the unknown logs are set aside. Only then do the notes
+// move on, so that a start which is interrupted is repeated.
+func (n *Node) notePresent(parts *stages) {
+	if n.o.Memory {
+		return
+	}
+	if n.mayBeRecoveredSince() {
+		if err := n.finishRecovery(); err != nil {
+			n.log.Error("the next start must finish the recovery of the cluster", "err", err)
+			return
+		}
+	}
+	note := func() applied.Note {
+		return applied.Note{Run: n.incarnation, Position: n.quorum.Applied(), Ahead: n.past.ahead}
+	}
+	problems := n.dirs.Problems()
+	for dir, changed := range n.past.changed {
+		if !slices.ContainsFunc(problems, func(p storage.DirProblem) bool {
+			return p.Kind == storage.DirOffline && filepath.Clean(p.Path) == filepath.Clean(dir)
+		}) {
+			parts.start("note of the applied metadata",
+				applied.Keeper{FS: n.o.FS, Dir: dir, Note: note, Changed: changed, Logger: n.log}.Run, nil)
+		}
+	}
+	if n.member != nil {
+		parts.start("refusals of other brokers", n.tellRefusers, nil)
+	}
+}
+
+// finishRecovery keeps all stray logs. The recovered broker tells the one loss, which takes the
+// place of those that any broker has told before.
+func (n *Node) finishRecovery() (err error) {
+	for _, s := range n.dirs.Strays() {
+		if !s.Kept {
+			err = errors.Join(err, n.dirs.KeepStrays(s.TopicID, s.Partition))
+		}
+	}
+	path := filepath.Join(n.raftDir(), recoveredFile)
+	report, _, unread := vfs.ReadFile(n.o.FS, path)
+	why, own := strings.CutPrefix(string(report), fmt.Sprintln(n.quorum.Generation()))
+	switch {
+	case own:
+		if err := errors.Join(err, n.dirs.TellLossOf(metadata.QuorumTopic, why)); err != nil {
+			return err
+		}
+		return n.o.FS.Remove(path)
+	case unread != nil:
+		return errors.Join(err, unread)
+	case n.past.last.Generation > 0:
+		return errors.Join(err, n.dirs.DismissLosses([]string{metadata.QuorumTopic}))
+	}
+	return err
+}
+
+// recoveryReport returns the content of recoveredFile.
+func recoveryReport(r quorum.Recovery) []byte {
+	changed := ""
+	if !r.Changed.IsZero() {
+		changed = ", as of " + r.Changed.UTC().Format(time.RFC3339)
+	}
+	return fmt.Appendf(nil, "%d\nit was recovered from the metadata of broker %d%s. Records that no remaining disk had "+
+		"are gone. Topics, settings, users and rights (ACLs) may be older too, so that a revoked right may be back",
+		r.Generation, r.Server.Broker, changed)
+}
+
+// tellRefusers reports a broker that has stopped because this controller lacks its metadata. To the
+// other brokers it would merely be down.
+func (n *Node) tellRefusers(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case id := <-n.past.refusers:
+			why := fmt.Sprintf("its metadata has gone back, and broker %d refuses to start because it has applied "+
+				"later changes. New records are not safe until the cluster is recovered", id)
+			n.log.Error("the cluster may have lost records", "cause", why, "steps", quorum.GoneBackSteps)
+			if err := n.dirs.TellLossOf(metadata.QuorumTopic, why); err != nil {
+				n.log.Warn("cannot store the report of a loss", "err", err)
+			}
+			tick.Sleep(ctx.Done(), time.Minute) // that broker may be restarted again and again
+		}
+	}
+}
