@@ -64,6 +64,9 @@ func (l *Log) ForgetCopiedProducers(epoch int32) error {
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
 	l.writer.forgetCopiedLocked(epoch)
+	if l.writer.mu.producers.ForgetFormer() {
+		l.writer.mu.snapshotAt = -1
+	}
 	return nil
 }
 

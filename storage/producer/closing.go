@@ -44,8 +44,11 @@ func ClosingMarkers(producers []Info, localIDsBelow, nowMs int64) (markers []bat
 
 // ForgetCopied forgets the producers if the given leader epoch is CopyGap or more above that of the
 // last batch, and reports whether there were any. Apply and ApplyMarker do so themselves. A leader
-// calls it before it asks the state about a local producer.
+// calls it before it asks the state about a local producer. See RecoveryGap for longer jumps.
 func (ps *State) ForgetCopied(leaderEpoch int32) bool {
+	if leaderEpoch >= RecoveryGap && leaderEpoch-RecoveryGap >= ps.leaderEpoch {
+		return ps.retireProducers()
+	}
 	before := len(ps.byID)
 	if leaderEpoch >= CopyGap && leaderEpoch-CopyGap >= ps.leaderEpoch {
 		ps.forgetProducers()

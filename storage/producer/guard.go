@@ -22,7 +22,7 @@ const EndedUnknown = math.MaxUint64
 
 // Guard returns the current transaction state of a producer.
 func (ps *State) Guard(producerID int64) TxnGuard {
-	p := ps.byID[producerID]
+	p := ps.current(producerID)
 	if p == nil {
 		return TxnGuard{Epoch: -1, First: -1, Marker: -1}
 	}

@@ -45,7 +45,7 @@ func (ps *State) Replay(b batch.Batch, nowMs int64) {
 // CheckMarker returns an *EpochError or a *CoordinatorEpochError for a fenced marker. It accepts a marker for a finished
 // transaction, because the coordinator retries until it gets a response (KAFKA-19999).
 func (ps *State) CheckMarker(m Marker) error {
-	p := ps.byID[m.ProducerID]
+	p := ps.current(m.ProducerID)
 	if p == nil {
 		return nil
 	}

@@ -23,8 +23,10 @@ import (
 // If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value for each producer,
 // as a uint64. Older releases do not read it.
 //
-// The last block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
+// The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 // Older releases do not read it either.
+//
+// If there are former producers, the last block is "FORMER", then the id of each as an int64.
 const (
 	snapshotVersion   = 1
 	snapshotHeader    = 2 + 4 + 4
@@ -34,6 +36,7 @@ const (
 	earlierEntrySize  = 24
 	endedMagic        = "ENDED"
 	leaderEpochMagic  = "EPOCH"
+	formerMagic       = "FORMER"
 )
 
 // EncodeSnapshot is the content of a .snapshot file.
@@ -68,6 +71,12 @@ func EncodeSnapshot(ps *State) []byte {
 	}
 	if ps.leaderEpoch >= 0 {
 		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
+	}
+	if former := slices.DeleteFunc(all, func(e *entry) bool { return !e.former }); len(former) > 0 {
+		p = append(p, formerMagic...)
+		for _, e := range former {
+			p = be.AppendUint64(p, uint64(e.id))
+		}
 	}
 	be.PutUint32(p[2:], files.Checksum(p[6:]))
 	return p
@@ -112,7 +121,8 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	}
 	ps.restoreOpenTxns()
 	if p, earlier = decodeEarlierBatches(p[n*snapshotEntrySize:], order); earlier {
-		ps.leaderEpoch = decodeLeaderEpoch(decodeTxnDecisions(p, order))
+		ps.leaderEpoch, p = decodeLeaderEpoch(decodeTxnDecisions(p, order))
+		ps.decodeFormer(p)
 	}
 	return ps, earlier, true
 }
@@ -128,11 +138,19 @@ func decodeTxnDecisions(p []byte, order []*entry) (rest []byte) {
 	return block[8*len(order):]
 }
 
-func decodeLeaderEpoch(p []byte) int32 {
+func decodeLeaderEpoch(p []byte) (epoch int32, rest []byte) {
 	if block, ok := bytes.CutPrefix(p, []byte(leaderEpochMagic)); ok && len(block) >= 4 {
-		return int32(binary.BigEndian.Uint32(block))
+		return int32(binary.BigEndian.Uint32(block)), block[4:]
 	}
-	return -1
+	return -1, p
+}
+
+func (ps *State) decodeFormer(p []byte) {
+	for block, ok := bytes.CutPrefix(p, []byte(formerMagic)); ok && len(block) >= 8; block = block[8:] {
+		if e := ps.byID[int64(binary.BigEndian.Uint64(block))]; e != nil {
+			e.former = e.txnFirst < 0
+		}
+	}
 }
 
 func decodeProducer(p []byte) *entry {

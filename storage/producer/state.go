@@ -30,6 +30,7 @@ type entry struct {
 	id               int64
 	epoch            int16
 	n                int8 // number of batches in the field window
+	former           bool // it has not written since a recovery; see RecoveryGap
 	window           [dedupeWindow]Batch
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
 	txnFirst         int64  // first offset of the open transaction, -1 for none
@@ -101,16 +102,15 @@ func (ps *State) Check(b batch.Batch) (dup Batch, isDup bool, err error) {
 	if p == nil {
 		return Batch{}, false, nil
 	}
+	if s, ok := p.retried(b); ok {
+		return s, true, nil
+	}
+	if p.former {
+		return Batch{}, false, nil
+	}
 	epoch, first := b.ProducerEpoch(), b.BaseSequence()
 	if epoch < p.epoch {
 		return Batch{}, false, &EpochError{p.id, epoch, p.epoch}
-	}
-	if epoch == p.epoch && first >= 0 {
-		for _, s := range p.batches() {
-			if s.FirstSeq == first && s.LastSeq == b.LastSequence() {
-				return s, true, nil
-			}
-		}
 	}
 	if p.txnFirst >= 0 && !b.Transactional() {
 		return Batch{}, false, &TxnStateError{p.id, "batch outside a transaction while one is open in this partition"}
@@ -147,6 +147,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 	if id < 0 {
 		return
 	}
+	ps.resume(b)
 	p := ps.getOrCreate(id, b.ProducerEpoch(), nowMs)
 	if !b.Transactional() { // snapshots drop this field for producers without transactions, so do the same here
 		p.ended = EndedUnknown
@@ -179,7 +180,7 @@ func (ps *State) noteOffsets(first, last int64) {
 
 // getOrCreate returns or creates a producer's entry. A newer epoch clears its batches.
 func (ps *State) getOrCreate(id int64, epoch int16, nowMs int64) *entry {
-	p := ps.byID[id]
+	p := ps.current(id)
 	if p == nil {
 		ps.evict()
 		p = newEntry(id, epoch)
