@@ -110,6 +110,7 @@ const levelTimeout = 10 * time.Second
 // recoverAndRegister recovers the logs, registers this broker, and waits until its replicas have
 // become leaders or followers.
 func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
+	first := n.quorum.Image() // clients of other brokers may change it during a long recovery
 	if err := n.recoverLogs(ctx); err != nil {
 		return errors.Join(err, n.server.Close())
 	}
@@ -124,6 +125,9 @@ func (n *Node) recoverAndRegister(ctx context.Context, parts *stages) error {
 	last := migrate.LastRun{
 		SameDisks: known && slices.Contains(start.Known, before.Incarnation), Clean: start.Clean,
 		NextProducerID: n.quorum.Image().NextProducerID(),
+	}
+	if last.SameDisks && !last.Clean {
+		n.compareTxns(ctx, first)
 	}
 	if err := n.cluster.Register(ctx, b); err != nil {
 		return errors.Join(fmt.Errorf("register the broker: %w", err), n.server.Close())

@@ -1,8 +1,10 @@
 package node
 
 import (
+	"context"
 	"time"
 
+	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
@@ -32,4 +34,10 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 		IntactSince: n.cluster.IntactSince,
 		Failures:    n.failures,
 	})
+}
+
+// compareTxns looks for transactions that the logs know and the image does not. An import has moved
+// the counter of producer ids far beyond those that it brought.
+func (n *Node) compareTxns(ctx context.Context, im *metadata.Image) {
+	n.txns.CompareLogs(ctx, im, im.NextProducerID()-cluster.ProducerIDDistance/2)
 }

@@ -112,7 +112,7 @@ func (r *releasePass) hasAllMarkers(id string, kept metadata.KeptPartition) bool
 		}
 		seen = append(seen, d.ProducerID)
 		l, ok := r.leads.Look(id, kept.At, d.ProducerID)
-		if !ok {
+		if !ok || l.Forgotten {
 			return false
 		}
 		if _, lost := l.Lost(); lost {

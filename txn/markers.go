@@ -24,13 +24,15 @@ type Log struct {
 	At         metadata.TxnPartition
 	ProducerID int64
 	Guard      producer.TxnGuard
+	// Forgotten says that the metadata has forgotten the open transaction. Only an Inquiry ends it.
+	Forgotten bool
 }
 
 // Lost returns the outcome of the transaction that is open in the log, if that transaction has
 // already completed and its outcome is certain. The caller writes the marker, and then calls Lost
 // again.
 func (l Log) Lost() (metadata.Decision, bool) {
-	if l.Guard.First < 0 {
+	if l.Guard.First < 0 || l.Forgotten {
 		return metadata.Decision{}, false
 	}
 	var lost metadata.Decision
@@ -91,6 +93,9 @@ func (l Log) openTxnIsPrepared() bool {
 // Continues reports whether a batch of the given producer epoch belongs to the transaction that is
 // open in the log. If not, the leader verifies the transaction and then calls Log.Before.
 func (l Log) Continues(epoch int16) bool {
+	if l.Forgotten {
+		return false
+	}
 	if l.Guard.First < 0 || l.Guard.Epoch != epoch || l.openTxnIsPrepared() {
 		return false
 	}
@@ -109,7 +114,7 @@ func (l Log) Before(epoch int16) (d metadata.Decision, write bool, err error) {
 	if d, ok := l.Lost(); ok {
 		return d, true, nil
 	}
-	if l.openTxnIsPrepared() {
+	if l.openTxnIsPrepared() || l.Forgotten {
 		return d, false, ErrBusy
 	}
 	kept := l.keptDecisions()
@@ -130,6 +135,9 @@ func (l Log) Ending(t *metadata.Txn) (metadata.Decision, bool) {
 	d := metadata.LedgerOf(l.Image).Prepared(t)
 	if l.Guard.First < 0 {
 		return d, true
+	}
+	if l.Forgotten { // it is a later one, so the log has the marker of t
+		return d, false
 	}
 	// A transaction that is open with a higher epoch must end all the same (KAFKA-19999).
 	d.Epoch = max(d.Epoch, l.Guard.Epoch)

@@ -3,11 +3,17 @@ package metadata
 // renewTxns gives every transactional id a new producer id, which fences its producer.
 //
 // A log may be several transactions ahead of the image, so the coordinator must not end what is open
-// there. A decided transaction goes into the Ledger, from which a leader writes a marker only for
-// that very transaction. An open one is forgotten.
+// there. What the image knows of an unfinished transaction goes into the Ledger, where the leaders of
+// its partitions find it.
 func (im *Image) renewTxns() {
 	for t := range im.Txns() {
-		if t.State.Prepared() {
+		if t.State == TxnOngoing {
+			k := im.ledger.get(t.ID)
+			k.prepared = t.decision(t.Epoch)
+			k.prepared.Outcome, k.prepared.Millis = OutcomeMixed, -1
+			im.ledger = im.ledger.put(k)
+		}
+		if t.isOngoingOrPrepared() {
 			im.ledger = im.ledger.addCompletedTxn(im, t)
 		}
 		_, _ = im.putTxn(t, Txn{ // it cannot fail
@@ -16,3 +22,7 @@ func (im *Image) renewTxns() {
 		})
 	}
 }
+
+// Undecided reports whether d stands for a transaction that was ongoing in recovered metadata.
+// Revision is then the one at which it began. No release writes a marker for OutcomeMixed.
+func (d Decision) Undecided() bool { return d.Outcome == OutcomeMixed && d.Millis < 0 }

@@ -84,7 +84,8 @@ type PbMarks struct {
 	Partitions       []*PbMarkPartition     `protobuf:"bytes,4,rep,name=partitions" json:"partitions,omitempty"`
 	// If set, the call asks for this instead, and has no revision and no partitions. A release that
 	// lacks the field therefore writes nothing, and answers with no outcome.
-	Sync          *PbTxnSync `protobuf:"bytes,5,opt,name=sync" json:"sync,omitempty"`
+	Sync          *PbTxnSync   `protobuf:"bytes,5,opt,name=sync" json:"sync,omitempty"`
+	Search        *PbTxnSearch `protobuf:"bytes,6,opt,name=search" json:"search,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -154,6 +155,244 @@ func (x *PbMarks) GetSync() *PbTxnSync {
 	return nil
 }
 
+func (x *PbMarks) GetSearch() *PbTxnSearch {
+	if x != nil {
+		return x.Search
+	}
+	return nil
+}
+
+// PbTxnSearch asks how transactions have ended that the metadata has forgotten.
+type PbTxnSearch struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Questions     []*PbTxnQuestion       `protobuf:"bytes,1,rep,name=questions" json:"questions,omitempty"`
+	Partitions    []*PbMarkPartition     `protobuf:"bytes,2,rep,name=partitions" json:"partitions,omitempty"`
+	Recovered     bool                   `protobuf:"varint,3,opt,name=recovered" json:"recovered,omitempty"` // only what was written before the last recovery matters
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnSearch) Reset() {
+	*x = PbTxnSearch{}
+	mi := &file_txn_markers_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnSearch) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnSearch) ProtoMessage() {}
+
+func (x *PbTxnSearch) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnSearch.ProtoReflect.Descriptor instead.
+func (*PbTxnSearch) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *PbTxnSearch) GetQuestions() []*PbTxnQuestion {
+	if x != nil {
+		return x.Questions
+	}
+	return nil
+}
+
+func (x *PbTxnSearch) GetPartitions() []*PbMarkPartition {
+	if x != nil {
+		return x.Partitions
+	}
+	return nil
+}
+
+func (x *PbTxnSearch) GetRecovered() bool {
+	if x != nil {
+		return x.Recovered
+	}
+	return false
+}
+
+// PbTxnQuestion is a txn.Question.
+type PbTxnQuestion struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	ProducerId    int64                  `protobuf:"varint,1,opt,name=producer_id,json=producerId" json:"producer_id,omitempty"`
+	ProducerEpoch int32                  `protobuf:"varint,2,opt,name=producer_epoch,json=producerEpoch" json:"producer_epoch,omitempty"`
+	After         uint64                 `protobuf:"varint,3,opt,name=after" json:"after,omitempty"`
+	Known         uint64                 `protobuf:"varint,4,opt,name=known" json:"known,omitempty"`
+	WrittenMs     int64                  `protobuf:"varint,5,opt,name=written_ms,json=writtenMs" json:"written_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnQuestion) Reset() {
+	*x = PbTxnQuestion{}
+	mi := &file_txn_markers_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnQuestion) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnQuestion) ProtoMessage() {}
+
+func (x *PbTxnQuestion) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnQuestion.ProtoReflect.Descriptor instead.
+func (*PbTxnQuestion) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PbTxnQuestion) GetProducerId() int64 {
+	if x != nil {
+		return x.ProducerId
+	}
+	return 0
+}
+
+func (x *PbTxnQuestion) GetProducerEpoch() int32 {
+	if x != nil {
+		return x.ProducerEpoch
+	}
+	return 0
+}
+
+func (x *PbTxnQuestion) GetAfter() uint64 {
+	if x != nil {
+		return x.After
+	}
+	return 0
+}
+
+func (x *PbTxnQuestion) GetKnown() uint64 {
+	if x != nil {
+		return x.Known
+	}
+	return 0
+}
+
+func (x *PbTxnQuestion) GetWrittenMs() int64 {
+	if x != nil {
+		return x.WrittenMs
+	}
+	return 0
+}
+
+// PbTxnEvidence is a txn.Evidence. In its sets of outcomes, 1 is an abort and 2 a commit.
+type PbTxnEvidence struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Question      uint32                 `protobuf:"varint,1,opt,name=question" json:"question,omitempty"` // its index
+	Topic         []byte                 `protobuf:"bytes,2,opt,name=topic" json:"topic,omitempty"`
+	Partition     int32                  `protobuf:"varint,3,opt,name=partition" json:"partition,omitempty"`
+	Bumped        uint32                 `protobuf:"varint,4,opt,name=bumped" json:"bumped,omitempty"`
+	Numbered      bool                   `protobuf:"varint,5,opt,name=numbered" json:"numbered,omitempty"`
+	Between       uint32                 `protobuf:"varint,6,opt,name=between" json:"between,omitempty"`
+	Next          uint32                 `protobuf:"varint,7,opt,name=next" json:"next,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbTxnEvidence) Reset() {
+	*x = PbTxnEvidence{}
+	mi := &file_txn_markers_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbTxnEvidence) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbTxnEvidence) ProtoMessage() {}
+
+func (x *PbTxnEvidence) ProtoReflect() protoreflect.Message {
+	mi := &file_txn_markers_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbTxnEvidence.ProtoReflect.Descriptor instead.
+func (*PbTxnEvidence) Descriptor() ([]byte, []int) {
+	return file_txn_markers_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PbTxnEvidence) GetQuestion() uint32 {
+	if x != nil {
+		return x.Question
+	}
+	return 0
+}
+
+func (x *PbTxnEvidence) GetTopic() []byte {
+	if x != nil {
+		return x.Topic
+	}
+	return nil
+}
+
+func (x *PbTxnEvidence) GetPartition() int32 {
+	if x != nil {
+		return x.Partition
+	}
+	return 0
+}
+
+func (x *PbTxnEvidence) GetBumped() uint32 {
+	if x != nil {
+		return x.Bumped
+	}
+	return 0
+}
+
+func (x *PbTxnEvidence) GetNumbered() bool {
+	if x != nil {
+		return x.Numbered
+	}
+	return false
+}
+
+func (x *PbTxnEvidence) GetBetween() uint32 {
+	if x != nil {
+		return x.Between
+	}
+	return 0
+}
+
+func (x *PbTxnEvidence) GetNext() uint32 {
+	if x != nil {
+		return x.Next
+	}
+	return 0
+}
+
 // PbTxnSync asks for a sync of partitions on all in-sync replicas, before a commit is decided.
 type PbTxnSync struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -165,7 +404,7 @@ type PbTxnSync struct {
 
 func (x *PbTxnSync) Reset() {
 	*x = PbTxnSync{}
-	mi := &file_txn_markers_proto_msgTypes[1]
+	mi := &file_txn_markers_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -177,7 +416,7 @@ func (x *PbTxnSync) String() string {
 func (*PbTxnSync) ProtoMessage() {}
 
 func (x *PbTxnSync) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[1]
+	mi := &file_txn_markers_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -190,7 +429,7 @@ func (x *PbTxnSync) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbTxnSync.ProtoReflect.Descriptor instead.
 func (*PbTxnSync) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{1}
+	return file_txn_markers_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PbTxnSync) GetBegun() uint64 {
@@ -217,7 +456,7 @@ type PbMarkPartition struct {
 
 func (x *PbMarkPartition) Reset() {
 	*x = PbMarkPartition{}
-	mi := &file_txn_markers_proto_msgTypes[2]
+	mi := &file_txn_markers_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -229,7 +468,7 @@ func (x *PbMarkPartition) String() string {
 func (*PbMarkPartition) ProtoMessage() {}
 
 func (x *PbMarkPartition) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[2]
+	mi := &file_txn_markers_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -242,7 +481,7 @@ func (x *PbMarkPartition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMarkPartition.ProtoReflect.Descriptor instead.
 func (*PbMarkPartition) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{2}
+	return file_txn_markers_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PbMarkPartition) GetTopic() []byte {
@@ -263,13 +502,15 @@ type PbMarked struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcomes      []int32                `protobuf:"varint,1,rep,packed,name=outcomes" json:"outcomes,omitempty"` // for each partition in its place: 0 it has its marker, 1 not yet, 2 there is a newer coordinator
 	Sync          PbSyncOutcome          `protobuf:"varint,2,opt,name=sync,enum=karst.wire.PbSyncOutcome" json:"sync,omitempty"`
+	Evidence      []*PbTxnEvidence       `protobuf:"bytes,3,rep,name=evidence" json:"evidence,omitempty"`
+	Searched      bool                   `protobuf:"varint,4,opt,name=searched" json:"searched,omitempty"` // all partitions of the PbTxnSearch
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PbMarked) Reset() {
 	*x = PbMarked{}
-	mi := &file_txn_markers_proto_msgTypes[3]
+	mi := &file_txn_markers_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -281,7 +522,7 @@ func (x *PbMarked) String() string {
 func (*PbMarked) ProtoMessage() {}
 
 func (x *PbMarked) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[3]
+	mi := &file_txn_markers_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -294,7 +535,7 @@ func (x *PbMarked) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbMarked.ProtoReflect.Descriptor instead.
 func (*PbMarked) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{3}
+	return file_txn_markers_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PbMarked) GetOutcomes() []int32 {
@@ -311,6 +552,20 @@ func (x *PbMarked) GetSync() PbSyncOutcome {
 	return PbSyncOutcome_SYNC_UNKNOWN
 }
 
+func (x *PbMarked) GetEvidence() []*PbTxnEvidence {
+	if x != nil {
+		return x.Evidence
+	}
+	return nil
+}
+
+func (x *PbMarked) GetSearched() bool {
+	if x != nil {
+		return x.Searched
+	}
+	return false
+}
+
 // PbTxnBegin asks the coordinator to add partitions to a transaction, because of a first write.
 type PbTxnBegin struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -324,7 +579,7 @@ type PbTxnBegin struct {
 
 func (x *PbTxnBegin) Reset() {
 	*x = PbTxnBegin{}
-	mi := &file_txn_markers_proto_msgTypes[4]
+	mi := &file_txn_markers_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -336,7 +591,7 @@ func (x *PbTxnBegin) String() string {
 func (*PbTxnBegin) ProtoMessage() {}
 
 func (x *PbTxnBegin) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[4]
+	mi := &file_txn_markers_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -349,7 +604,7 @@ func (x *PbTxnBegin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbTxnBegin.ProtoReflect.Descriptor instead.
 func (*PbTxnBegin) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{4}
+	return file_txn_markers_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PbTxnBegin) GetId() string {
@@ -389,7 +644,7 @@ type PbTxnBegun struct {
 
 func (x *PbTxnBegun) Reset() {
 	*x = PbTxnBegun{}
-	mi := &file_txn_markers_proto_msgTypes[5]
+	mi := &file_txn_markers_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -401,7 +656,7 @@ func (x *PbTxnBegun) String() string {
 func (*PbTxnBegun) ProtoMessage() {}
 
 func (x *PbTxnBegun) ProtoReflect() protoreflect.Message {
-	mi := &file_txn_markers_proto_msgTypes[5]
+	mi := &file_txn_markers_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -414,7 +669,7 @@ func (x *PbTxnBegun) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbTxnBegun.ProtoReflect.Descriptor instead.
 func (*PbTxnBegun) Descriptor() ([]byte, []int) {
-	return file_txn_markers_proto_rawDescGZIP(), []int{5}
+	return file_txn_markers_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PbTxnBegun) GetIndex() uint64 {
@@ -429,7 +684,7 @@ var File_txn_markers_proto protoreflect.FileDescriptor
 const file_txn_markers_proto_rawDesc = "" +
 	"\n" +
 	"\x11txn_markers.proto\x12\n" +
-	"karst.wire\"\xca\x01\n" +
+	"karst.wire\"\xfb\x01\n" +
 	"\aPbMarks\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x04R\brevision\x12+\n" +
@@ -437,7 +692,30 @@ const file_txn_markers_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\x04 \x03(\v2\x1b.karst.wire.PbMarkPartitionR\n" +
 	"partitions\x12)\n" +
-	"\x04sync\x18\x05 \x01(\v2\x15.karst.wire.PbTxnSyncR\x04sync\"^\n" +
+	"\x04sync\x18\x05 \x01(\v2\x15.karst.wire.PbTxnSyncR\x04sync\x12/\n" +
+	"\x06search\x18\x06 \x01(\v2\x17.karst.wire.PbTxnSearchR\x06search\"\xa1\x01\n" +
+	"\vPbTxnSearch\x127\n" +
+	"\tquestions\x18\x01 \x03(\v2\x19.karst.wire.PbTxnQuestionR\tquestions\x12;\n" +
+	"\n" +
+	"partitions\x18\x02 \x03(\v2\x1b.karst.wire.PbMarkPartitionR\n" +
+	"partitions\x12\x1c\n" +
+	"\trecovered\x18\x03 \x01(\bR\trecovered\"\xa2\x01\n" +
+	"\rPbTxnQuestion\x12\x1f\n" +
+	"\vproducer_id\x18\x01 \x01(\x03R\n" +
+	"producerId\x12%\n" +
+	"\x0eproducer_epoch\x18\x02 \x01(\x05R\rproducerEpoch\x12\x14\n" +
+	"\x05after\x18\x03 \x01(\x04R\x05after\x12\x14\n" +
+	"\x05known\x18\x04 \x01(\x04R\x05known\x12\x1d\n" +
+	"\n" +
+	"written_ms\x18\x05 \x01(\x03R\twrittenMs\"\xc1\x01\n" +
+	"\rPbTxnEvidence\x12\x1a\n" +
+	"\bquestion\x18\x01 \x01(\rR\bquestion\x12\x14\n" +
+	"\x05topic\x18\x02 \x01(\fR\x05topic\x12\x1c\n" +
+	"\tpartition\x18\x03 \x01(\x05R\tpartition\x12\x16\n" +
+	"\x06bumped\x18\x04 \x01(\rR\x06bumped\x12\x1a\n" +
+	"\bnumbered\x18\x05 \x01(\bR\bnumbered\x12\x18\n" +
+	"\abetween\x18\x06 \x01(\rR\abetween\x12\x12\n" +
+	"\x04next\x18\a \x01(\rR\x04next\"^\n" +
 	"\tPbTxnSync\x12\x14\n" +
 	"\x05begun\x18\x01 \x01(\x04R\x05begun\x12;\n" +
 	"\n" +
@@ -445,10 +723,12 @@ const file_txn_markers_proto_rawDesc = "" +
 	"partitions\"E\n" +
 	"\x0fPbMarkPartition\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
-	"\tpartition\x18\x02 \x01(\x05R\tpartition\"U\n" +
+	"\tpartition\x18\x02 \x01(\x05R\tpartition\"\xa8\x01\n" +
 	"\bPbMarked\x12\x1a\n" +
 	"\boutcomes\x18\x01 \x03(\x05R\boutcomes\x12-\n" +
-	"\x04sync\x18\x02 \x01(\x0e2\x19.karst.wire.PbSyncOutcomeR\x04sync\"\xa1\x01\n" +
+	"\x04sync\x18\x02 \x01(\x0e2\x19.karst.wire.PbSyncOutcomeR\x04sync\x125\n" +
+	"\bevidence\x18\x03 \x03(\v2\x19.karst.wire.PbTxnEvidenceR\bevidence\x12\x1a\n" +
+	"\bsearched\x18\x04 \x01(\bR\bsearched\"\xa1\x01\n" +
 	"\n" +
 	"PbTxnBegin\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1f\n" +
@@ -481,27 +761,34 @@ func file_txn_markers_proto_rawDescGZIP() []byte {
 }
 
 var file_txn_markers_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_txn_markers_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_txn_markers_proto_goTypes = []any{
 	(PbSyncOutcome)(0),      // 0: karst.wire.PbSyncOutcome
 	(*PbMarks)(nil),         // 1: karst.wire.PbMarks
-	(*PbTxnSync)(nil),       // 2: karst.wire.PbTxnSync
-	(*PbMarkPartition)(nil), // 3: karst.wire.PbMarkPartition
-	(*PbMarked)(nil),        // 4: karst.wire.PbMarked
-	(*PbTxnBegin)(nil),      // 5: karst.wire.PbTxnBegin
-	(*PbTxnBegun)(nil),      // 6: karst.wire.PbTxnBegun
+	(*PbTxnSearch)(nil),     // 2: karst.wire.PbTxnSearch
+	(*PbTxnQuestion)(nil),   // 3: karst.wire.PbTxnQuestion
+	(*PbTxnEvidence)(nil),   // 4: karst.wire.PbTxnEvidence
+	(*PbTxnSync)(nil),       // 5: karst.wire.PbTxnSync
+	(*PbMarkPartition)(nil), // 6: karst.wire.PbMarkPartition
+	(*PbMarked)(nil),        // 7: karst.wire.PbMarked
+	(*PbTxnBegin)(nil),      // 8: karst.wire.PbTxnBegin
+	(*PbTxnBegun)(nil),      // 9: karst.wire.PbTxnBegun
 }
 var file_txn_markers_proto_depIdxs = []int32{
-	3, // 0: karst.wire.PbMarks.partitions:type_name -> karst.wire.PbMarkPartition
-	2, // 1: karst.wire.PbMarks.sync:type_name -> karst.wire.PbTxnSync
-	3, // 2: karst.wire.PbTxnSync.partitions:type_name -> karst.wire.PbMarkPartition
-	0, // 3: karst.wire.PbMarked.sync:type_name -> karst.wire.PbSyncOutcome
-	3, // 4: karst.wire.PbTxnBegin.partitions:type_name -> karst.wire.PbMarkPartition
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	6, // 0: karst.wire.PbMarks.partitions:type_name -> karst.wire.PbMarkPartition
+	5, // 1: karst.wire.PbMarks.sync:type_name -> karst.wire.PbTxnSync
+	2, // 2: karst.wire.PbMarks.search:type_name -> karst.wire.PbTxnSearch
+	3, // 3: karst.wire.PbTxnSearch.questions:type_name -> karst.wire.PbTxnQuestion
+	6, // 4: karst.wire.PbTxnSearch.partitions:type_name -> karst.wire.PbMarkPartition
+	6, // 5: karst.wire.PbTxnSync.partitions:type_name -> karst.wire.PbMarkPartition
+	0, // 6: karst.wire.PbMarked.sync:type_name -> karst.wire.PbSyncOutcome
+	4, // 7: karst.wire.PbMarked.evidence:type_name -> karst.wire.PbTxnEvidence
+	6, // 8: karst.wire.PbTxnBegin.partitions:type_name -> karst.wire.PbMarkPartition
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_txn_markers_proto_init() }
@@ -515,7 +802,7 @@ func file_txn_markers_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_txn_markers_proto_rawDesc), len(file_txn_markers_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -24,7 +24,7 @@ const (
 // Txns implements txncoordinator.Peers.
 type Txns struct {
 	Link   wire.Caller // for markers
-	Pool   *Pool       // for syncs
+	Pool   *Pool       // for syncs and searches
 	Begins *Pool       // at wire.BeginTxnLevel
 }
 
@@ -56,6 +56,10 @@ func (c Txns) Mark(ctx context.Context, broker metadata.BrokerID, m txncoordinat
 
 // serveTxnMarkers writes the transaction markers that the transaction coordinator asks for.
 func (s *Server) serveTxnMarkers(c *protocol.Call, q *wire.PbMarks) {
+	if q.GetSearch() != nil {
+		s.serveSearch(c, q.GetSearch())
+		return
+	}
 	if q.GetSync() != nil {
 		s.serveSync(c, q.GetId(), q.GetSync())
 		return

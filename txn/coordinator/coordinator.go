@@ -60,6 +60,8 @@ type Peers interface {
 	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
 	// Begin calls Coordinator.ServeBegin on another broker. It fails if that broker may lack the call.
 	Begin(ctx context.Context, broker metadata.BrokerID, b Begins) (index uint64, err error)
+	// Search calls Coordinator.Search on another broker.
+	Search(ctx context.Context, broker metadata.BrokerID, q Questions) (Answers, error)
 }
 
 // Options configures a Coordinator.
@@ -100,6 +102,9 @@ type Coordinator struct {
 	work    chan completion // completions to be started
 	marker  markerWriter
 
+	overruns    map[string]txn.Overrun // by transactional id; only CompareLogs changes it
+	toldAborted map[openTxn]bool       // belongs to endForgottenTxns
+
 	mu struct {
 		sync.Mutex
 		changed chan struct{}                 // closed at the next change of the image
@@ -138,6 +143,7 @@ func New(o Options) *Coordinator {
 	}
 	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o.Registry)}
 	c.marker.init(o, c.metrics)
+	c.overruns, c.toldAborted = map[string]txn.Overrun{}, map[openTxn]bool{}
 	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
 	c.mu.changed, c.mu.applied, c.mu.working = make(chan struct{}), make(chan struct{}), map[string]*runningCompletion{}
 	return c
@@ -147,7 +153,9 @@ func New(o Options) *Coordinator {
 func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
-	for _, run := range []func(context.Context){c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions} {
+	for _, run := range []func(context.Context){
+		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions, c.endForgottenTxns, c.finishOverruns,
+	} {
 		wg.Go(func() { run(ctx) })
 	}
 	err := c.followMetadata(ctx)

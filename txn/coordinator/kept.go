@@ -36,14 +36,17 @@ const (
 // partition's log. The caller reads the producer's state (the guard) before the call. If the result
 // is false, the caller verifies the batch and calls EndEarlier.
 func (c *Coordinator) Continues(id string, p txn.Producer, at metadata.TxnPartition, g producer.TxnGuard) bool {
-	return txn.Log{Image: c.o.Quorum.Image(), ID: id, At: at, ProducerID: p.ID, Guard: g}.Continues(p.Epoch)
+	return c.marker.logOf(id, at, p.ID, g).Continues(p.Epoch)
 }
 
 // EndEarlier writes the markers that must come before a verified batch in a partition that this
 // broker leads. There are none unless the log has lost some. A guard taken before then fails.
 //
-// Errors: txn.ErrBusy, ErrNotAvailable.
+// Errors: txn.ErrBusy, txn.ErrFenced, ErrNotAvailable.
 func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer, at metadata.TxnPartition) error {
+	if c.isUsedEpoch(id, p) {
+		return txn.ErrFenced
+	}
 	for tries := 0; tries < markTries; tries++ {
 		l, part, err := c.marker.producerState(id, at, p.ID)
 		if err != nil {
@@ -102,6 +105,7 @@ func (m *markerWriter) rewriteAndWait(ctx context.Context, p *replica.Partition,
 // outcomes whose markers are synced. It sleeps while no outcome is stored.
 func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 	var keeper txn.Keeper
+	recovered, leaderlessAt := wasRecovered(c.o.Quorum.Image()), c.monotonicNow()
 	for {
 		applied := c.nextApplied()
 		began, ledger := time.Now(), metadata.LedgerOf(c.o.Set.Image())
@@ -110,6 +114,9 @@ func (c *Coordinator) maintainKeptDecisions(ctx context.Context) {
 		pause := max(min(keptPauseFactor*time.Since(began), maxKeptPause), tick.Until(time.Now(), keptInterval))
 		if len(lost) > 0 && c.awaitLatestMetadata(ctx) == nil {
 			c.marker.rewriteLostMarkers(lost)
+		}
+		if recovered {
+			releases = c.withoutUndecided(releases, &leaderlessAt)
 		}
 		c.proposeAll(ctx, releases)
 		if ledger.Len() == 0 {

@@ -46,6 +46,8 @@ type markerWriter struct {
 	failures *failing.Tracker
 	metrics  *metrics
 
+	neverBegan map[openTxn]bool // see txn.Log.NeverBegan; only CompareLogs changes it
+
 	mu struct {
 		sync.Mutex
 		early   []parkedMarkerRequest // requests for revisions that the local partitions do not know yet
@@ -76,7 +78,7 @@ const (
 
 func (m *markerWriter) init(o Options, counted *metrics) {
 	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
-	m.failures = o.Failures
+	m.failures, m.neverBegan = o.Failures, map[openTxn]bool{}
 }
 
 // Mark writes the markers of partitions that this broker leads, for the coordinator of
@@ -213,7 +215,13 @@ func (m *markerWriter) producerState(
 		return txn.Log{}, nil, err
 	}
 	g, err := p.TxnGuard(producerID)
-	return txn.Log{Image: m.quorum.Image(), ID: id, At: at, ProducerID: producerID, Guard: g}, p, err
+	return m.logOf(id, at, producerID, g), p, err
+}
+
+func (m *markerWriter) logOf(id string, at metadata.TxnPartition, producerID int64, g producer.TxnGuard) txn.Log {
+	l := txn.Log{Image: m.quorum.Image(), ID: id, At: at, ProducerID: producerID, Guard: g}
+	l.Forgotten = g.First >= 0 && m.isForgotten(l)
+	return l
 }
 
 // write appends the marker of a decision, unless the log has changed since g was taken.

@@ -168,6 +168,10 @@ func (s *seat) Sync(_ context.Context, broker metadata.BrokerID, q Syncs) error 
 	return s.mu.sync(broker, q)
 }
 
+func (s *seat) Search(context.Context, metadata.BrokerID, Questions) (Answers, error) {
+	return Answers{}, ErrNotAvailable
+}
+
 // change changes the seat.
 func (s *seat) change(how func()) {
 	s.mu.Lock()

@@ -1,0 +1,128 @@
+package coordinator
+
+import (
+	"context"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
+)
+
+// CompareLogs finds what this broker's logs know of transactions and the metadata does not; see
+// txn.Log.IsAhead. A starting broker calls it before any other method, and before it registers. im
+// is the first current image of this start. Producer ids below firstLocalID may be imported.
+//
+// Clients can forge producer ids and epochs, so nothing that it finds stops the broker.
+func (c *Coordinator) CompareLogs(ctx context.Context, im *metadata.Image, firstLocalID int64) {
+	layers := c.o.Set.Layers(im, "")
+	verified := layers.BrokerBool("transaction.partition.verification.enable")
+	ids := sync.OnceValue(func() map[int64]string { return idsByProducer(im) })
+	ahead := map[string][]replica.LocalLog{}
+	for log := range c.o.Set.LocalLogs(im) {
+		// A log that the start has not loaded was idle. After a jump, its producers are not today's.
+		if log.ProducerCount() == 0 || int32(log.Meta.LeaderEpoch)-producer.CopyGap >= log.LastEpoch() {
+			continue
+		}
+		for _, p := range log.Producers() {
+			if p.TxnFirst < 0 && p.CoordinatorEpoch < 0 {
+				continue // it uses no transactions
+			}
+			g, err := log.TxnGuard(p.ID)
+			if err != nil {
+				continue // the log is offline
+			}
+			l := txn.Log{Image: im, ID: ids()[p.ID], At: log.At, ProducerID: p.ID, Guard: g}
+			local := p.ID >= firstLocalID && p.ID < im.NextProducerID()
+			if l.IsAhead() {
+				t, _ := im.Txn(l.ID)
+				c.overruns[l.ID] = txn.Overrun{Txn: t, Used: max(c.overruns[l.ID].Used, l.UsedEpoch(p.LastSequence))}
+				ahead[l.ID] = append(ahead[l.ID], log)
+			}
+			if (l.IsAhead() || verified && local) && l.NeverBegan(c.isIntact(log), p.LastTimestamp) {
+				c.marker.neverBegan[openTxn{log.At, g.First, log.EpochAt(g.First)}] = true
+			}
+		}
+	}
+	c.fenceOverruns(ctx, ahead)
+}
+
+func idsByProducer(im *metadata.Image) map[int64]string {
+	ids := map[int64]string{}
+	for t := range im.Txns() {
+		ids[t.ProducerID] = t.ID
+	}
+	return ids
+}
+
+// isIntact reports whether a replica was in sync, and its partition has never lost records.
+func (c *Coordinator) isIntact(l replica.LocalLog) bool {
+	m := l.Mark()
+	return slices.Contains(l.Meta.ISR, c.o.BrokerID) && !m.Causes.Lacks() && m.Break.Epoch == 0
+}
+
+// fenceOverruns takes the first step for each transactional id, given the logs that are ahead of it.
+// An ongoing transaction ends as they say, or its loss is told.
+func (c *Coordinator) fenceOverruns(ctx context.Context, ahead map[string][]replica.LocalLog) {
+	for id, logs := range ahead {
+		c.o.Logger.Warn("logs know more of a transactional id than the metadata does, so its producer is fenced", "txn", id)
+		o, known := c.overruns[id], true
+		if o.Txn.State == metadata.TxnOngoing {
+			o.Commit, known = outcomeIn(ctx, logs, o.Txn)
+			c.overruns[id] = o
+		}
+		c.catchUp(ctx, o)
+		t, ok := c.o.Quorum.Image().Txn(id)
+		aborted := ok && t.Revision != o.Txn.Revision &&
+			t.State != metadata.TxnPrepareCommit && t.State != metadata.TxnCompleteCommit
+		if known && (!o.Commit || !aborted) {
+			continue
+		}
+		if err := c.tellAborted(logs[0], o.Txn.ProducerID, mark.Unknown); err != nil {
+			c.o.Logger.Error("report of an aborted transaction was not stored", "txn", id, "err", err)
+		}
+	}
+}
+
+func outcomeIn(ctx context.Context, logs []replica.LocalLog, t *metadata.Txn) (commit, known bool) {
+	q, found := txn.InquiryInto(t), make([][]txn.Evidence, 1)
+	for _, l := range logs {
+		_ = searchLog(ctx, l, Questions{List: []txn.Question{q.Question}}, found) // it then gives no evidence
+	}
+	d, known := q.Judge(found[0])
+	return d.Outcome == metadata.OutcomeCommit, known
+}
+
+// catchUp takes one step of txn.Rules.CatchUp, and reports whether none was left.
+func (c *Coordinator) catchUp(ctx context.Context, o txn.Overrun) bool {
+	t, _ := c.o.Quorum.Image().Txn(o.Txn.ID)
+	d := c.o.Rules.CatchUp(t, o, c.wallMillis())
+	if d.Command != nil {
+		c.reportProposal(c.o.Quorum.ProposeEach(ctx, []metadata.Command{d.Command})[0])
+	}
+	return d.Done()
+}
+
+// finishOverruns takes the steps that had to wait for markers.
+func (c *Coordinator) finishOverruns(ctx context.Context) {
+	for {
+		changed, done := c.nextChange(), true
+		for _, o := range c.overruns {
+			done = c.catchUp(ctx, o) && done
+		}
+		if done || ctx.Err() != nil {
+			return
+		}
+		tick.SleepOr(ctx.Done(), changed, forgottenInterval)
+	}
+}
+
+// isUsedEpoch reports whether a log had this epoch before the metadata gave it out.
+func (c *Coordinator) isUsedEpoch(id string, p txn.Producer) bool {
+	o, ok := c.overruns[id]
+	return ok && p.ID == o.Txn.ProducerID && p.Epoch <= o.Used
+}

@@ -1,0 +1,201 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/mark"
+	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
+)
+
+// Every broker ends the forgotten transactions in the partitions that it leads; txn.Inquiry has the
+// rules. A transaction is forgotten if it began before a recovery, which its leader epoch shows, or
+// if CompareLogs has found it.
+
+const (
+	forgottenInterval = 500 * time.Millisecond
+	// evidenceWait is how long a transaction of unknown outcome waits for partitions that cannot be
+	// searched. It is the clients' default for transaction.timeout.ms.
+	evidenceWait = time.Minute
+)
+
+// openTxn identifies a transaction in a log, also across a truncation.
+type openTxn struct {
+	at          metadata.TxnPartition
+	first       int64
+	leaderEpoch int32
+}
+
+// forgottenTxn is a forgotten transaction in a partition that this broker leads.
+type forgottenTxn struct {
+	openTxn
+	txn.Inquiry
+	guard     producer.TxnGuard
+	log       replica.LocalLog
+	part      *replica.Partition
+	recovered bool
+}
+
+// recoveredSince reports whether a recovery lies between two leader epochs of a partition.
+func recoveredSince(then int32, now metadata.LeaderEpoch) bool {
+	return int32(now)-producer.RecoveryGap >= then
+}
+
+// isForgotten reports whether the transaction that is open in l is forgotten.
+func (m *markerWriter) isForgotten(l txn.Log) bool {
+	at, first := l.At, l.Guard.First
+	p, err := m.set.ByID(at.Topic, at.Partition)
+	if err != nil {
+		return false
+	}
+	ends, err := p.Ends(-1)
+	if err != nil || len(m.neverBegan) == 0 && !recoveredSince(0, ends.Epoch) {
+		return false
+	}
+	then := int32(p.EpochAt(first))
+	if then < 0 { // its first records are deleted, so only the metadata can tell
+		return recoveredSince(0, ends.Epoch) && !hasProducer(l.Image, l.ProducerID)
+	}
+	return recoveredSince(then, ends.Epoch) || m.neverBegan[openTxn{at, first, then}]
+}
+
+func hasProducer(im *metadata.Image, id int64) bool {
+	for t := range im.Txns() {
+		if t.ProducerID == id {
+			return true
+		}
+	}
+	return false
+}
+
+// wasRecovered needs to be asked only once, because no broker runs during a recovery.
+func wasRecovered(im *metadata.Image) bool {
+	for t := range im.Topics() {
+		if slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return recoveredSince(0, p.LeaderEpoch) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// endForgottenTxns runs until ctx ends, unless there can be no forgotten transaction.
+func (c *Coordinator) endForgottenTxns(ctx context.Context) {
+	if len(c.marker.neverBegan) == 0 && !wasRecovered(c.o.Quorum.Image()) {
+		return
+	}
+	var since map[openTxn]time.Duration
+	for pause := keptInterval; tick.Sleep(ctx.Done(), pause); pause = forgottenInterval {
+		since = c.inquire(ctx, c.forgottenTxns(), since)
+	}
+}
+
+func (c *Coordinator) forgottenTxns() (all []forgottenTxn) {
+	for log := range c.o.Set.LocalLogs(c.o.Quorum.Image()) {
+		if log.Meta.Leader != c.o.BrokerID || log.StableOffset() >= log.HighWatermark() {
+			continue // no consumer is held back; Producers would load the log
+		}
+		for _, p := range log.Producers() {
+			if p.TxnFirst < 0 {
+				continue
+			}
+			l, part, err := c.marker.producerState("", log.At, p.ID)
+			if err != nil || !l.Forgotten {
+				continue
+			}
+			open := openTxn{log.At, l.Guard.First, log.EpochAt(l.Guard.First)}
+			recovered := !c.marker.neverBegan[open]
+			var ledger metadata.Ledger
+			if recovered { // otherwise the metadata may have used the same revisions again
+				ledger = metadata.LedgerOf(l.Image)
+			}
+			all = append(all, forgottenTxn{open, txn.NewInquiry(l, ledger, p.LastTimestamp), l.Guard, log, part, recovered})
+		}
+	}
+	return all
+}
+
+// inquire ends those transactions that need not wait any longer. It takes and returns since when
+// each has been waiting.
+func (c *Coordinator) inquire(ctx context.Context, all []forgottenTxn, before map[openTxn]time.Duration,
+) map[openTxn]time.Duration {
+	if len(all) == 0 {
+		return nil
+	}
+	q, index := Questions{Recovered: true}, map[txn.Question]int{}
+	for _, f := range all {
+		q.Recovered = q.Recovered && f.recovered
+		if _, listed := index[f.Question]; !listed {
+			index[f.Question], q.List = len(q.List), append(q.List, f.Question)
+		}
+	}
+	now, since := c.monotonicNow(), map[openTxn]time.Duration{}
+	a := c.askLeaders(ctx, q)
+	for _, f := range all {
+		since[f.openTxn] = now
+		if began, waits := before[f.openTxn]; waits {
+			since[f.openTxn] = began
+		}
+		d, known := f.Judge(a.Found[index[f.Question]])
+		final := a.Complete || known && f.Known == 0 || now-since[f.openTxn] >= evidenceWait
+		if final && ctx.Err() == nil {
+			c.endForgotten(f, d, known)
+		}
+	}
+	return since
+}
+
+// endForgotten starts to write the marker. The next round sees whether that has worked.
+func (c *Coordinator) endForgotten(f forgottenTxn, d metadata.Decision, known bool) {
+	if g, err := f.part.TxnGuard(d.ProducerID); err != nil || g != f.guard {
+		return
+	}
+	if !known && !c.toldAborted[f.openTxn] {
+		if err := c.tellAborted(f.log, d.ProducerID, f.first); err != nil {
+			c.marker.reportWrite(f.part, err)
+			return
+		}
+		c.toldAborted[f.openTxn] = true
+	}
+	c.marker.write(f.part, d, &f.guard, int32(min(c.o.Quorum.Term(), math.MaxInt32)), func(err error) {
+		if err == nil {
+			c.o.Logger.Warn("ended a transaction that the metadata had forgotten", "topic", f.part.Topic(),
+				"partition", f.part.Index(), "producer", d.ProducerID, "commit", d.Outcome == metadata.OutcomeCommit,
+				"outcome_known", known)
+		}
+	})
+}
+
+func (c *Coordinator) tellAborted(l replica.LocalLog, producerID, first int64) error {
+	return c.o.Set.TellAborted(l, mark.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
+		"aborted, because the restored metadata does not know whether it was committed", producerID))
+}
+
+// withoutUndecided drops the releases of transactions that were ongoing at a recovery, as long as the
+// leader of one of their partitions may still ask which the others are. seen is when a partition of
+// such a transaction last had no leader.
+func (c *Coordinator) withoutUndecided(releases []metadata.Command, seen *time.Duration) []metadata.Command {
+	im := c.o.Quorum.Image()
+	held := map[string]bool{}
+	for k := range metadata.LedgerOf(im).All() {
+		for _, p := range k.Partitions {
+			if !slices.ContainsFunc(p.Decisions, metadata.Decision.Undecided) {
+				continue
+			}
+			held[k.ID] = true
+			if leaderless(im, []metadata.TxnPartition{p.At}) {
+				*seen = c.monotonicNow()
+			}
+		}
+	}
+	return slices.DeleteFunc(releases, func(cmd metadata.Command) bool {
+		release, ok := cmd.(metadata.AddToTxn)
+		return ok && held[release.ID] && c.monotonicNow()-*seen < 3*evidenceWait
+	})
+}
