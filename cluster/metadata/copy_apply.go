@@ -152,7 +152,7 @@ func (c *CopyChange) applyToPartition(im *Image, topic string, p Partition, stat
 		if now.TakesBatches() {
 			ending := *now
 			ending.Phase, p.Copying = CopyEnding, &ending
-			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.epochJumpAtCopyEnd()
+			p.LeaderEpoch = max(p.LeaderEpoch, min(c.SourceEpoch, MaxSourceEpoch)) + im.EpochJumpAtCopyEnd()
 		} else if !now.Foreign() {
 			p.Copying = nil
 		}
@@ -174,10 +174,10 @@ func canSwitchWithinEpoch(a, b *Copy) bool {
 	return a.TakesBatches() && b.TakesBatches() || a.Phase == CopyReadOnly && b.Phase == CopyReadOnly
 }
 
-// epochJumpAtCopyEnd returns by how much the leader epoch rises when a copy ends. The gap differs
+// EpochJumpAtCopyEnd returns by how much the leader epoch rises when a copy ends. The gap differs
 // between clusters, so that two copies of one source share no later epoch, and one of them can then
 // copy the other.
-func (im *Image) epochJumpAtCopyEnd() LeaderEpoch {
+func (im *Image) EpochJumpAtCopyEnd() LeaderEpoch {
 	return EpochGap + EpochLead*LeaderEpoch(sumClusterID(im.clusterID)%1000)
 }
 
