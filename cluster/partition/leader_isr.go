@@ -60,11 +60,10 @@ func (l *Leader) proposeISR(now time.Time) *Proposal {
 // for replica.lag.time.max.ms. Otherwise the readers of an idle partition would depend on the
 // controller for ever.
 func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
-	keepsUp := f.counted >= l.end || now.Sub(f.caughtUp) <= l.maxLag
+	keepsUp := l.keepsUp(f, l.maxLag, now)
 	if f.committed {
-		gone := f.silentFor(max(l.maxLag, l.confirmWindow), now) && !l.followersConfirm(now)
 		whole := f.end < 0 || f.end >= l.hw // a member below the high watermark has lost records
-		return whole && (keepsUp && !gone || l.awaitsVerdict(now))
+		return whole && (keepsUp || l.keepsUp(f, DoubtLimit, now) && l.awaitsVerdict(now))
 	}
 	if f.session == nil || f.silentFor(l.confirmWindow, now) || f.incarnation.IsZero() || !f.mayJoin {
 		return false
@@ -75,15 +74,20 @@ func (l *Leader) belongsInISR(f *follower, now time.Time) bool {
 	return keepsUp && f.end >= 0 && f.counted >= l.hw && f.end >= l.epochStart && f.syncedToJoin()
 }
 
-// awaitsVerdict reports whether the leader keeps its ISR although no member fetches. The leader
-// itself may be what cannot be reached. With min.insync.replicas=1, those who leave do not stay
-// eligible, so it would be the only replica that can lead. A short replica.lag.time.max.ms must not
-// get there before the controller has judged.
+// keepsUp reports whether a follower has been within the given lag. A member of the ISR must also
+// have fetched within that time, unless others confirm the leadership.
+func (l *Leader) keepsUp(f *follower, lag time.Duration, now time.Time) bool {
+	gone := f.committed && f.silentFor(max(lag, l.confirmWindow), now) && !l.followersConfirm(now)
+	return !gone && (f.counted >= l.end || now.Sub(f.caughtUp) <= lag)
+}
+
+// awaitsVerdict reports whether the members of the ISR get DoubtLimit to catch up, because none of
+// them keeps up. The leader itself may be what cannot be reached. With min.insync.replicas=1, those
+// who leave do not stay eligible, so it would be the only replica that can lead. A short
+// replica.lag.time.max.ms must not get there before the controller has judged.
 func (l *Leader) awaitsVerdict(now time.Time) bool {
-	heardWithin := func(d time.Duration) bool {
-		return slices.ContainsFunc(l.followers, func(f follower) bool { return f.committed && !f.silentFor(d, now) })
-	}
-	return l.view.minISR() == 1 && !heardWithin(l.confirmWindow) && heardWithin(DoubtLimit)
+	stays := func(f follower) bool { return f.committed && l.keepsUp(&f, l.maxLag, now) }
+	return l.view.minISR() == 1 && !slices.ContainsFunc(l.followers, stays)
 }
 
 // keepsOut reports whether the controller would take a follower out of the ISR again, because it

@@ -8,6 +8,9 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/network"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -46,6 +49,27 @@ func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
 	network.Heal(t)
 	c.AwaitNoFinding("broker-impaired")
 	c.AwaitHealth()
+}
+
+func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
+	c := networked(t, 3, "replica.lag.time.max.ms=1000")
+	c.MustKctl("topic", "create", "t", "--assignments", "0:3,1,2", "-c", "min.insync.replicas=1")
+	c.AwaitHealth()
+	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.DefaultProduceTopic("t"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cl.Close()
+	if err := cl.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
+		t.Fatal(err)
+	}
+	network.DropPort(9093).OneWay(t, []int{1, 2}, []int{3})
+	cl.Produce(t.Context(), kgo.StringRecord("b"), nil)
+	testkit.Eventually(t, "another broker leads", func() bool {
+		topics, _ := kadm.NewClient(cl).ListTopics(t.Context(), "t")
+		leader := topics["t"].Partitions[0].Leader
+		return leader == 1 || leader == 2
+	})
 }
 
 func TestOSBrokerThatWasRemovedWhileCutOffStops(t *testing.T) {

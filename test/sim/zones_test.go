@@ -44,8 +44,9 @@ func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
 // Alone in the ISR, the leader could not be replaced, and no coordinator could end a transaction in
 // its partition.
 func TestZonesUnreachableLeaderDropsNoFollowerBeforeItIsJudged(t *testing.T) {
-	for victim := 1; victim <= 3; victim++ {
-		z := newZonesWithLag(t, *first, "abc", 3*time.Second, TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 1})
+	for i := range 6 {
+		victim, lag := 1+i%3, []time.Duration{time.Second, 3 * time.Second}[i/3]
+		z := newZonesWithLag(t, *first, "abc", lag, TopicOptions{Partitions: 3, Replicas: 3, MinInsync: 1})
 		for _, n := range z.nodes {
 			z.net.closed[link{n.host, victim}] = n.host != victim
 		}
