@@ -33,9 +33,11 @@ func (l *Leader) MayClearCopy(end, synced int64) bool { return l.SyncedEnd(synce
 
 // DoubtsTail reports whether a follower must drop its uncommitted records before it fetches (rule 2
 // above). Its fetch must then go through Serve even if its offset and epoch match. After a copy has
-// ended, the gap in the leader epochs shows that the follower's last records were copied.
+// ended, the gap in the leader epochs shows that the follower's last records were copied. After
+// a recovery they may be last copies, and the follower has compared them; see recovered.go.
 func (l *Leader) DoubtsTail(x Fetch, q FetchRequest) bool {
-	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap
+	ended := x.HighWatermark > 0 && q.LastEpoch >= 0 && l.view.LeaderEpoch-q.LastEpoch >= metadata.EpochGap &&
+		!recoveredBetween(q.LastEpoch, l.view.LeaderEpoch)
 	if !l.view.Copying && !ended || q.From <= x.HighWatermark {
 		return false
 	}

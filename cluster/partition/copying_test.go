@@ -71,7 +71,7 @@ func TestFollowerTruncatesToABatchAcrossItsEnd(t *testing.T) {
 		"at the batch":        {LogState{End: 20}, Action{Kind: Append}},
 	} {
 		a := FetchResponse{To: f.NextFetch(c.log), FirstBase: 20, FirstEnd: 30}
-		if got := f.HandleResponse(a, c.log, nil); got != c.want {
+		if got := f.HandleResponse(a, c.log, nil); got.Kind != c.want.Kind || got.To != c.want.To {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

@@ -28,7 +28,8 @@
 //  7. Otherwise the follower appends.
 //
 // In each case the follower first copies aside what its leader has lost; see keep.go. For
-// replicas whose logs start at different offsets, see start.go.
+// replicas whose logs start at different offsets, see start.go, and for logs from before a recovery
+// of the metadata, recovered.go.
 //
 // A log that was set aside is deleted when the replica is back in the ISR. If the unfinished copy
 // is elected instead, the old log stays for a week.

@@ -10,6 +10,7 @@ type LogState struct {
 	Start, End, HighWatermark int64
 	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is no batch or it has no epoch
 	Eligible                  bool                 // the replica is in the ISR or the ELR
+	Copying                   bool                 // as in View
 
 	Undecided bool  // the log has a transaction that is open, or whose marker is not committed
 	Compacted int64 // below this offset, compaction has dropped superseded records
@@ -116,8 +117,7 @@ type FetchResponse struct {
 	Refill        bool        // see StartVerdict
 	Removals      Removals
 	Break         mark.Break // of the leader's log
-	// Unverified says, with Diverging, that the leader began without comparing its log with
-	// another.
+	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
 	Unverified bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64
@@ -149,7 +149,11 @@ const (
 // the given one, and its end; -1, -1 if there is none.
 func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
 	action := f.chooseAction(a, log, endOf)
-	action.Keep, action.Break = a.mustKeep(action, log, a.divergence(action, log, endOf)), a.Break
+	var recoveredAt int64
+	if action.removesFrom(log) < log.End && !log.Copying && f.Epoch >= recoverySign {
+		recoveredAt = endOf(f.Epoch - recoverySign).End
+	}
+	action.Keep, action.Break = a.mustKeep(action, log, recoveredAt), a.Break
 	return action
 }
 
@@ -166,23 +170,28 @@ func (f Follower) chooseAction(a FetchResponse, log LogState, endOf func(metadat
 		return log.Archive.handleMovedToArchive(a, log)
 	case a.Diverging != nil:
 		to := divergencePoint(*a.Diverging, log, endOf)
-		if a.Removals.breaksCompactedLog(to, log) {
-			return recopyAction(a, log)
-		}
-		if a.overtakenByRetention(log) {
+		if a.overtakenByRetention(log) && !a.Removals.breaksCompactedLog(to, log) {
 			return guardDropOfDeleted(Action{Kind: Truncate, To: to}, log)
 		}
-		return protectCommitted(Action{Kind: Truncate, To: to}, log)
+		return f.removeFrom(to, a, log)
 	case a.Removals.missedBy(log):
 		return recopyAction(a, log)
 	case a.straddlesLogEnd(log):
-		if a.Removals.breaksCompactedLog(a.FirstBase, log) {
-			return recopyAction(a, log)
-		}
-		return protectCommitted(Action{Kind: Truncate, To: a.FirstBase}, log)
+		return f.removeFrom(a.FirstBase, a, log)
 	}
 	return Action{
 		Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.startToAdopt(log),
 		Inherit: a.Removals.inheritedBy(log),
 	}
+}
+
+// removeFrom returns the action for a log that is not the leader's from the given offset on.
+func (f Follower) removeFrom(to int64, a FetchResponse, log LogState) Action {
+	recopy := recopyAction(a, log)
+	recopy.Keep.Range = mark.Range{From: to, To: log.End}
+	log.Eligible = log.Eligible && !f.PredatesRecovery(log)
+	if a.Removals.breaksCompactedLog(to, log) {
+		return recopy
+	}
+	return protectCommitted(Action{Kind: Truncate, To: to}, log)
 }

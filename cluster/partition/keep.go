@@ -1,13 +1,10 @@
 package partition
 
-import (
-	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage/mark"
-)
+import "github.com/karstlog/karst/storage/mark"
 
 // No follower deletes committed records that its leader lacks. Its own high watermark shows most of
 // them, but it trails the leader's, and after a kill it is seconds old. So the leader's side counts
-// too: a mark.Break that is new to the follower, or a log end that nobody has verified.
+// too: a mark.Break that is new to the follower, a recovery, or a log end that is not verified.
 
 // Keep names the end of a follower's log that must be copied aside before its Action. The zero Keep
 // names nothing.
@@ -18,26 +15,30 @@ type Keep struct {
 	Loss mark.Loss
 }
 
-// mustKeep returns what the action would take from the log although the leader lacks it.
-func (a FetchResponse) mustKeep(action Action, log LogState, divergence int64) Keep {
-	if action.Kind == Wait || action.Kind == Ignore || action.Kind == Refuse {
+// mustKeep returns what the action would take from the log although the leader lacks it. The records
+// below recoveredAt are from before a recovery of the metadata.
+func (a FetchResponse) mustKeep(action Action, log LogState, recoveredAt int64) Keep {
+	if action.Kind == Wait && !action.Resign || action.Kind == Ignore || action.Kind == Refuse {
 		return Keep{}
 	}
 	first, known := max(log.Start, log.LocalStart), log.Mark.Break
 	broken := a.Break.Epoch > known.Epoch
+	// A log with later epochs has been in step with a leader since that break.
+	affected := broken && int32(log.LastEpoch) <= a.Break.Epoch
 	// Below its start, the leader has deleted the records, unless it never had them.
-	lacked := mark.Range{From: max(first, divergence, a.leaderStart()), To: log.End}
-	if broken && a.Break.Offset < a.leaderStart() && action.Kind != Append {
+	lacked := mark.Range{From: max(first, action.removesFrom(log), a.leaderStart()), To: log.End}
+	if affected && a.Break.Offset < a.leaderStart() && action.Kind != Append {
 		lacked.From = min(lacked.From, max(first, a.Break.Offset))
 	}
 	if holes := a.Break.Holes; broken && holes != known.Holes {
+		affected = true
 		lacked = lacked.Span(mark.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
 	}
 	keep := Keep{Range: mark.Range{From: lacked.From, To: log.End}}
 	committed := lacked.From < log.HighWatermark
 	switch {
 	case lacked.Empty():
-	case committed || broken:
+	case committed || affected || lacked.From < recoveredAt:
 		keep.Loss = mark.Loss{Range: lacked, Certain: committed, Why: "the leader lacked records of a follower"}
 		return keep
 	case a.Unverified:
@@ -53,13 +54,14 @@ func (a FetchResponse) leaderStart() int64 {
 	return a.LogStart
 }
 
-// divergence returns the offset from which the follower's log is not the leader's, or its end.
-func (a FetchResponse) divergence(action Action, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) int64 {
+// removesFrom returns the offset from which the action removes records that fetching will not bring
+// back, or the log's end.
+func (a Action) removesFrom(log LogState) int64 {
 	switch {
-	case a.Failure == OutOfRange && action.Kind == Truncate:
-		return action.To
-	case a.Failure == None && a.Diverging != nil:
-		return divergencePoint(*a.Diverging, log, endOf)
+	case a.Kind == Truncate:
+		return a.To
+	case !a.Keep.Empty(): // the log is copied again in place of a truncation
+		return a.Keep.From
 	}
 	return log.End
 }

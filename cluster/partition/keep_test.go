@@ -2,6 +2,7 @@ package partition
 
 import (
 	"testing"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage/mark"
@@ -36,6 +37,7 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 		"and has deleted more":     {FetchResponse{Failure: OutOfRange, LogStart: 70, Break: shorter}, 40, true, false},
 		"a leader that cannot say": {FetchResponse{Diverging: &EpochEnd{2, 40}, Unverified: true}, 40, false, false},
 		"a repaired start":         {FetchResponse{Diverging: &EpochEnd{-1, 50}, Break: holes(0, 50)}, 10, true, true},
+		"a batch across its end":   {FetchResponse{FirstBase: 20, FirstEnd: 70}, 20, true, true},
 		"a hole":                   {FetchResponse{Break: holes(22, 24)}, 22, true, true},
 		"a hole beyond its end":    {FetchResponse{Break: holes(60, 70)}, none, false, false},
 	} {
@@ -49,5 +51,26 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 		if got.Range != want || (got.Loss != mark.Loss{}) != c.told || got.Loss.Certain != c.certain {
 			t.Errorf("%s: keeps %+v", name, got)
 		}
+	}
+}
+
+func TestFollowerKeepsNothingForABreakBeforeItsRecords(t *testing.T) {
+	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
+	a := FetchResponse{To: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, Break: mark.Break{Epoch: 3, Offset: 20}}
+	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Keep.Empty() {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestLeaderIsUnverifiedUntilAMemberHasMatched(t *testing.T) {
+	view, now := copyingLeader(9, false).view, time.Unix(1, 0)
+	l, _ := NewLeader(LeaderOptions{Self: copyMember(1), End: 30, LastEpoch: 5, View: view, Tail: new(UnverifiedTail())})
+	log := LeaderLog{End: 30, EndOf: func(e metadata.LeaderEpoch) EpochEnd { return EpochEnd{e, 20} }}
+	for _, want := range []bool{true, false} {
+		a, _ := l.Serve(Fetch{Member: copyMember(3), End: 25}, FetchRequest{From: 25, LastEpoch: 4, Epoch: 9}, log, now)
+		if a.Diverging == nil || a.Unverified != want {
+			t.Errorf("want unverified %v: %+v", want, a)
+		}
+		l.Fetched(Fetch{Member: copyMember(2), End: 30, Counted: 30}, now)
 	}
 }

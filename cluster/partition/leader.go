@@ -73,9 +73,10 @@ type follower struct {
 	markAt  time.Time
 
 	surplus   extraRecordsKind
-	fetchedAt time.Time // when its fetch request last named this partition
-	session   Session   // nil before the follower's first fetch in this epoch, and after Left
-	before    Contact   // the last contact through its earlier sessions
+	lastEpoch metadata.LeaderEpoch // of its last batch; set with surplus
+	fetchedAt time.Time            // when its fetch request last named this partition
+	session   Session              // nil before the follower's first fetch in this epoch, and after Left
+	before    Contact              // the last contact through its earlier sessions
 }
 
 // LeaderOptions is the state with which a leadership begins.
@@ -107,7 +108,7 @@ func NewLeader(o LeaderOptions) (*Leader, Effects) {
 	o.Tail.beginLeadership(EpochEnd{Epoch: o.LastEpoch, End: o.End})
 	l := &Leader{
 		began: o.Now, confirmWindow: confirmWindow(o.FetchWait),
-		verification: logEndVerification{tail: o.Tail, initial: *o.Tail, powerCut: o.PowerCut},
+		verification: logEndVerification{tail: o.Tail, initial: *o.Tail, powerCut: o.PowerCut, lastEpoch: o.LastEpoch},
 		self:         o.Self, view: o.View, maxLag: o.MaxLag, impaired: o.Impaired,
 		end: o.End, counted: o.Counted, epochStart: o.End, hw: o.HighWatermark,
 	}

@@ -3,6 +3,8 @@ package partition
 import (
 	"slices"
 	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // A leader may lack committed records without knowing it. Every member of the ISR and the ELR has them all, so the leader
@@ -25,6 +27,8 @@ type logEndVerification struct {
 	initial   Tail      // the value of *tail when the leadership began
 	sawLonger time.Time // when an ineligible replica first showed a longer log; zero: never
 	powerCut  bool      // see LeaderOptions.PowerCut
+
+	lastEpoch metadata.LeaderEpoch // see LeaderOptions.LastEpoch
 }
 
 // extraRecordsKind says what kind of records a follower has that the leader lacks.
@@ -40,6 +44,11 @@ const (
 // defersTruncation reports whether a follower must keep its log as it is for now. The parameter a
 // is the response that the follower would get otherwise.
 func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log LeaderLog, now time.Time) bool {
+	f.lastEpoch = a.To.LastEpoch
+	if l.supersedes(f) {
+		f.surplus = noSurplus
+		return false
+	}
 	v := &l.verification
 	agreed := x.End // the offset up to which both logs may agree
 	switch {
@@ -93,7 +102,7 @@ func (l *Leader) logEndUnverified() bool {
 func (l *Leader) followerAhead() *follower {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) {
+		if f.surplus != noSurplus && f.mayJoin && (f.surplus != lastCopy || l.end == l.epochStart) && !l.supersedes(f) {
 			return f
 		}
 	}

@@ -35,7 +35,7 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 		a = FetchResponse{To: q, Diverging: &EpochEnd{Epoch: q.LastEpoch, End: x.HighWatermark}}
 	} else {
 		a = log.findDivergence(q, l.view.Eligible(x.Broker))
-		a.Unverified = a.Diverging != nil && !l.verification.initial.Verified() && !l.view.Copying
+		a.Unverified = a.Diverging != nil && !l.verification.tail.Verified() && !l.view.Copying
 	}
 	if (a.Failure != None || a.Diverging != nil) && l.defersTruncation(l.follower(x.Broker), x, a, log, now) {
 		return wait, l.computeEffects(true, now)
