@@ -34,6 +34,23 @@ type Loss struct {
 	Why       string    `json:"why"`
 	At        time.Time `json:"at"`
 	Aside     string    `json:"aside,omitempty"` // the name of the stray that was given the records
+
+	Witnesses *Witnesses `json:"witnesses,omitempty"`
+	RunBefore string     `json:"run_before,omitempty"` // the registered run before the one that told it
+}
+
+// Witnesses are the replicas that had all committed records before an unclean election. Each can
+// disprove its loss.
+type Witnesses struct {
+	TopicID string           `json:"topic_id"`
+	Elected int32            `json:"elected"` // the leader epoch that the election began
+	Runs    map[int32]string `json:"runs"`    // the incarnation of each broker at that time
+}
+
+// LossNote is what is stored with a loss.
+type LossNote struct {
+	Aside     string     // see TellLoss
+	Witnesses *Witnesses // may be nil
 }
 
 // lossList holds the losses of one log directory.
@@ -90,11 +107,16 @@ func (s *slot) nameOf(l *commitlog.Log, r mark.Range) uuid.UUID {
 // TellLoss stores a loss until DismissLosses. aside is the path that KeepAside has returned, or
 // empty. After an error, the loss is listed only in this run.
 func (d *Dirs) TellLoss(log *commitlog.Log, lost mark.Loss, aside string) error {
+	return d.TellNotedLoss(log, lost, LossNote{Aside: aside})
+}
+
+// TellNotedLoss is TellLoss for a loss that may have witnesses.
+func (d *Dirs) TellNotedLoss(log *commitlog.Log, lost mark.Loss, note LossNote) error {
 	s := d.table.slotOf(log)
 	if s == nil {
 		return commitlog.ErrReplaced
 	}
-	return s.dir.tellLoss(s.nameOf(log, lost.Range).String(), s.tp, lost, aside)
+	return s.dir.tellLoss(s.nameOf(log, lost.Range).String(), s.tp, lost, note)
 }
 
 // TellLossIn is TellLoss for records that a stray has, of a replica that is no longer here.
@@ -103,7 +125,7 @@ func (d *Dirs) TellLossIn(s Stray, lost mark.Loss) error {
 	if err != nil {
 		return err
 	}
-	return dir.tellLoss(filepath.Base(s.Path), s.TopicPartition, lost, s.Path)
+	return dir.tellLoss(filepath.Base(s.Path), s.TopicPartition, lost, LossNote{Aside: s.Path})
 }
 
 // TellLossOf is TellLoss for something that has no log here. It replaces that name's last loss.
@@ -111,18 +133,19 @@ func (d *Dirs) TellLossOf(name, why string) (err error) {
 	lost := mark.Loss{Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Why: why}
 	for _, dir := range d.dirs {
 		if err = dir.offline(); err == nil {
-			return dir.tellLoss(name, files.TopicPartition{Topic: name}, lost, "")
+			return dir.tellLoss(name, files.TopicPartition{Topic: name}, lost, LossNote{})
 		}
 	}
 	return err
 }
 
-func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Loss, aside string) error {
+func (dir *directory) tellLoss(id string, tp files.TopicPartition, lost mark.Loss, note LossNote) error {
 	l := Loss{
 		ID: id, Topic: tp.Topic, Partition: tp.Partition,
 		From: lost.From, To: lost.To, Certain: lost.Certain, Why: lost.Why, At: dir.o.Wall().UTC(),
+		Witnesses: note.Witnesses, RunBefore: dir.o.Registered.String(),
 	}
-	_, l.Aside = filepath.Split(aside)
+	_, l.Aside = filepath.Split(note.Aside)
 	add := func(all map[string]Loss) { all[l.ID] = l }
 	if stall := dir.watch.stalled.Load(); stall != nil {
 		dir.losses.change(add)
@@ -157,14 +180,15 @@ func (d *Dirs) DismissLosses(ids []string) (err error) {
 		chosen[id] = true
 	}
 	for _, dir := range d.dirs {
-		if slices.ContainsFunc(dir.losses.list(), func(l Loss) bool { return chosen[l.ID] }) {
-			err = errors.Join(err, dir.dismissLosses(chosen))
-		}
+		err = errors.Join(err, dir.dismissLosses(chosen))
 	}
 	return err
 }
 
 func (dir *directory) dismissLosses(chosen map[string]bool) error {
+	if !slices.ContainsFunc(dir.losses.list(), func(l Loss) bool { return chosen[l.ID] }) {
+		return nil
+	}
 	if stall := dir.watch.stalled.Load(); stall != nil {
 		return stall
 	}

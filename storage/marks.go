@@ -19,18 +19,21 @@ import (
 // opened. The evidence stays until ConfirmStart, so a start that is interrupted marks them again.
 
 // markLogs marks the logs that were found in the directory.
-func (dir *directory) markLogs() error {
+func (dir *directory) markLogs(standIns map[string]Loss) error {
 	var all mark.Causes
 	if dir.missedRegisteredRun() {
 		all = mark.OlderDisk
 	} else if len(dir.doubts.List()) == 0 {
 		return nil
 	}
-	slots := dir.table.slotsOf(dir)
+	slots, disproved := dir.table.slotsOf(dir), dir.disproves(standIns)
 	errs := make([]error, len(slots))
 	tasks.Each(dir.o.SyncWorkers, len(slots), func(i int) {
 		s := slots[i]
-		m := mark.Mark{Causes: all | dir.doubts.CausesFor(s.tp)}
+		m := mark.Mark{Causes: dir.doubts.CausesFor(s.tp)}
+		if _, whole := disproved[s.tp.String()]; !whole {
+			m.Causes |= all
+		}
 		if !s.hint.Missing {
 			errs[i] = commitlog.ChangeMarkAtRest(dir.fs, s.path(), m.Merge)
 		} else if !m.Causes.KeepsEnd() {

@@ -50,6 +50,7 @@ func (d *Dirs) Close() error {
 		errs[i] = d.dirs[i].closeWithTimeout()
 		d.dirs[i].markFailed()
 	})
+	d.noteEmptyStandIns()
 	d.metrics.unregister()
 	return errors.Join(errs...)
 }

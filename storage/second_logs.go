@@ -54,7 +54,7 @@ func (s *slot) keepIfForkedFrom(served *slot) (kept bool, err error) {
 	name := files.AsideName(s.tp, uuid.UUID(sum[:]), files.SuffixStray)
 	aside := filepath.Join(s.dir.path, name)
 	err = errors.Join(files.WriteUnsynced(fsys, filepath.Join(s.path(), dirstate.KeepFile), nil),
-		fsys.SyncDir(s.path()), s.dir.tellLoss(name, s.tp, lost, aside))
+		fsys.SyncDir(s.path()), s.dir.tellLoss(name, s.tp, lost, LossNote{Aside: aside}))
 	if err == nil {
 		err = fsys.Rename(s.path(), aside)
 	}

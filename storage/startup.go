@@ -21,6 +21,7 @@ type startup struct {
 	// unaccounted has the partitions that a checkpoint lists but that have no directory. No manifest
 	// says whether they were deleted.
 	unaccounted map[files.TopicPartition]bool
+	standIns    map[string]Loss // see findEmptyStandIns
 }
 
 func (st *startup) run() error {
@@ -34,6 +35,7 @@ func (st *startup) run() error {
 			dir.watch.fail(err)
 		}
 	}
+	st.standIns = st.findEmptyStandIns(states)
 	var errs []error
 	for i, dir := range st.dirs {
 		if err := dir.offline(); err != nil {
@@ -53,6 +55,7 @@ func (st *startup) run() error {
 		}
 		st.o.Logger.Error("log directory is offline", "err", err)
 	}
+	st.endDisprovedLosses()
 	st.keepSecondLogs()
 	return nil
 }
@@ -66,7 +69,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := journal.RemoveRetired(dir.fs, dir.path, last.Entries); err != nil {
+	if err := errors.Join(journal.RemoveRetired(dir.fs, dir.path, last.Entries), dir.loadLosses()); err != nil {
 		return nil, err
 	}
 	dir.clean = last.Shutdown.Clean
@@ -210,7 +213,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 	if err := st.beginRun(dir, last); err != nil {
 		return err
 	}
-	if err := errors.Join(dir.loadRegistrations(), dir.markLogs(), dir.loadLosses()); err != nil {
+	if err := errors.Join(dir.loadRegistrations(), dir.markLogs(st.standIns)); err != nil {
 		return err
 	}
 	if err := dirstate.RemoveShutdownMarkers(dir.fs, dir.path); err != nil {

@@ -1,0 +1,121 @@
+package storage
+
+import (
+	"encoding/json"
+	"maps"
+	"path/filepath"
+	"slices"
+
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// A broker that starts without its disk leads empty logs in place of its only replicas, and reports
+// their loss. When the disk is back, it may hide those logs, and nothing on it says whether they
+// have taken writes. So a clean stop notes in the data directory which of them are still empty. For
+// those partitions the disk has missed nothing, and nothing is lost.
+
+// standInsFile holds emptyStandIns, as JSON.
+const standInsFile = "karst.stand-ins"
+
+type emptyStandIns struct {
+	Run    string          `json:"run"`    // the note counts only while this run is the registered one
+	Losses map[string]Loss `json:"losses"` // by the name of the partition
+}
+
+// noteEmptyStandIns is called when nothing appends any more.
+func (d *Dirs) noteEmptyStandIns() {
+	note := emptyStandIns{d.incarnation.String(), map[string]Loss{}}
+	for _, dir := range d.dirs {
+		told := map[string]Loss{}
+		for _, l := range dir.losses.list() {
+			told[l.ID] = l
+		}
+		if len(told) == 0 {
+			continue
+		}
+		for _, log := range d.table.logsOf(dir) {
+			s := d.table.slotOf(log)
+			if s == nil || log.End() > 0 {
+				continue
+			}
+			if l := told[s.nameOf(log, mark.Range{To: mark.Unknown}).String()]; l.Why == mark.NewDisk.String() {
+				note.Losses[s.tp.String()] = l
+			}
+		}
+	}
+	if d.o.DataDir == "" || len(note.Losses) == 0 {
+		return
+	}
+	text, _ := json.Marshal(note) // see Loss.appendLine
+	if err := vfs.WriteAtomic(d.o.FS, filepath.Join(d.o.DataDir, standInsFile), text); err != nil {
+		d.o.Logger.Warn("cannot note which logs have stayed empty", "err", err)
+	}
+}
+
+// findEmptyStandIns returns the losses whose logs were empty when the registered run ended: those in
+// the note, and those that the directories of that run show, which also works after a crash.
+func (st *startup) findEmptyStandIns(states []*dirstate.State) map[string]Loss {
+	found := map[string]Loss{}
+	var note emptyStandIns
+	if st.o.DataDir != "" {
+		text, err := files.ReadIfExists(st.o.FS, filepath.Join(st.o.DataDir, standInsFile))
+		if err == nil && json.Unmarshal(text, &note) == nil && note.Run == st.o.Registered.String() {
+			maps.Copy(found, note.Losses)
+		}
+	}
+	for i, dir := range st.dirs {
+		if states[i] == nil || states[i].Start == nil || states[i].Start.Incarnation != st.o.Registered {
+			continue
+		}
+		for _, l := range dir.losses.list() {
+			s := slot{tp: files.TopicPartition{Topic: l.Topic, Partition: l.Partition}, dir: dir}
+			if l.Why != mark.NewDisk.String() {
+				continue
+			}
+			if base, size := s.lastSegment(); base <= 0 && size == 0 && dir.has(s.tp.String()) {
+				found[s.tp.String()] = l
+			}
+		}
+	}
+	return found
+}
+
+func (dir *directory) has(name string) bool {
+	_, err := dir.fs.Stat(filepath.Join(dir.path, name))
+	return err == nil
+}
+
+// disproves returns the losses of those partitions that this directory brings back whole.
+func (dir *directory) disproves(standIns map[string]Loss) map[string]Loss {
+	if len(standIns) == 0 || !dir.missedRegisteredRun() {
+		return nil
+	}
+	disproved := map[string]Loss{}
+	for name, l := range standIns {
+		wasLast := func(run uuid.UUID) bool { return run.String() == l.RunBefore }
+		if dir.has(name) && slices.ContainsFunc(earlierRuns(dir.start.Previous), wasLast) {
+			disproved[name] = l
+		}
+	}
+	return disproved
+}
+
+// endDisprovedLosses ends those reports in the directories of the empty logs, if they are still in
+// use.
+func (st *startup) endDisprovedLosses() {
+	ids := map[string]bool{}
+	for _, dir := range st.dirs {
+		for _, l := range dir.disproves(st.standIns) {
+			ids[l.ID] = dir.scanned
+		}
+	}
+	for _, dir := range st.dirs {
+		if err := dir.dismissLosses(ids); err != nil {
+			st.o.Logger.Warn("cannot end the reports of losses that are disproved", "dir", dir.path, "err", err)
+		}
+	}
+}
