@@ -52,7 +52,7 @@ func (m *Member) markSuccessors(ctx context.Context, v controller.View, changes 
 	self := metadata.Member{Broker: m.o.BrokerID}
 	behind, index := map[controller.Partition]metadata.BrokerID{}, map[controller.Partition]int{}
 	for i, ch := range changes {
-		if ch.Successor == nil {
+		if ch.Successor == nil || ch.LossTold {
 			continue
 		}
 		if cmd, err := v.ChangeISR(self, ch); err == nil && cmd.Changes[0].Kind == metadata.ChangeUnclean {

@@ -118,9 +118,8 @@ func (n *Node) replicaOptions() replica.Options {
 	o.Resign = func(ctx context.Context, of []controller.Partition) error { return n.cluster.Resign(ctx, of) }
 	o.LeaveISR, o.TakeOver, o.Impaired = n.cluster.LeaveISR, n.cluster.TakeOver, n.cluster.Impaired
 	o.SumOf = n.peers.Checksum
-	o.HeldBy = peerapi.Client{
-		Link: &peerapi.Pool{Link: n.member.Link(), Level: wire.TableLevel, InForce: n.cluster.Level},
-	}.HeldBy
+	logs := peerapi.Replicas{Pool: &peerapi.Pool{Link: n.member.Link(), Level: wire.TableLevel, InForce: n.cluster.Level}}
+	o.HeldBy, o.SampleOf, o.EndInSyncOf = peerapi.Client{Link: logs.Pool}.HeldBy, logs.Sample, logs.EndInSync
 	o.Lease = n.cluster.Lease()
 	return o
 }

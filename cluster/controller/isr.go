@@ -19,6 +19,9 @@ type ISRChange struct {
 	// committed records, and does not stay eligible. A successor that was not eligible begins
 	// alone, and needs mark.Behind.
 	Successor *metadata.Member
+	// LossTold says that the leader has already reported whatever the successor may lack, which then
+	// needs no mark.
+	LossTold bool
 }
 
 // ChangeISR returns the command for an ISR change. Replicas that leave join the ELR if the new ISR is below min.insync.replicas

@@ -104,6 +104,7 @@ type followedPartition struct {
 	key     partitionKey
 	machine partition.Follower
 	begun   atomic.Bool // Follower.Begin has prepared the log for the first fetch
+	proven  atomic.Bool // the log needs no Follower.Prove any more
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
 	reportsRemovals atomic.Bool

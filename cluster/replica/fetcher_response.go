@@ -104,6 +104,7 @@ func (s *session) carryOut(d *followedPartition, action partition.Action, res *p
 		s.reportRefusedTruncation(d, action.To)
 	case partition.Append:
 		d.accepted = true
+		d.proven.Store(true)
 	}
 	if action.Kind == partition.Recopy || action.Resign {
 		f.all.reportOutdated(d)

@@ -32,6 +32,9 @@ type session struct {
 	advanced    chan struct{} // the main lane has handled a response
 	bulkHandled chan struct{} // the bulk lane has
 
+	unproven     map[*followedPartition]bool // see runProofs; guarded by f.mu
+	moreUnproven chan struct{}
+
 	// Only the main lane's sender uses these.
 	building []*followedPartition // partitions of the request being built
 	parts    []protocol.FetchPartition
@@ -66,9 +69,11 @@ var errNothingToFollow = errors.New("no partition is left to follow")
 // nil if it ended because no partition is left to follow.
 func (f *fetcher) runSession(ctx context.Context) error {
 	s := &session{f: f, begun: make(chan struct{}), advanced: make(chan struct{}, 1), bulkHandled: make(chan struct{}, 1)}
+	s.unproven, s.moreUnproven = map[*followedPartition]bool{}, make(chan struct{}, 1)
 	ctx, end := context.WithCancelCause(ctx)
-	var bulk sync.WaitGroup
-	bulk.Go(func() {
+	var g sync.WaitGroup
+	g.Go(func() { s.runProofs(ctx) })
+	g.Go(func() {
 		select {
 		case <-s.begun:
 			if s.ahead {
@@ -78,7 +83,7 @@ func (f *fetcher) runSession(ctx context.Context) error {
 		}
 	})
 	s.runLane(ctx, end, &s.main, s.sendFetches)
-	bulk.Wait()
+	g.Wait()
 	if err := context.Cause(ctx); !f.idle() && !errors.Is(err, errNothingToFollow) {
 		return err
 	}
@@ -264,7 +269,7 @@ func (s *session) addPartitions() {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
 	for _, d := range s.building {
-		if d.gone || !d.begun.Load() || d.restarting.Load() {
+		if d.gone || !d.begun.Load() || d.restarting.Load() || s.awaitsProofLocked(d) {
 			continue
 		}
 		d.lastRequest = d.machine.NextFetch(d.p.logState())

@@ -30,6 +30,8 @@ const (
 // commits. For the same reason a timeout is not taken for a refusal: the change may still be
 // applied, so the leader goes on counting those members and proposes again.
 type isrQueue struct {
+	awaitsWitness func(*Partition, metadata.BrokerID) bool
+
 	change func(context.Context, []controller.ISRChange) []error
 	log    *rateLimitedLog
 	mu     struct {
@@ -88,6 +90,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 		all[i] = controller.ISRChange{
 			TopicID: b.p.TopicID(), Partition: b.p.Index(),
 			LeaderEpoch: b.c.LeaderEpoch, PartitionEpoch: b.c.PartitionEpoch, ISR: b.c.ISR, Successor: b.c.Successor,
+			LossTold: b.c.Successor != nil && q.awaitsWitness(b.p, b.c.Successor.Broker),
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

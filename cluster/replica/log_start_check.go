@@ -51,7 +51,8 @@ func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
 	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart.Offset, q.LastEpoch < 0}
 	if c.judged == nil || c.judged.of != of || c.judged.Wait {
 		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
-		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
+		// After a recovery, even a member of the ISR may have deleted offsets that are in use again.
+		eligible := isInISROrELR(&r.meta, c.session.follower.Broker) && q.agreedStart.Offset <= r.epochStart
 		c.judged = &judgedStart{partition.JudgeStart(x, q.FetchRequest, eligible, p.logState(), p.front()), of}
 	}
 	return c.judged.StartVerdict

@@ -66,7 +66,11 @@ func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
 	}
 	var err error
 	for _, l := range losses {
-		err = errors.Join(err, s.tellLoss(p, l, ""))
+		var note storage.LossNote
+		if l.From != mark.Unknown && l.To == mark.Unknown { // no witness can speak for holes
+			note.Witnesses = s.witnessesOf(p, &p.role.Load().meta, m)
+		}
+		err = errors.Join(err, s.tellNotedLoss(p, l, note))
 	}
 	if err == nil {
 		err = p.log.ChangeMark(func(mark.Mark) mark.Mark { return next })
@@ -83,9 +87,13 @@ func (s *Set) settleMark(p *Partition, m *metadata.Partition) {
 }
 
 func (s *Set) tellLoss(p *Partition, l mark.Loss, aside string) error {
+	return s.tellNotedLoss(p, l, storage.LossNote{Aside: aside})
+}
+
+func (s *Set) tellNotedLoss(p *Partition, l mark.Loss, note storage.LossNote) error {
 	s.logger.Error("records that were acknowledged may be lost", "topic", p.Topic(), "partition", p.index,
-		"from", l.From, "to", l.To, "cause", l.Why, "kept_in", aside)
-	return errors.Join(s.keepStrays(p), s.dirs.TellLoss(p.log, l, aside))
+		"from", l.From, "to", l.To, "cause", l.Why, "kept_in", note.Aside)
+	return errors.Join(s.keepStrays(p), s.dirs.TellNotedLoss(p.log, l, note))
 }
 
 // keepStrays leaves it to a person to free what this broker has set aside of a partition. A topic

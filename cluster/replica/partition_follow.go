@@ -17,7 +17,7 @@ func (p *Partition) logState() partition.LogState {
 		Undecided: p.log.Ends().Stable >= 0,
 		Compacted: p.log.Removals().Compacted(), CopiedAt: p.log.Removals().CopiedAt(),
 		LocalStart: p.log.LocalStart(), Archive: p.archivedRange(), Mark: p.log.Mark(), AgreedStart: p.front().Agreed(),
-		Unsettled: p.isUnsettled(),
+		Unsettled: p.isUnsettled(), Copying: p.role.Load().meta.Copying.Foreign(),
 	}
 }
 

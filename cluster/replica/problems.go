@@ -55,6 +55,8 @@ func (p *Partition) problems() (all []Problem) {
 	switch err, damage := p.role.Load().err, p.damage(); {
 	case damage != nil:
 		add(Problem{Damage: damage})
+	case p.epochDispute() != nil:
+		add(Problem{Unopened: p.epochDispute()})
 	case p.log == nil && p.Offline():
 		add(Problem{Unopened: err})
 	case p.logLoadError() != nil:
@@ -79,6 +81,12 @@ func (p *Partition) damage() *commitlog.Damage {
 		}
 	}
 	return nil
+}
+
+// epochDispute returns the error of a log whose leader epochs lie above the partition's, or nil.
+func (p *Partition) epochDispute() *commitlog.EpochAheadError {
+	e, _ := errors.AsType[*commitlog.EpochAheadError](errors.Join(p.role.Load().err, p.logLoadError()))
+	return e
 }
 
 // logLoadError returns the error of an idle log that was not loaded when the broker started, and

@@ -106,7 +106,7 @@ func (s *Set) findFailures() (f failedReplicas) {
 			}
 		case r.isRewindUnknown():
 			f.unrewound = append(f.unrewound, p)
-		case m.Leader >= 0 && (p.damage() != nil || p.hasBadRecords()):
+		case m.Leader >= 0 && (p.damage() != nil || p.hasBadRecords() || p.epochDispute() != nil):
 			f.damaged = append(f.damaged, p)
 		}
 		if (p.log == nil || p.reopenable.Load()) && isTransient(r.err) {
@@ -179,14 +179,29 @@ func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	if p.Gone() || m.Leader < 0 || isInISROrELR(m, s.self) {
 		return nil
 	}
-	s.logger.Warn("damaged replica is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
+	dispute, what := p.epochDispute(), "damaged replica"
+	if dispute != nil && dispute.Damage == nil {
+		what = "replica that is newer than the metadata"
+		lost := mark.Loss{
+			Range: mark.Range{From: mark.Unknown, To: p.log.End()},
+			Why:   "a replica had records from leader epochs that the metadata has forgotten",
+		}
+		if err := s.tellLoss(p, lost, ""); err != nil {
+			return err
+		}
+	}
+	s.logger.Warn(what+" is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
 		"broker", m.Leader)
 	r := p.openRequest()
 	r.New, r.IfMissing = true, mark.Recopied
 	if err := s.dirs.Stray(r.TopicPartition); err != nil {
 		return err
 	}
-	return s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true)
+	var err error
+	if dispute != nil { // the leader may never have had its records
+		err = s.keepStrays(p)
+	}
+	return errors.Join(err, s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true))
 }
 
 // reopen tries again to open logs that could not be opened.

@@ -66,6 +66,10 @@ type Options struct {
 	// SumOf asks a leader for the checksum of a range of a partition; see Set.Sum. If it is nil,
 	// replicas are not compared.
 	SumOf func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
+	// SampleOf calls a leader's Set.Sample. If it is nil, only leader epochs are compared.
+	SampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.Sample, error)
+	// EndInSyncOf calls a broker's Set.EndInSync. It is nil if there is no other broker.
+	EndInSyncOf func(context.Context, metadata.BrokerID, WitnessRequest) (partition.EpochEnd, error)
 	// HeldBy asks a leader whether the in-sync replicas have all records of a stray log; see
 	// Set.Holds. It is nil if there is no other broker.
 	HeldBy func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
@@ -109,6 +113,7 @@ type Set struct {
 	restarted bool // an earlier run has used the log directories
 	lacked    bool // see LackedAtStart
 	countLoss func()
+	witnesses witnesses
 
 	byName *topicIndex[string]
 	byID   *topicIndex[uuid.UUID]
@@ -122,6 +127,7 @@ type Set struct {
 	leaveISR func(context.Context, []controller.Partition) error
 	takeOver func(context.Context, map[controller.Partition]metadata.LeaderEpoch) error
 	sumOf    func(context.Context, metadata.BrokerID, SumRequest) (commitlog.Sum, error)
+	sampleOf func(context.Context, metadata.BrokerID, SampleRequest) (partition.Sample, error)
 	strays   strayCleaner
 	broken   chan struct{}        // wakes the resign loop when a log fails
 	serves   atomic.Bool          // at the last check, some leadership was confirmed
@@ -141,7 +147,7 @@ func NewSet(o Options) *Set {
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
 		others: o.Others,
 		byName: newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
-		countLoss: o.CountLoss,
+		countLoss: o.CountLoss, sampleOf: o.SampleOf,
 	}
 	s.mu.changed = make(chan struct{})
 	s.initReplication(o)
@@ -174,6 +180,7 @@ func (s *Set) initReplication(o Options) {
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
 	start := s.dirs.Start()
+	s.witnesses = witnesses{ask: o.EndInSyncOf, runs: start.Known, more: make(chan struct{}, 1)}
 	s.env.powerCut = !start.Clean && !start.SameBoot || len(start.Doubts) > 0
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
@@ -198,7 +205,9 @@ func (s *Set) initReplication(o Options) {
 	s.giveUp, s.leaveISR, s.sumOf, s.broken = o.Resign, o.LeaveISR, o.SumOf, make(chan struct{}, 1)
 	s.takeOver, s.fetchers.mu.toLead = o.TakeOver, map[controller.Partition]metadata.LeaderEpoch{}
 	if o.ChangeISR != nil {
-		s.changes = &isrQueue{change: o.ChangeISR, log: s.env.confirmer.log, more: make(chan struct{}, 1)}
+		s.changes = &isrQueue{
+			change: o.ChangeISR, awaitsWitness: s.awaitsWitness, log: s.env.confirmer.log, more: make(chan struct{}, 1),
+		}
 		s.env.propose = s.changes.add
 	}
 }
@@ -221,6 +230,9 @@ func (s *Set) Run(ctx context.Context) error {
 	g.Go(func() { s.handleFailedReplicas(ctx) })
 	g.Go(func() { s.saveLogStarts(ctx) })
 	g.Go(func() { s.strays.run(ctx) })
+	if s.witnesses.ask != nil {
+		g.Go(func() { s.endDisprovedLosses(ctx) })
+	}
 	if s.env.copies.alter != nil {
 		g.Go(func() { s.env.copies.run(ctx, s.env.confirmer.log) })
 	}

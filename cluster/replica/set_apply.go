@@ -92,6 +92,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	s.deleteReplacedLogs(im)
 	s.publish(im)
+	tick.Wake(s.witnesses.more)
 	return nil
 }
 
@@ -101,6 +102,7 @@ func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition)
 	old := p.role.Load()
 	s.prepareCopy(p, im, m)
 	behind := s.archiveCatchUpIfNeeded(p, im, old, &m)
+	p.noteFormerEnd(old, &m)
 	s.settleMark(p, &m)
 	p.Become(m, s.peers.peersOf(im, m.Replicas)...)
 	if behind != nil {

@@ -6,8 +6,8 @@ import "github.com/karstlog/karst/cluster/metadata"
 
 // Table asks a leader for a checksum of the last value of each key in a compacted log. It is sent
 // only to leaders whose fetch responses report removed tombstones, because both came with the same
-// release. The same call also asks whether the replicas have the records of a stray log. That
-// question goes to any leader, once the cluster is at TableLevel.
+// release. The same call also carries the other questions about a log that PbTable lists. Those
+// go to any broker, once the cluster is at TableLevel.
 var Table = Method[PbTable, PbTableSum, *PbTable, *PbTableSum]{Key: 10170}
 
 // TableLevel is the cluster level at which every broker has Table.

@@ -33,9 +33,12 @@ type PbTable struct {
 	To          int64                  `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
 	Part        uint32                 `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"`
 	Parts       uint32                 `protobuf:"varint,7,opt,name=parts,proto3" json:"parts,omitempty"`
-	// If set, the call asks whether the replicas hold the records of a log that is set aside. It
-	// has no parts then, so a release that lacks the field refuses it without reading.
-	Stray         *PbStrayEnd `protobuf:"bytes,8,opt,name=stray,proto3" json:"stray,omitempty"`
+	// If set, the call asks whether the replicas hold the records of a log that is set aside. It has no
+	// parts then, so a release that lacks the field refuses it without reading.
+	Stray *PbStrayEnd `protobuf:"bytes,8,opt,name=stray,proto3" json:"stray,omitempty"`
+	// Likewise, each of these makes the call another question, which a PbSample answers.
+	Sample        bool   `protobuf:"varint,9,opt,name=sample,proto3" json:"sample,omitempty"`   // a replica.SampleRequest for the offset from
+	Witness       string `protobuf:"bytes,10,opt,name=witness,proto3" json:"witness,omitempty"` // a replica.WitnessRequest with this incarnation
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -126,6 +129,20 @@ func (x *PbTable) GetStray() *PbStrayEnd {
 	return nil
 }
 
+func (x *PbTable) GetSample() bool {
+	if x != nil {
+		return x.Sample
+	}
+	return false
+}
+
+func (x *PbTable) GetWitness() string {
+	if x != nil {
+		return x.Witness
+	}
+	return ""
+}
+
 // PbStrayEnd is replica.HoldRequest.Last.
 type PbStrayEnd struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -190,6 +207,7 @@ type PbTableSum struct {
 	Hash          uint64                 `protobuf:"fixed64,6,opt,name=hash,proto3" json:"hash,omitempty"`
 	Keys          int64                  `protobuf:"varint,7,opt,name=keys,proto3" json:"keys,omitempty"`
 	Holding       string                 `protobuf:"bytes,8,opt,name=holding,proto3" json:"holding,omitempty"` // a replica.Holding; empty if the leader cannot tell
+	Sample        *PbSample              `protobuf:"bytes,9,opt,name=sample,proto3" json:"sample,omitempty"`   // absent if the broker cannot tell
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -280,12 +298,136 @@ func (x *PbTableSum) GetHolding() string {
 	return ""
 }
 
+func (x *PbTableSum) GetSample() *PbSample {
+	if x != nil {
+		return x.Sample
+	}
+	return nil
+}
+
+// PbSample is a partition.Sample. A witness sets only end and epoch.
+type PbSample struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // ask again
+	Start         int64                  `protobuf:"varint,2,opt,name=start,proto3" json:"start,omitempty"`
+	LocalStart    int64                  `protobuf:"varint,3,opt,name=local_start,json=localStart,proto3" json:"local_start,omitempty"`
+	End           int64                  `protobuf:"varint,4,opt,name=end,proto3" json:"end,omitempty"`
+	Epoch         int32                  `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	From          int64                  `protobuf:"varint,6,opt,name=from,proto3" json:"from,omitempty"`
+	To            int64                  `protobuf:"varint,7,opt,name=to,proto3" json:"to,omitempty"`
+	Producer      int64                  `protobuf:"varint,8,opt,name=producer,proto3" json:"producer,omitempty"`
+	Crc           uint32                 `protobuf:"fixed32,9,opt,name=crc,proto3" json:"crc,omitempty"`
+	Rewritten     bool                   `protobuf:"varint,10,opt,name=rewritten,proto3" json:"rewritten,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbSample) Reset() {
+	*x = PbSample{}
+	mi := &file_table_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbSample) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbSample) ProtoMessage() {}
+
+func (x *PbSample) ProtoReflect() protoreflect.Message {
+	mi := &file_table_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbSample.ProtoReflect.Descriptor instead.
+func (*PbSample) Descriptor() ([]byte, []int) {
+	return file_table_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *PbSample) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
+func (x *PbSample) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *PbSample) GetLocalStart() int64 {
+	if x != nil {
+		return x.LocalStart
+	}
+	return 0
+}
+
+func (x *PbSample) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *PbSample) GetEpoch() int32 {
+	if x != nil {
+		return x.Epoch
+	}
+	return 0
+}
+
+func (x *PbSample) GetFrom() int64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *PbSample) GetTo() int64 {
+	if x != nil {
+		return x.To
+	}
+	return 0
+}
+
+func (x *PbSample) GetProducer() int64 {
+	if x != nil {
+		return x.Producer
+	}
+	return 0
+}
+
+func (x *PbSample) GetCrc() uint32 {
+	if x != nil {
+		return x.Crc
+	}
+	return 0
+}
+
+func (x *PbSample) GetRewritten() bool {
+	if x != nil {
+		return x.Rewritten
+	}
+	return false
+}
+
 var File_table_proto protoreflect.FileDescriptor
 
 const file_table_proto_rawDesc = "" +
 	"\n" +
 	"\vtable.proto\x12\n" +
-	"karst.wire\"\xdc\x01\n" +
+	"karst.wire\"\x8e\x02\n" +
 	"\aPbTable\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\fR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
@@ -294,11 +436,14 @@ const file_table_proto_rawDesc = "" +
 	"\x02to\x18\x05 \x01(\x03R\x02to\x12\x12\n" +
 	"\x04part\x18\x06 \x01(\rR\x04part\x12\x14\n" +
 	"\x05parts\x18\a \x01(\rR\x05parts\x12,\n" +
-	"\x05stray\x18\b \x01(\v2\x16.karst.wire.PbStrayEndR\x05stray\"A\n" +
+	"\x05stray\x18\b \x01(\v2\x16.karst.wire.PbStrayEndR\x05stray\x12\x16\n" +
+	"\x06sample\x18\t \x01(\bR\x06sample\x12\x18\n" +
+	"\awitness\x18\n" +
+	" \x01(\tR\awitness\"A\n" +
 	"\n" +
 	"PbStrayEnd\x12!\n" +
 	"\fleader_epoch\x18\x01 \x01(\x05R\vleaderEpoch\x12\x10\n" +
-	"\x03end\x18\x02 \x01(\x03R\x03end\"\xd9\x01\n" +
+	"\x03end\x18\x02 \x01(\x03R\x03end\"\x87\x02\n" +
 	"\n" +
 	"PbTableSum\x12\x18\n" +
 	"\aoutcome\x18\x01 \x01(\x05R\aoutcome\x12\x12\n" +
@@ -308,7 +453,21 @@ const file_table_proto_rawDesc = "" +
 	"\tundecided\x18\x05 \x01(\x03R\tundecided\x12\x12\n" +
 	"\x04hash\x18\x06 \x01(\x06R\x04hash\x12\x12\n" +
 	"\x04keys\x18\a \x01(\x03R\x04keys\x12\x18\n" +
-	"\aholding\x18\b \x01(\tR\aholdingB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
+	"\aholding\x18\b \x01(\tR\aholding\x12,\n" +
+	"\x06sample\x18\t \x01(\v2\x14.karst.wire.PbSampleR\x06sample\"\xef\x01\n" +
+	"\bPbSample\x12\x14\n" +
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x03R\x05start\x12\x1f\n" +
+	"\vlocal_start\x18\x03 \x01(\x03R\n" +
+	"localStart\x12\x10\n" +
+	"\x03end\x18\x04 \x01(\x03R\x03end\x12\x14\n" +
+	"\x05epoch\x18\x05 \x01(\x05R\x05epoch\x12\x12\n" +
+	"\x04from\x18\x06 \x01(\x03R\x04from\x12\x0e\n" +
+	"\x02to\x18\a \x01(\x03R\x02to\x12\x1a\n" +
+	"\bproducer\x18\b \x01(\x03R\bproducer\x12\x10\n" +
+	"\x03crc\x18\t \x01(\aR\x03crc\x12\x1c\n" +
+	"\trewritten\x18\n" +
+	" \x01(\bR\trewrittenB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
 
 var (
 	file_table_proto_rawDescOnce sync.Once
@@ -322,19 +481,21 @@ func file_table_proto_rawDescGZIP() []byte {
 	return file_table_proto_rawDescData
 }
 
-var file_table_proto_msgTypes = make([]protoimpl.MessageInfo, 3)
+var file_table_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
 var file_table_proto_goTypes = []any{
 	(*PbTable)(nil),    // 0: karst.wire.PbTable
 	(*PbStrayEnd)(nil), // 1: karst.wire.PbStrayEnd
 	(*PbTableSum)(nil), // 2: karst.wire.PbTableSum
+	(*PbSample)(nil),   // 3: karst.wire.PbSample
 }
 var file_table_proto_depIdxs = []int32{
 	1, // 0: karst.wire.PbTable.stray:type_name -> karst.wire.PbStrayEnd
-	1, // [1:1] is the sub-list for method output_type
-	1, // [1:1] is the sub-list for method input_type
-	1, // [1:1] is the sub-list for extension type_name
-	1, // [1:1] is the sub-list for extension extendee
-	0, // [0:1] is the sub-list for field type_name
+	3, // 1: karst.wire.PbTableSum.sample:type_name -> karst.wire.PbSample
+	2, // [2:2] is the sub-list for method output_type
+	2, // [2:2] is the sub-list for method input_type
+	2, // [2:2] is the sub-list for extension type_name
+	2, // [2:2] is the sub-list for extension extendee
+	0, // [0:2] is the sub-list for field type_name
 }
 
 func init() { file_table_proto_init() }
@@ -348,7 +509,7 @@ func file_table_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_table_proto_rawDesc), len(file_table_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   3,
+			NumMessages:   4,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

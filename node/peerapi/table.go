@@ -42,7 +42,7 @@ func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.
 	return replica.Holding(a.GetHolding()), err
 }
 
-// TableAPI returns the route for the cluster port that answers Client.Table and Client.HeldBy.
+// TableAPI returns the route for the cluster port that answers Table, HeldBy and Replicas.
 func TableAPI(set *replica.Set, tables *replica.Tables) protocol.API {
 	return wire.Table.Route(func(c *protocol.Call, q *wire.PbTable) {
 		switch {
@@ -50,6 +50,10 @@ func TableAPI(set *replica.Set, tables *replica.Tables) protocol.API {
 			c.Fail(errors.New("malformed topic id"))
 		case q.GetStray() != nil:
 			serveStrayCheck(set, c, q)
+		case q.GetSample():
+			wire.Table.Reply(c, serveSample(set, q))
+		case q.GetWitness() != "":
+			wire.Table.Reply(c, serveEndInSync(set, q))
 		default:
 			serveTableChecksum(tables, c, q)
 		}

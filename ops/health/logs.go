@@ -44,10 +44,12 @@ func atOffsets(l private.Log) string {
 
 func logsUnopened(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogUnopened, func(_ int32, l private.Log) Finding {
-		return Finding{
-			Severity: Critical, Evidence: l.Reason,
-			Fix: "remove the cause, then restart the broker; a full or stalled disk needs no restart",
+		fix := "remove the cause, then restart the broker; a full or stalled disk needs no restart"
+		if strings.HasPrefix(l.Reason, "the metadata is older than the log") {
+			fix = "keep this log, which is not damaged. Stop all brokers, and recover the metadata with " +
+				"kctl cluster recover; docs/backup.md has the steps for disk snapshots"
 		}
+		return Finding{Severity: Critical, Evidence: l.Reason, Fix: fix}
 	})
 }
 

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"errors"
+	"fmt"
 	"path/filepath"
 
 	"github.com/karstlog/karst/storage/files"
@@ -11,11 +12,28 @@ import (
 // higher than any that the cluster had assigned. Loading the log removes it.
 const disputedFile = "karst.disputed-epoch"
 
-// DisputeEpoch reports the last batch as damaged because its leader epoch lies above newest, the
-// partition's current epoch. No checksum covers that field, so only the caller can notice.
-// DisputeEpoch creates disputedFile, so that the offline verification and repair see the damage
-// too. It returns a *CorruptError with file and position, or the error that kept it from reading
-// the log.
+// EpochAheadError says that a log has a leader epoch which the metadata has never given out.
+type EpochAheadError struct {
+	Last, Newest int32 // the epochs of the last batch and of the partition
+	// Damage is a *CorruptError if only the last batch has such an epoch. No checksum covers that
+	// field, so it may have rotted. Otherwise Damage is nil, and a repair would not help.
+	Damage error
+}
+
+func (e *EpochAheadError) Error() string {
+	if e.Damage != nil {
+		return e.Damage.Error()
+	}
+	return fmt.Sprintf("the metadata is older than the log, which has leader epoch %d while the partition is at %d: "+
+		"kctl cluster recover mends that", e.Last, e.Newest)
+}
+
+// Unwrap returns Damage.
+func (e *EpochAheadError) Unwrap() error { return e.Damage }
+
+// DisputeEpoch returns an *EpochAheadError for a log whose last leader epoch lies above newest, the
+// partition's current epoch, or the error that kept it from reading the log. If that may be damage,
+// it creates disputedFile, so that the offline verification and repair see it too.
 func (l *Log) DisputeEpoch(newest int32) error {
 	if err := l.Load(); err != nil {
 		return err
@@ -25,13 +43,16 @@ func (l *Log) DisputeEpoch(newest int32) error {
 	if err != nil {
 		return err
 	}
-	// If the previous batch's epoch is too high as well, then the metadata is older than the log,
-	// and a repair would not help.
-	if last.epoch > newest && (last.base <= l.LocalStart() || l.epochs.Load().at(last.base-1) <= newest) {
+	ahead := &EpochAheadError{Last: l.LastEpoch(), Newest: newest}
+	if last.epoch > newest {
+		if last.base > l.LocalStart() && l.epochs.Load().at(last.base-1) > newest {
+			return ahead
+		}
 		err = files.WriteUnsynced(l.fs(), filepath.Join(l.path(), disputedFile), nil)
 	}
-	return errors.Join(err, &files.CorruptError{
+	ahead.Damage = &files.CorruptError{
 		Path: segs[segmentOf(segs, offset)].path, Pos: last.pos,
 		Reason: "leader epoch is newer than the partition's", Want: int64(newest), Got: int64(l.LastEpoch()),
-	})
+	}
+	return errors.Join(err, ahead)
 }

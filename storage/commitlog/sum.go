@@ -5,6 +5,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"io"
+	"slices"
 
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -28,9 +29,33 @@ func newSum(from int64) Sum { return Sum{From: from, To: from, Whole: true} }
 // add extends the checksum by the next batch. h need only hold its header.
 func (s *Sum) add(h batch.Batch) {
 	s.CRC = crc32.Update(s.CRC, castagnoli, h[:batch.HeaderSize])
-	_, horizon := h.DeleteHorizon()
-	s.Whole = s.Whole && h.BaseOffset() == s.To && h.RecordCount() == h.LastOffsetDelta()+1 && !horizon
+	s.Whole = s.Whole && h.BaseOffset() == s.To && !Rewritten(h)
 	s.To = h.NextOffset()
+}
+
+// Rewritten reports whether compaction has changed a batch. h need only hold its header.
+func Rewritten(h batch.Batch) bool {
+	_, horizon := h.DeleteHorizon()
+	return horizon || h.RecordCount() != h.LastOffsetDelta()+1
+}
+
+// HeaderFrom returns the header of the first batch on the disk that has offsets in [from, to), or
+// nil.
+func HeaderFrom(l *Log, from, to int64) (h batch.Batch, err error) {
+	for err = l.Load(); err == nil; err = l.health.check() {
+		segs := l.segments.all()
+		err = walk(segs, max(from, segs[0].base), to, func(b *visitedBatch) error {
+			h = slices.Clone(b.header[:batch.HeaderSize])
+			return io.EOF // ends the walk
+		})
+		if h != nil {
+			return h, nil
+		}
+		if !errors.Is(err, errRetired) {
+			break
+		}
+	}
+	return nil, err
 }
 
 // Sum returns the checksum of the batches in [from, to). It reads only headers.

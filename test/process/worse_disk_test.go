@@ -32,15 +32,20 @@ func (s worseDisk) partitionDir() string { return filepath.Join(s.logDir(), "t-0
 func (s worseDisk) leaveAlone(ids ...int) {
 	s.t.Helper()
 	s.AwaitHealth()
+	s.awaitCheckpoint(ids...)
+	for _, id := range ids {
+		s.Broker(id).Stop()
+	}
+}
+
+func (s worseDisk) awaitCheckpoint(ids ...int) {
+	s.t.Helper()
 	want := fmt.Sprintf("\nt 0 %d\n", len(s.committed("t", 0)))
 	for _, id := range ids {
-		testkit.Eventually(s.t, "the follower has the high watermark", func() bool {
+		testkit.Eventually(s.t, "the replica has the high watermark", func() bool {
 			text, _ := os.ReadFile(filepath.Join(s.Broker(id).Data, "log", "replication-offset-checkpoint"))
 			return strings.Contains(string(text), want)
 		})
-	}
-	for _, id := range ids {
-		s.Broker(id).Stop()
 	}
 }
 

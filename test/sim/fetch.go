@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	product "github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/mark"
@@ -68,6 +69,9 @@ func (r *replica) fetch() {
 			return // the disk refused; the next tick tries again
 		}
 	}
+	if !r.startCheck.Accepted && f.PredatesRecovery(r.state()) && !r.prove(leader) {
+		return
+	}
 	if !r.copiesAll && (archiver{r}).archived().Skips(r.state()) {
 		archiver{r}.restartFollower(r.log.Start())
 		return
@@ -105,6 +109,24 @@ func (r *replica) fetch() {
 			r.fetch()
 		}
 	})
+}
+
+// prove compares the log with the leader's, without delay, and reports whether it may fetch.
+func (r *replica) prove(n *node) bool {
+	leader := n.replicas[r.part]
+	if !n.up || leader == nil || leader.leader == nil || leader.view.LeaderEpoch != r.view.LeaderEpoch {
+		return false
+	}
+	a, err := r.follower.Prove(r.state(), r.sample, leader.sample)
+	if err != nil {
+		r.n.w.fail("%s: %v", r, err)
+	}
+	r.keepAside(a.Keep)
+	return r.do(a, nil) && a.Kind == partition.Ignore
+}
+
+func (r *replica) sample(offset int64) (partition.Sample, error) {
+	return product.SampleLog(r.log, offset)
 }
 
 // serveFollower answers a follower's request, as the leader.

@@ -176,7 +176,7 @@ func (n *node) start() {
 	n.conns = map[connKey]*conn{}
 	n.image, n.applied = metadata.Empty(), 0
 	if n.voter { // it begins with its snapshot, which may be old
-		n.applied = n.w.rng.IntN(min(n.stored, len(n.w.raft.log)) + 1)
+		n.applied = max(n.w.raft.recoveredAt, n.w.rng.IntN(min(n.stored, len(n.w.raft.log))+1))
 		n.image = n.w.snapshotAt(n.applied)
 	}
 	n.raftTerm, n.raftLeader, n.leadTerm, n.leads = 0, nil, 0, false

@@ -17,6 +17,8 @@ type raft struct {
 	term   int
 	leader *node // the real one, nil between leaders
 
+	recoveredAt int // the index of the snapshot that a recovery has written
+
 	lostSince time.Duration // since when the leader has no majority, -1: it has one
 	patience  time.Duration // how long that may last
 	busy      bool          // a commit is on its way

@@ -1,0 +1,132 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
+)
+
+// A follower whose log is from before a recovery of the metadata compares it with the leader's; see
+// partition.Follower.Prove. A fetch would count towards the ISR, so the partition is left out of all
+// requests until then. The comparison has its own goroutines, because it waits for two disks.
+
+const proofWorkers = 4 // of one session
+
+// ErrCannotTell says that asking a broker again is of no use: it runs an earlier release, or cannot
+// know the answer.
+var ErrCannotTell = errors.New("the broker cannot tell")
+
+// SampleRequest asks a leader to describe its log at an offset.
+type SampleRequest struct {
+	TopicID   uuid.UUID
+	Partition int32
+	Epoch     metadata.LeaderEpoch // the leader epoch that the follower expects
+	Offset    int64
+}
+
+// Sample answers a follower's request. It reads the disk.
+func (s *Set) Sample(q SampleRequest) (partition.Sample, error) {
+	p, err := s.ByID(q.TopicID, q.Partition)
+	if err != nil {
+		return partition.Sample{}, err
+	}
+	r := p.role.Load()
+	if err := errors.Join(r.checkLeader(), r.checkEpoch(q.Epoch)); err != nil {
+		return partition.Sample{}, err
+	}
+	sample, err := SampleLog(p.log, q.Offset)
+	switch now := p.role.Load(); {
+	case now.meta.LeaderEpoch != q.Epoch: // another leader may have written what was read
+		err = now.notLeaderError()
+	case files.IsCorrupt(err):
+		err = ErrCannotTell
+	}
+	return sample, err
+}
+
+// SampleLog describes a log at an offset.
+func SampleLog(log *commitlog.Log, offset int64) (partition.Sample, error) {
+	end := log.End()
+	h, err := commitlog.HeaderFrom(log, offset, end)
+	s := partition.Sample{
+		Start: log.Start(), LocalStart: log.LocalStart(), End: end, Epoch: metadata.LeaderEpoch(log.EpochAt(offset)),
+	}
+	if h != nil {
+		s.Batch = mark.Range{From: h.BaseOffset(), To: h.NextOffset()}
+		s.Producer, s.CRC, s.Rewritten = h.ProducerID(), h.CRC(), commitlog.Rewritten(h)
+	}
+	return s, err
+}
+
+// awaitsProofLocked reports whether a partition must stay out of requests, and queues it for
+// runProofs if so.
+func (s *session) awaitsProofLocked(d *followedPartition) bool {
+	if d.proven.Load() || s.f.all.set.sampleOf == nil || !d.machine.PredatesRecovery(d.p.logState()) {
+		return false
+	}
+	s.unproven[d] = true
+	tick.Wake(s.moreUnproven)
+	return true
+}
+
+// runProofs compares the queued partitions with the leader's logs, until ctx ends.
+func (s *session) runProofs(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.moreUnproven:
+		}
+		s.f.mu.Lock()
+		due := slices.Collect(maps.Keys(s.unproven))
+		clear(s.unproven)
+		s.f.mu.Unlock()
+		tasks.Each(proofWorkers, len(due), func(i int) { s.prove(ctx, due[i]) })
+	}
+}
+
+func (s *session) prove(ctx context.Context, d *followedPartition) {
+	p, set := d.p, s.f.all.set
+	if ctx.Err() != nil || d.proven.Load() || !p.isFollowerIn(d.machine.Epoch) {
+		return
+	}
+	var ownErr error
+	own := func(offset int64) (sample partition.Sample, _ error) {
+		sample, ownErr = SampleLog(p.log, offset)
+		return sample, ownErr
+	}
+	log := p.logState()
+	action, err := d.machine.Prove(log, own, func(offset int64) (partition.Sample, error) {
+		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+		defer cancel()
+		return set.sampleOf(ctx, s.f.source, SampleRequest{p.TopicID(), p.index, d.machine.Epoch, offset})
+	})
+	if errors.Is(err, ErrCannotTell) {
+		set.dirs.ScrubSoon(p.log) // the scrubber at least reports a difference
+		action, err = partition.Action{Kind: partition.Ignore}, nil
+	}
+	d.handling.Lock()
+	defer d.handling.Unlock()
+	switch {
+	case ownErr != nil:
+		s.handleWriteError(d, ownErr)
+	case err != nil || p.log.End() != log.End:
+		s.logger(d).Debug("log is not compared with the leader's yet", "err", err)
+		s.f.backOff(d)
+	default:
+		d.proven.Store(action.Kind == partition.Ignore)
+		s.carryOut(d, action, &protocol.FollowedPartition{})
+		tick.Wake(s.f.wake)
+	}
+}

@@ -1,0 +1,168 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage"
+)
+
+// A replica that wins an unclean election reports that the partition may have lost records. Only the
+// replicas that were last in the ISR or the ELR can know, so the report names them as its witnesses.
+// When one is back in sync, the reporting broker asks where its log had ended. If that log was whole,
+// and the partition has all of it, nothing was lost, and the report ends.
+//
+// A witness remembers that end only in memory. After a second restart its log is a copy of the new
+// leader's and proves nothing, so the report then stays.
+
+// witnesses is a Set's state for both sides of that exchange.
+type witnesses struct {
+	ask  func(context.Context, metadata.BrokerID, WitnessRequest) (partition.EpochEnd, error)
+	runs []uuid.UUID   // storage.Start.Known, from before this run was registered
+	more chan struct{} // an image was applied
+}
+
+// WitnessRequest asks a replica where its log ended before an unclean election.
+type WitnessRequest struct {
+	TopicID     uuid.UUID
+	Partition   int32
+	Elected     metadata.LeaderEpoch // the epoch that the election began
+	Incarnation string               // under which the replica's broker was registered then
+}
+
+// formerEnd is the end of a whole log when it was first found outside the ISR and the ELR.
+type formerEnd struct {
+	partition.EpochEnd
+	knownBreak metadata.LeaderEpoch // it has followed the winners of elections up to this epoch
+}
+
+// witnessesOf returns the witnesses for the election that has turned before into after. There are
+// none if this broker has missed a state in between.
+func (s *Set) witnessesOf(p *Partition, before, after *metadata.Partition) *storage.Witnesses {
+	if before.Leader != metadata.NoBroker || before.Unproven || before.LeaderEpoch+1 != after.LeaderEpoch ||
+		after.Copying.Foreign() {
+		return nil
+	}
+	w := &storage.Witnesses{TopicID: p.TopicID().String(), Elected: int32(after.LeaderEpoch), Runs: map[int32]string{}}
+	for _, id := range slices.Concat(before.ISR, before.ELR) {
+		if b, ok := s.Image().Broker(id); ok && id != s.self {
+			w.Runs[int32(id)] = b.Incarnation.String()
+		}
+	}
+	return w
+}
+
+// noteFormerEnd is called before a replica takes the role that m gives it.
+func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
+	opened := old.meta.LeaderEpoch < 0
+	if old.err != nil || isInISROrELR(m, p.env.self) || !opened && !isInISROrELR(&old.meta, p.env.self) {
+		return
+	}
+	var end *formerEnd
+	if now := p.log.Mark(); now.Causes == 0 && (!opened || !p.env.powerCut || p.Settings().Log.Fsync) {
+		last := partition.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
+		end = &formerEnd{last, metadata.LeaderEpoch(now.Break.Epoch)}
+	}
+	p.formerEnd.Store(end)
+}
+
+// EndInSync answers a WitnessRequest. Errors: ErrCannotTell, and those of ByID.
+func (s *Set) EndInSync(q WitnessRequest) (partition.EpochEnd, error) {
+	p, err := s.ByID(q.TopicID, q.Partition)
+	if err != nil {
+		return partition.EpochEnd{}, err
+	}
+	end := p.formerEnd.Load()
+	sameDisk := slices.ContainsFunc(s.witnesses.runs, func(id uuid.UUID) bool { return id.String() == q.Incarnation })
+	if !sameDisk || end == nil || max(end.Epoch, end.knownBreak) >= q.Elected {
+		return partition.EpochEnd{}, ErrCannotTell
+	}
+	return end.EpochEnd, nil
+}
+
+// awaitsWitness reports whether this leader has reported that records may be lost from its log end
+// on, and the given broker is a witness. A hand-over to that broker needs no second report.
+func (s *Set) awaitsWitness(p *Partition, id metadata.BrokerID) bool {
+	return slices.ContainsFunc(s.dirs.Losses(), func(l storage.Loss) bool {
+		return l.Witnesses != nil && l.Partition == p.index && l.Witnesses.Runs[int32(id)] != "" &&
+			l.From == p.log.End() && l.Witnesses.TopicID == p.TopicID().String()
+	})
+}
+
+// endDisprovedLosses asks the witnesses that are back in sync, until ctx ends.
+func (s *Set) endDisprovedLosses(ctx context.Context) {
+	heard := map[WitnessRequest]bool{}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.witnesses.more:
+		}
+		var disproved []string
+		var failed error
+		losses := s.dirs.Losses()
+		for _, l := range losses {
+			ok, err := s.isDisproved(ctx, l, heard)
+			if ok {
+				s.logger.Info("no record was lost: the partition has all records of the replica that was last in sync",
+					"topic", l.Topic, "partition", l.Partition)
+				disproved = append(disproved, l.ID)
+			} else if err != nil {
+				failed = err
+			}
+		}
+		if len(losses) == 0 {
+			clear(heard)
+		}
+		if err := errors.Join(failed, s.dirs.DismissLosses(disproved)); err != nil {
+			s.logger.Debug("reports of lost records are checked again", "err", err)
+			tick.Wake(s.witnesses.more)
+		}
+		tick.Sleep(ctx.Done(), time.Second/4) // images can come by the thousand
+	}
+}
+
+// isDisproved asks a loss's witnesses. It adds those to heard whose answers leave the loss standing.
+func (s *Set) isDisproved(ctx context.Context, l storage.Loss, heard map[WitnessRequest]bool) (bool, error) {
+	p, _ := s.Get(l.Topic, l.Partition) // nil if the replica has gone
+	if p == nil || l.Witnesses == nil || l.Witnesses.TopicID != p.TopicID().String() {
+		return false, nil
+	}
+	r := p.role.Load()
+	if r.err != nil || !slices.Contains(r.meta.ISR, s.self) {
+		return false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
+	defer cancel()
+	for _, id := range r.meta.ISR {
+		q := WitnessRequest{p.TopicID(), p.index, metadata.LeaderEpoch(l.Witnesses.Elected), l.Witnesses.Runs[int32(id)]}
+		if q.Incarnation == "" || heard[q] {
+			continue
+		}
+		last, err := s.witnesses.ask(ctx, id, q)
+		if err != nil && !errors.Is(err, ErrCannotTell) {
+			return false, err
+		}
+		if err == nil && p.hasRecordsUpTo(last, l.From) {
+			return true, nil
+		}
+		heard[q] = true
+	}
+	return false, nil
+}
+
+// hasRecordsUpTo reports whether the log has, or once had, all of a log with the given end. This
+// log ended at elected when it was elected.
+func (p *Partition) hasRecordsUpTo(last partition.EpochEnd, elected int64) bool {
+	mine := p.endOf(last.Epoch)
+	if mine.Epoch < 0 { // one of the logs is empty, or retention has deleted that epoch
+		return last.End == elected && elected <= p.log.Start()
+	}
+	return mine.Epoch == last.Epoch && mine.End >= last.End
+}

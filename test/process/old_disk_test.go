@@ -1,0 +1,56 @@
+package process
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"os"
+	"path/filepath"
+	"strconv"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/batch"
+)
+
+// Two replicas have different records at the same offset and leader epoch, as after writes to a
+// cluster whose metadata had gone back. Nobody writes after the recovery.
+func TestFollowerWithOtherRecordsOfTheSameEpochIsCopiedAgain(t *testing.T) {
+	s := newWorseDisk(t, "3,1")
+	s.place("same", "3,1", "min.insync.replicas=1")
+	s.write("t", "precious")
+	s.leaveAlone(1)
+	s.Broker(2).Kill()
+	s.Broker(3).Kill()
+	rewriteLastRecord(t, filepath.Join(s.partitionDir(), "00000000000000000000.log"), "precious", "replaced")
+	s.MustKctl("cluster", "recover", "--data", s.Broker(3).Data, "--yes")
+	for i, b := range s.Brokers[:2] {
+		s.MustShell(fmt.Sprintf("cd '%s' && rm -r raft cluster.json", b.Data))
+		b.SetFlags("--id", strconv.Itoa(i+1), "--join", s.Broker(3).Gossip)
+	}
+	s.Start()
+	s.AwaitHealth()
+	s.Broker(3).Stop()
+	s.demandValues("t", "a b replaced")
+	logs := filepath.Join(s.Broker(1).Data, "log")
+	demandText(t, s.MustShell(fmt.Sprintf("kctl log dump '%s'/t-0.*-stray --records", logs)), "precious")
+	demandText(t, s.MustShell(fmt.Sprintf("ls '%s'/t-0.*-stray && cat '%[1]s'/karst.losses", logs)),
+		"karst.keep", `"from":2,"to":3`)
+	if strays, _ := filepath.Glob(filepath.Join(logs, "*-stray")); len(strays) != 1 {
+		t.Error("set aside:", strays)
+	}
+}
+
+// rewriteLastRecord replaces a value in a segment's last batch, and keeps its checksum valid.
+func rewriteLastRecord(t *testing.T, segment, from, to string) {
+	content, err := os.ReadFile(segment)
+	noError(t, err)
+	content = bytes.Replace(content, []byte(from), []byte(to), 1)
+	var last batch.Batch
+	for b, rest, err := batch.Next(content); err == nil; b, rest, err = batch.Next(rest) {
+		last = b
+	}
+	const crcAt = 17
+	binary.BigEndian.PutUint32(last[crcAt:], crc32.Checksum(last[crcAt+4:], crc32.MakeTable(crc32.Castagnoli)))
+	noError(t, os.WriteFile(segment, content, 0o644))
+}

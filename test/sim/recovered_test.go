@@ -1,0 +1,105 @@
+package sim
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// TestOldDisksReturnAfterARecovery: the metadata and two of three disks go back in time. In every
+// second world they take writes so, before they are recovered. The third disk returns at any moment.
+func TestOldDisksReturnAfterARecovery(t *testing.T) {
+	testkit.Slow(t)
+	for seed := *first; seed < *first+uint64(28**more); seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			var say io.Writer
+			if *tell {
+				say = os.Stdout
+			}
+			o := Draw(seed).WithWorseDisks()
+			o.Brokers, o.Faults, o.Pace, o.Journal = 3, nil, 50*time.Millisecond, false
+			w := newWorld(o, say)
+			recoverFromOlderDisks(w)
+			if w.failure != nil {
+				t.Fatal(w.failure)
+			}
+		})
+	}
+}
+
+func recoverFromOlderDisks(w *World) {
+	runWith := func(nodes []*node, least time.Duration) {
+		for _, n := range nodes {
+			n.start()
+		}
+		w.run(w.now + least + w.between(0, 2*time.Second))
+	}
+	w.begin()
+	runWith(nil, time.Second)
+	older, index := w.nodes[:2], len(w.raft.log)
+	disks := []diskImage{older[0].takeImage(), older[1].takeImage()}
+	if w.o.Seed%4 < 3 { // the same elections then take place twice
+		stopAll(w)
+		runWith(w.nodes, 3*time.Second)
+	}
+	runWith(nil, time.Second)
+	stopAll(w)
+	w.diskHarmed = true
+	for i, n := range older {
+		if err := n.restoreImage(disks[i]); err != nil {
+			w.fail("%v", err)
+		}
+		n.inspectDisk(true)
+	}
+	for _, value := range w.ledger.absent(w, anyLog) {
+		w.ledger.destroyed[value], w.ledger.unnoticed[w.ledger.committed[value].part] = true, true
+	}
+	w.raft.log, w.images = w.raft.log[:index], w.images[:index+1]
+	if w.o.Seed%2 == 0 {
+		for _, p := range w.parts {
+			clear(w.truthOf(p).leaders)
+		}
+		runWith(older, 4*time.Second)
+		stopAll(w)
+	}
+	im, err := w.newest().Recovered(metadata.RecoveryGap)
+	if err != nil {
+		w.fail("%v", err)
+		return
+	}
+	w.raft.recoveredAt = len(w.raft.log)
+	w.images[w.raft.recoveredAt] = im
+	before := maps.Clone(w.ledger.committed)
+	runWith(older, time.Duration(w.rng.IntN(2))*3*time.Second)
+	runWith(w.nodes[2:], time.Second)
+	w.runClients(w.now)
+	for value, at := range w.ledger.committed {
+		has := map[bool]bool{}
+		for _, n := range w.nodes {
+			if r := n.replicas[at.part]; r != nil {
+				x, _ := r.at(at.offset)
+				has[x.value == value] = true
+			}
+		}
+		if _, old := before[value]; has[false] && (has[true] || !old) {
+			w.fail("a replica lacks offset %d of partition %d; from before the recovery: %v", at.offset, at.part.index, old)
+		}
+	}
+}
+
+// stopAll kills the brokers, and waits until nothing is in flight.
+func stopAll(w *World) {
+	for _, n := range w.nodes {
+		if n.up {
+			n.crash()
+		}
+	}
+	w.run(w.now + 2*time.Second)
+	w.raft.tail = nil
+}
