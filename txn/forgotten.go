@@ -129,7 +129,8 @@ func NewInquiry(l Log, ledger metadata.Ledger, writtenMillis int64) Inquiry {
 }
 
 func (q *Inquiry) learn(k *metadata.Kept, d metadata.Decision) {
-	switch outcome := outcomesOf(d.Outcome == metadata.OutcomeCommit); {
+	outcome := outcomesOf(d.Outcome == metadata.OutcomeCommit)
+	switch {
 	case d.Undecided():
 		q.Known = d.Revision
 		for _, p := range k.Partitions {

@@ -20,7 +20,9 @@ import (
 // if CompareLogs has found it.
 
 const (
-	forgottenInterval = 500 * time.Millisecond
+	// The pause between two looks at all logs grows while they find nothing.
+	forgottenInterval    = 500 * time.Millisecond
+	maxForgottenInterval = 5 * time.Second
 	// evidenceWait is how long a transaction of unknown outcome waits for partitions that cannot be
 	// searched. It is the clients' default for transaction.timeout.ms.
 	evidenceWait = time.Minute
@@ -91,8 +93,12 @@ func (c *Coordinator) endForgottenTxns(ctx context.Context) {
 		return
 	}
 	var since map[openTxn]time.Duration
-	for pause := keptInterval; tick.Sleep(ctx.Done(), pause); pause = forgottenInterval {
+	for pause := keptInterval; tick.Sleep(ctx.Done(), pause); {
 		since = c.inquire(ctx, c.forgottenTxns(), since)
+		pause = min(pause+pause/8, maxForgottenInterval)
+		if len(since) > 0 {
+			pause = forgottenInterval
+		}
 	}
 }
 
