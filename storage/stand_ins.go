@@ -56,7 +56,7 @@ func (d *Dirs) noteEmptyStandIns() {
 	}
 }
 
-// findEmptyStandIns returns the losses whose logs were empty when the registered run ended: those in
+// findEmptyStandIns returns the losses whose logs the registered run has left empty: those in
 // the note, and those that the directories of that run show, which also works after a crash.
 func (st *startup) findEmptyStandIns(states []*dirstate.State) map[string]Loss {
 	found := map[string]Loss{}

@@ -15,8 +15,8 @@ type Keep struct {
 	Loss mark.Loss
 }
 
-// mustKeep returns what the action would take from the log although the leader lacks it. The records
-// below recoveredAt are from before a recovery of the metadata.
+// mustKeep returns what the action would take from the log although the leader lacks it. The
+// records below recoveredAt are from before a recovery of the metadata.
 func (a FetchResponse) mustKeep(action Action, log LogState, recoveredAt int64) Keep {
 	if action.Kind == Wait && !action.Resign || action.Kind == Ignore || action.Kind == Refuse {
 		return Keep{}

@@ -12,7 +12,7 @@ import (
 //  1. The leader may lack committed ones, so a follower keeps whatever it drops (keep.go).
 //  2. A member of the ISR may have committed ones in place of the leader's. It gives way, unless it
 //     only has more and the leader has not appended since.
-//  3. An epoch may have been given out twice, so equal epochs and offsets do not mean equal records.
+//  3. An epoch may have been given out twice, so equal epochs and offsets prove nothing.
 //     A follower therefore compares batches with its leader before its first fetch.
 
 // recoverySign is the distance between two leader epochs that shows a recovery. It is less than the
@@ -80,7 +80,7 @@ func (c *comparison) matches(offset int64) bool {
 }
 
 // Prove compares the last batch that the follower and its leader should share. It returns Ignore if
-// the leader epochs can decide the rest. Otherwise it searches for the last equal batch, and returns
+// the leader epochs can decide the rest. Otherwise it finds the last equal batch, and returns
 // the action that removes what follows it. If compaction has only made those records impossible to
 // compare, their copy expires and no loss is told.
 func (f Follower) Prove(log LogState, own, leader Sampler) (Action, error) {

@@ -44,7 +44,10 @@ func TestFollowerProvesItsLogAfterARecovery(t *testing.T) {
 		{own: "abc", leader: "..?d", kind: Ignore},
 		{own: "abc", leader: "abx", kind: Truncate, to: 20, kept: 10, told: true},
 		{own: "abcdefg", leader: "ax", kind: Truncate, to: 10, kept: 60, told: true},
-		{own: "abcd", leader: "abxyz", log: LogState{Eligible: true, HighWatermark: 40}, kind: Truncate, to: 20, kept: 20, told: true},
+		{
+			own: "abcd", leader: "abxyz", log: LogState{Eligible: true, HighWatermark: 40},
+			kind: Truncate, to: 20, kept: 20, told: true,
+		},
 		{own: "__cd", leader: "axyz", log: LogState{Start: 20}, kind: Truncate, to: 0, kept: 20, told: true},
 		{own: "abc", leader: "ab.d", kind: Truncate, to: 20, kept: 10},
 		{own: "abc", leader: "ab.d", log: LogState{Eligible: true}, kind: Ignore},

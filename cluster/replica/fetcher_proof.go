@@ -18,7 +18,7 @@ import (
 )
 
 // A follower whose log is from before a recovery of the metadata compares it with the leader's; see
-// partition.Follower.Prove. A fetch would count towards the ISR, so the partition is left out of all
+// partition.Follower.Prove. A fetch would count towards the ISR, so the partition is left out of
 // requests until then. The comparison has its own goroutines, because it waits for two disks.
 
 const proofWorkers = 4 // of one session

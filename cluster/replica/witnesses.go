@@ -13,9 +13,9 @@ import (
 	"github.com/karstlog/karst/storage"
 )
 
-// A replica that wins an unclean election reports that the partition may have lost records. Only the
-// replicas that were last in the ISR or the ELR can know, so the report names them as its witnesses.
-// When one is back in sync, the reporting broker asks where its log had ended. If that log was whole,
+// The winner of an unclean election reports that the partition may have lost records. Only the
+// replicas that were last in the ISR or the ELR can know, so the report names them as witnesses.
+// When one is back in sync, the reporting broker asks where its log had ended. If it was whole,
 // and the partition has all of it, nothing was lost, and the report ends.
 //
 // A witness remembers that end only in memory. After a second restart its log is a copy of the new
@@ -128,7 +128,7 @@ func (s *Set) endDisprovedLosses(ctx context.Context) {
 	}
 }
 
-// isDisproved asks a loss's witnesses. It adds those to heard whose answers leave the loss standing.
+// isDisproved asks a loss's witnesses, and adds those to heard that leave the loss standing.
 func (s *Set) isDisproved(ctx context.Context, l storage.Loss, heard map[WitnessRequest]bool) (bool, error) {
 	p, _ := s.Get(l.Topic, l.Partition) // nil if the replica has gone
 	if p == nil || l.Witnesses == nil || l.Witnesses.TopicID != p.TopicID().String() {

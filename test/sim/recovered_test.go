@@ -13,7 +13,7 @@ import (
 )
 
 // TestOldDisksReturnAfterARecovery: the metadata and two of three disks go back in time. In every
-// second world they take writes so, before they are recovered. The third disk returns at any moment.
+// second world they take writes so, before they are recovered. The third disk returns later.
 func TestOldDisksReturnAfterARecovery(t *testing.T) {
 	testkit.Slow(t)
 	for seed := *first; seed < *first+uint64(28**more); seed++ {
