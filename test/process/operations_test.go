@@ -60,7 +60,7 @@ var snapshotsSection = regexp.MustCompile(`(?s)\n## Restore disk snapshots.*?\n#
 func TestDiskSnapshotsPage(t *testing.T) {
 	testkit.SlowParallel(t)
 	m := newMachines(t)
-	m.net = strings.Replace(m.net, "127.2", "127.1", 1) // TestOperations runs beside this test
+	m.net = fmt.Sprintf("127.%d.%d", 250+os.Getpid()%5, os.Getpid()/5%250) // TestOperations runs beside this test
 	forming, _, _ := strings.Cut(m.read("operations.md"), "\n- Open the cluster port")
 	m.follow(forming)
 	onEach := func(line string) {

@@ -1,0 +1,56 @@
+package metadata
+
+import (
+	"bytes"
+	"math"
+	"testing"
+	"time"
+
+	"pgregory.net/rapid"
+)
+
+func TestAnyRecoveredImageLeavesItsNumbersBehind(t *testing.T) {
+	rapid.Check(t, func(t *rapid.T) {
+		im := Empty()
+		for range rapid.IntRange(1, 60).Draw(t, "commands") {
+			im, _, _ = im.Apply(im.Index()+1, genCommand(t))
+		}
+		if _, err := im.Recovered(math.MaxInt32); err == nil {
+			t.Fatal("the leader epochs overflow")
+		}
+		next, err := im.Recovered(RecoveryGap)
+		var b bytes.Buffer
+		if err == nil {
+			err = next.WriteSnapshot(&b)
+		}
+		if err == nil {
+			next, err = ReadSnapshot(&b)
+		}
+		if err != nil || im.Checksum() != sumOfAll(im) || next.NextProducerID() < im.NextProducerID()+1e9 {
+			t.Fatalf("the old image has changed, or producer ids come again: %v", err)
+		}
+		for before := range im.Topics() {
+			after, _ := next.TopicByID(before.ID)
+			for i, p := range after.Partitions {
+				if p.LeaderEpoch < before.Partitions[i].LeaderEpoch+RecoveryGap {
+					t.Fatalf("%s-%d has epoch %d", after.Name, i, p.LeaderEpoch)
+				}
+			}
+		}
+	})
+}
+
+func TestRecoveryJumpsDiffer(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	for _, age := range []time.Duration{time.Second, time.Hour, year, 4 * year} {
+		first, second := RecoveryJump(age, 0.9), RecoveryJump(age+5*time.Minute, 0.1)
+		if first < RecoveryGap || second < first+100 || second > MaxSourceEpoch/15 {
+			t.Errorf("after %s: %d, and five minutes later %d", age, first, second)
+		}
+	}
+	for _, wrong := range []time.Duration{-50 * year, 0, 100 * year} {
+		if a, b := RecoveryJump(wrong, 0), RecoveryJump(wrong, 1); a != RecoveryGap || b == a || b > MaxSourceEpoch/100 {
+			t.Errorf("with an age of %s: from %d to %d", wrong, a, b)
+		}
+	}
+}

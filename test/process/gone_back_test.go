@@ -1,0 +1,90 @@
+package process
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/applied"
+)
+
+// The notes trail here, so that only the log's leader epoch proves that raft/ is older.
+func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
+	for name, noted := range map[string]bool{"with notes": true, "as a release leaves it": false} {
+		t.Run(name, func(t *testing.T) {
+			s := losing(t, 1)
+			s.place("t", "1")
+			b := s.Broker(1)
+			b.Stop()
+			restore, older := copyDisk(t, filepath.Join(b.Data, "raft")), applied.In(vfs.OS(), b.Data)
+			// The forgotten recoveries have raised the epoch by more than the next one would.
+			for range 2 {
+				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
+			}
+			b.Start()
+			s.write("t", "x")
+			s.write("t", "y")
+			b.Stop()
+			restore()
+			if noted {
+				older.Run = applied.In(vfs.OS(), b.Data).Run
+			}
+			noErrors(t, older.Store(vfs.OS(), b.Data), older.Store(vfs.OS(), filepath.Join(b.Data, "log")))
+			for range 2 {
+				if !noted {
+					b.Start()
+					s.says("doctor", 10, "kctl cluster recover")
+					b.Stop()
+				} else if said := b.Refuse(); !strings.Contains(said, "leader epoch that the metadata had not given out") {
+					t.Fatalf("it says %s", said)
+				}
+			}
+			s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
+			b.Start()
+			s.demandWorking(map[string]string{"t": "a b x y c"})
+		})
+	}
+}
+
+func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
+	s := losing(t, 3)
+	s.place("t", "1,2,3")
+	survivor, late := s.Broker(1), s.Broker(3)
+	survivor.Stop()
+	grow := func(value string) {
+		s.MustKctl("topic", "add-partitions", "t", "--to", "2", "--yes", "--no-wait")
+		s.place("later", "2,3")
+		s.MustShell("echo " + value + " | kctl produce t -p 1")
+	}
+	grow("forgotten")
+	for _, b := range s.Brokers[1:] {
+		b.Kill()
+		noErrors(t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
+	}
+	s.MustKctl("cluster", "recover", "--yes", "--data", survivor.Data)
+	survivor.Start()
+	s.Broker(2).Start()
+	testkit.Eventually(t, "broker 3 is fenced", func() bool {
+		out, _, status := s.Kctl("cluster", "members")
+		return status == 0 && !strings.Contains(out, "no answer")
+	})
+	grow("new")
+	late.Start()
+	s.AwaitHealth()
+	for _, log := range []string{"t-1", "later-0"} {
+		if kept, _ := filepath.Glob(filepath.Join(late.Data, "log", log+".*-stray", "karst.keep")); len(kept) != 1 {
+			t.Errorf("of %s, broker 3 keeps %q", log, kept)
+		}
+	}
+	out := s.MustKctl("log", "dump", "--committed", filepath.Join(late.Data, "log", "t-1"))
+	if strings.Contains(out, "forgotten") {
+		t.Errorf("a replica in sync has %s", out)
+	}
+	if found, _, _ := s.Findings("records-lost"); len(found) != 1 || !strings.Contains(found[0].Evidence, "rights") {
+		t.Errorf("the losses are %+v", found)
+	}
+	s.FollowAdvice("records-lost")
+}
