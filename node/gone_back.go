@@ -193,7 +193,7 @@ func recoveryReport(r quorum.Recovery) []byte {
 		changed = ", as of " + r.Changed.UTC().Format(time.RFC3339)
 	}
 	return fmt.Appendf(nil, "%d\nit was recovered from the metadata of broker %d%s. Records that no remaining disk had "+
-		"are gone. Topics, settings, users and rights (ACLs) may be older too, so that a revoked right may be back",
+		"are gone. Topics, settings, users and ACLs may be older too, so a revoked permission may be back",
 		r.Generation, r.Server.Broker, changed)
 }
 

@@ -83,7 +83,7 @@ func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
 	if strings.Contains(out, "forgotten") {
 		t.Errorf("a replica in sync has %s", out)
 	}
-	if found, _, _ := s.Findings("records-lost"); len(found) != 1 || !strings.Contains(found[0].Evidence, "rights") {
+	if found, _, _ := s.Findings("records-lost"); len(found) != 1 || !strings.Contains(found[0].Evidence, "ACLs") {
 		t.Errorf("the losses are %+v", found)
 	}
 	s.FollowAdvice("records-lost")
