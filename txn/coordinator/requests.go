@@ -31,6 +31,12 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 	q.FreshID = -1
 	return c.decideAndApply(ctx, q.ID, time.Now().Add(completionWait), func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
+		if o, ok := c.overruns[q.ID]; ok { // finishOverruns may come too late for this producer
+			if d := c.o.Rules.CatchUp(t, o, q.NowMillis); !d.Done() {
+				d.Again = true
+				return d, nil
+			}
+		}
 		return c.o.Rules.Init(t, q)
 	})
 }
