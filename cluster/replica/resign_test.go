@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/protocol/batch"
 )
 
 // One batch with too high an epoch may be damage. Two show that the metadata is older.
@@ -13,34 +14,29 @@ func TestLogAheadOfTheMetadataIsKept(t *testing.T) {
 	for batches := 1; batches <= 2; batches++ {
 		s := newSite(t, vfs.NewMem(1))
 		s.register()
-		s.topic("t", 1, nil)
-		older := s.im
-		for range 5 {
-			s.register()
+		s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
+			metadata.CreateTopic{ID: newID(), Name: "t", Partitions: [][]metadata.BrokerID{{2, 1}}})
+		log := s.get("t", 0).log
+		if err := log.SetEpoch(9); err != nil {
+			t.Fatal(err)
 		}
-		for range batches {
-			s.put("t", 0, 1)
+		for offset := range int64(batches) {
+			if _, err := log.AppendAsFollower(9, batch.Empty(offset, offset+1, 9)); err != nil {
+				t.Fatal(err)
+			}
 		}
-		s.im = older
 		s.restart()
-		problems, p := s.Problems(), s.get("t", 0)
+		problems := s.Problems()
 		if len(problems) != 1 || (problems[0].Damage != nil) != (batches == 1) ||
 			batches == 2 && !strings.Contains(problems[0].Unopened.Error(), "kctl cluster recover") {
 			t.Fatalf("%d batches: %+v", batches, problems)
 		}
-		m := p.role.Load().meta
-		m.Leader, m.ISR = 2, []metadata.BrokerID{2}
-		p.Become(m)
 		for _, p := range s.findFailures().damaged {
 			if err := s.replaceDamagedLog(t.Context(), p); err != nil {
 				t.Fatal(err)
 			}
 		}
-		told := false
-		for _, l := range s.dirs.Losses() {
-			told = told || strings.Contains(l.Why, "forgotten")
-		}
-		if strays := s.Strays(); len(strays) != 1 || !strays[0].Kept || told != (batches == 2) {
+		if strays := s.Strays(); len(strays) != 1 || !strays[0].Kept || len(s.dirs.Losses()) != batches-1 {
 			t.Errorf("%d batches: the strays %+v, and the losses %+v", batches, strays, s.dirs.Losses())
 		}
 	}

@@ -3,13 +3,17 @@
 package chaos
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/network"
@@ -53,22 +57,32 @@ func TestOSClosedPortsAreNamedWhicheverBrokerIsAsked(t *testing.T) {
 
 func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
 	c := networked(t, 3, "replica.lag.time.max.ms=1000")
-	c.MustKctl("topic", "create", "t", "--assignments", "0:3,1,2", "-c", "min.insync.replicas=1")
-	c.AwaitHealth()
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.DefaultProduceTopic("t"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
+	controller, _ := proc.Quorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
+	closed, other := controller%3+1, (controller+1)%3+1
+	c.MustKctl("topic", "create", "t", "--assignments", fmt.Sprintf("0:%d,%d,%d", closed, controller, other),
+		"-c", "min.insync.replicas=1")
 	if err := cl.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
 	}
-	network.DropPort(9093).OneWay(t, []int{1, 2}, []int{3})
-	cl.Produce(t.Context(), kgo.StringRecord("b"), nil)
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	ctx, stop := context.WithCancel(t.Context())
+	defer stop()
+	writer.Go(func() {
+		for ctx.Err() == nil {
+			cl.ProduceSync(ctx, kgo.StringRecord("b"))
+		}
+	})
+	network.DropPort(9093).OneWay(t, []int{controller, other}, []int{closed})
 	testkit.Eventually(t, "another broker leads", func() bool {
 		topics, _ := kadm.NewClient(cl).ListTopics(t.Context(), "t")
-		leader := topics["t"].Partitions[0].Leader
-		return leader == 1 || leader == 2
+		leader := int(topics["t"].Partitions[0].Leader)
+		return leader == controller || leader == other
 	})
 }
 
