@@ -62,9 +62,10 @@ func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	controller, _ := proc.Quorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
-	closed, other := controller%3+1, (controller+1)%3+1
-	c.MustKctl("topic", "create", "t", "--assignments", fmt.Sprintf("0:%d,%d,%d", closed, controller, other),
+	// Only the controller can still change an ISR when nobody reaches it.
+	closed, _ := proc.Quorum(t, func(q kmsg.Request) (kmsg.Response, error) { return cl.Request(t.Context(), q) })
+	one, other := closed%3+1, (closed+1)%3+1
+	c.MustKctl("topic", "create", "t", "--assignments", fmt.Sprintf("0:%d,%d,%d", closed, one, other),
 		"-c", "min.insync.replicas=1")
 	if err := cl.ProduceSync(t.Context(), kgo.StringRecord("a")).FirstErr(); err != nil {
 		t.Fatal(err)
@@ -78,11 +79,11 @@ func TestOSUnreachableLeaderLosesTheLeadDespiteAShortLagTime(t *testing.T) {
 			cl.ProduceSync(ctx, kgo.StringRecord("b"))
 		}
 	})
-	network.DropPort(9093).OneWay(t, []int{controller, other}, []int{closed})
+	network.DropPort(9093).OneWay(t, []int{one, other}, []int{closed})
 	testkit.Eventually(t, "another broker leads", func() bool {
 		topics, _ := kadm.NewClient(cl).ListTopics(t.Context(), "t")
 		leader := int(topics["t"].Partitions[0].Leader)
-		return leader == controller || leader == other
+		return leader == one || leader == other
 	})
 }
 
