@@ -20,7 +20,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
-.PHONY: sim groupsim mutants crash powercuts kills chaos netchaos clustertest groupload memoryload
+.PHONY: sim groupsim mutants crash powercuts kills disks chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
 
@@ -55,7 +55,7 @@ PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
 # with-tests-that,REGEXP are the packages that have a test file with a match.
 with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/*_test.go))))))
 # Some slow tests of these packages measure time, so they run one package at a time.
-BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/powercut ./test/process
+BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
 SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
 
 # Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
@@ -131,6 +131,13 @@ powercuts: ## power cuts of a disk in memory, again and again
 
 kills: build ## kill -9 under load, again and again
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50
+
+# The brokers' logs of the last run stay in build/disks.
+disks: SEEDS = 100
+disks: $(if $(KCTL),,build) ## restores from older disks under SEEDS seeds; SEED=n repeats one, KCTL=path tests that binary
+	@rm -rf build/disks && mkdir -p build/disks
+	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 60m -v -parallel 5 -artifacts \
+		-outputdir $(CURDIR)/build/disks ./test/disks -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
 
 REQUIRE ?= full
 TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)
