@@ -232,6 +232,25 @@ func TestIDsOutliveARestore(t *testing.T) {
 	here.goOn(texts, highest)
 }
 
+func TestRestoresOfOneBackupShareNoID(t *testing.T) {
+	testkit.SlowParallel(t)
+	store := t.TempDir()
+	s := startWithStore(t, store, "karst.backup=true")
+	s.history()
+	s.backUp()
+	highest := s.register("late", "", avroRecord("late"))
+	for i, q := range []private.RestoreRequest{{}, {}, {Topic: schemasTopic}} {
+		s.Brokers[0].Stop()
+		s = startWithStore(t, store)
+		s.restore(q)
+		id := s.register("new", "", avroRecord(fmt.Sprint("new", i)))
+		if id <= highest {
+			t.Errorf("restore %d gives out the id %d, after %d", i, id, highest)
+		}
+		highest = id
+	}
+}
+
 func TestARestoreSaysWhenRecordsComeWithoutTheirSchemas(t *testing.T) {
 	t.Parallel()
 	store := t.TempDir()

@@ -330,6 +330,7 @@ func (p *planner) topic(t Topic, name string) error {
 	if p.Request.TakeOver && create.ID == t.ID {
 		adopted = p.adoptedPointers(t, settings.Archive)
 	}
+	create.LeaderEpoch = p.firstEpoch(t, name, adopted)
 	p.warnOfWeakerDefaults(t, create.Configs)
 	p.widenRetention(t, create, settings, adopted)
 	for i, pointer := range adopted {
@@ -337,7 +338,6 @@ func (p *planner) topic(t Topic, name string) error {
 		bytes, copied := part.LeftBytes(0), part.LeftBytes(0)
 		if pointer.Exists() {
 			p.adoptions = append(p.adoptions, metadata.ArchiveAdoption{PartitionID: part.ID, Pointer: pointer})
-			create.LeaderEpoch = max(create.LeaderEpoch, pointer.LastEpoch+metadata.EpochGap)
 			if pointer.End > part.Cut.End {
 				bytes, copied = pointer.Bytes, pointer.Bytes
 			}
@@ -433,22 +433,8 @@ func (p *planner) createTopicCommand(t Topic, name string) (metadata.CreateTopic
 	maps.Copy(c.Configs, defaults)
 	maps.Copy(c.Configs, settings)
 	p.setRegistryOwnership(t, name, c.Configs)
-	c.Copy, c.LeaderEpoch = new(Copy(metadata.CopyRunning)), p.highestEpoch(t)+metadata.EpochGap
+	c.Copy = new(Copy(metadata.CopyRunning))
 	return c, nil
-}
-
-// highestEpoch returns the highest leader epoch that the topic is known to have had. It also looks
-// at the newest backup, because the old cluster went on electing leaders after the backup that is
-// restored.
-func (p *planner) highestEpoch(t Topic) (epoch metadata.LeaderEpoch) {
-	partitions := t.Partitions
-	if newest, ok := p.Newest.TopicByID(t.ID); ok {
-		partitions = slices.Concat(partitions, newest.Partitions)
-	}
-	for i := range partitions {
-		epoch = max(epoch, partitions[i].LeaderEpoch)
-	}
-	return epoch
 }
 
 // Describe lists the topics of a restore that has begun.
