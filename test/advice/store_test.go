@@ -179,6 +179,7 @@ func TestRecoveredClusterClaimsItsStore(t *testing.T) {
 	s.AwaitHealth()
 	tier("d")
 	s.awaitRecords("t", "a b c d")
+	s.FollowAdvice("records-lost", "dismiss-loss")
 	s.awaitSound()
 }
 
