@@ -84,7 +84,8 @@ func (s *story) readCommitted(topics []string) map[check.Partition][]check.Entry
 
 // acknowledged returns when the producer was told that a record is stored, or committed.
 func (v *verdict) acknowledged(w check.Write) (at time.Duration, ok bool) {
-	if x := v.txns[w.Txn]; w.Txn != 0 {
+	if w.Txn != 0 {
+		x := v.txns[w.Txn]
 		return x.Complete, x.Commit && x.Outcome == check.OK
 	}
 	return w.Complete, w.Outcome == check.OK

@@ -173,7 +173,8 @@ func (w *writer) idle() error { return testkit.Unless(w.due.Load() == 0, "it can
 
 func (w *writer) run(ctx context.Context) {
 	for ctx.Err() == nil {
-		if err := w.produce(ctx); ctx.Err() == nil {
+		err := w.produce(ctx)
+		if ctx.Err() == nil {
 			w.t.Logf("producer %d with the transactional id %q gives up: %v", w.process, w.txnID, err)
 			tick.Sleep(ctx.Done(), backoff)
 		}

@@ -64,7 +64,8 @@ type story struct {
 	t         *testing.T
 	random    *rand.Rand
 	admin     *kadm.Client
-	changes   int // how often the topic's setting was raised
+	reboots   bool // false: restored volumes are mounted on machines that have kept running
+	changes   int  // how often the topic's setting was raised
 	snapshots map[*proc.Broker]disk
 	past      []disk // every state of a disk that the story has seen
 
@@ -77,6 +78,7 @@ type story struct {
 
 func newStory(t *testing.T, seed int) *story {
 	s := &story{t: t, random: rand.New(rand.NewPCG(uint64(seed), 0)), snapshots: map[*proc.Broker]disk{}}
+	s.reboots = seed%4 != 0
 	s.Cluster = proc.NewCluster(t, 3, "min.insync.replicas=2", "offsets.topic.num.partitions=1",
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms=1000")
 	s.Start()
@@ -192,10 +194,12 @@ func (s *story) survive(disaster func(*story)) {
 
 func (s *story) restore(brokers ...*proc.Broker) {
 	for _, b := range brokers {
-		s.tell("broker %d gets its older disk", s.id(b))
+		s.tell("broker %d gets its older disk; its machine boots: %t", s.id(b), s.reboots)
 		s.returned[b] = s.snapshots[b]
 		b.Restore(s.snapshots[b].path, ".")
-		b.Reboot()
+		if s.reboots {
+			b.Reboot()
+		}
 	}
 }
 
