@@ -104,14 +104,14 @@ func TestRestoredTopicLosesNothingOnArrival(t *testing.T) {
 func TestTakeOverLeavesTheOldClusterBehind(t *testing.T) {
 	point := pointWith(t, 0, 10, map[string]string{"remote.storage.enable": "true"})
 	newest := apply(t, emptyCluster(t), metadata.CreateTopic{
-		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1}}, LeaderEpoch: 50_000,
+		ID: ordersID, Name: "orders", Partitions: [][]metadata.BrokerID{{1}}, LeaderEpoch: 50_000_000,
 	})
 	im, p := restored(t, Input{
 		Source: Source{Point: point}, Request: private.RestoreRequest{TakeOver: true}, Newest: newest,
 		OwnerGeneration: 4,
 	})
 	topic, _ := im.TopicByID(ordersID)
-	if epoch := topic.Partitions[0].LeaderEpoch; epoch < 60_000 || len(topic.Partitions[0].Replicas) != 1 {
+	if epoch := topic.Partitions[0].LeaderEpoch; epoch < 50_010_000 || len(topic.Partitions[0].Replicas) != 1 {
 		t.Errorf("the partition is %+v", topic.Partitions[0])
 	}
 	archives := metadata.ArchivesOf(im)
