@@ -132,6 +132,8 @@ type Proposal struct {
 	ISR            []Member // in the order of the replicas
 	Successor      *Member  // if set, this member of ISR takes the leadership over
 	Changes        []Change // the followers that join or leave, for logs and metrics
+	// LossTold says that the report of a recovery covers whatever Successor may lack.
+	LossTold bool
 }
 
 // Change says that one follower joins or leaves the ISR.

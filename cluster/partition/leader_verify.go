@@ -86,10 +86,11 @@ func (l *Leader) defersTruncation(f *follower, x Fetch, a FetchResponse, log Lea
 // committed records beyond it. That reveals a disk which went back in time without a trace. It is
 // too late once this leader has appended or deleted anything. After a power cut it is too late at
 // once: the coordinator may have settled its transactions by this log, and they keep their outcome.
+// After a recovery, any record may have been committed, and transactions end by what the logs say.
 func (l *Leader) yieldsTo(f *follower, x Fetch, a FetchResponse, log LeaderLog) bool {
-	return f.mayJoin && l.end == l.epochStart && a.Diverging.End == l.end && x.HighWatermark > l.end &&
-		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying &&
-		!l.verification.powerCut
+	committed := x.HighWatermark > l.end && !l.verification.powerCut || recoveredBetween(f.lastEpoch, l.view.LeaderEpoch)
+	return f.mayJoin && l.end == l.epochStart && a.Diverging.End == l.end && committed &&
+		x.LogStart >= log.Start && len(l.view.ELR) == 0 && !l.logEndUnverified() && !l.view.Copying
 }
 
 // logEndUnverified reports whether the end of the leader's log has yet to be compared with another
@@ -130,7 +131,7 @@ func (l *Leader) handOver(to *follower) *Proposal {
 	successor := Member{Broker: to.broker, Incarnation: to.incarnation}
 	p := &Proposal{LeaderEpoch: l.view.LeaderEpoch, PartitionEpoch: l.view.PartitionEpoch, Successor: &successor}
 	if to.surplus == lastCopy {
-		p.ISR = []Member{successor}
+		p.ISR, p.LossTold = []Member{successor}, recoveredBetween(to.lastEpoch, l.view.LeaderEpoch)
 		return p
 	}
 	for _, id := range l.view.Replicas {

@@ -1,6 +1,8 @@
 package partition
 
 import (
+	"slices"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage/mark"
 )
@@ -37,6 +39,12 @@ func (l *Leader) supersedes(f *follower) bool {
 		last = l.view.LeaderEpoch
 	}
 	return !l.view.Copying && recoveredBetween(f.lastEpoch, last)
+}
+
+// MatchedByAll reports whether every follower has shown that its log is a prefix of this one. Until
+// then, an append may supersede a longer log.
+func (l *Leader) MatchedByAll() bool {
+	return !slices.ContainsFunc(l.followers, func(f follower) bool { return f.end < 0 })
 }
 
 // Sample describes a log at one offset.

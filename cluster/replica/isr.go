@@ -90,7 +90,7 @@ func (q *isrQueue) propose(ctx context.Context, batch []pendingChange) {
 		all[i] = controller.ISRChange{
 			TopicID: b.p.TopicID(), Partition: b.p.Index(),
 			LeaderEpoch: b.c.LeaderEpoch, PartitionEpoch: b.c.PartitionEpoch, ISR: b.c.ISR, Successor: b.c.Successor,
-			LossTold: b.c.Successor != nil && q.awaitsWitness(b.p, b.c.Successor.Broker),
+			LossTold: b.c.LossTold || b.c.Successor != nil && q.awaitsWitness(b.p, b.c.Successor.Broker),
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

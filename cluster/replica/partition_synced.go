@@ -12,6 +12,7 @@ type Progress struct {
 	End       int64
 	Committed int64 // the high watermark
 	Synced    int64 // on all in-sync replicas; see partition.Leader.SyncedEnd
+	Matched   bool  // see partition.Leader.MatchedByAll
 }
 
 // ProgressOf returns the progress of a partition that this broker leads.
@@ -26,6 +27,6 @@ func ProgressOf(p *Partition) (Progress, error) {
 	}
 	return Progress{
 		Epoch: r.meta.LeaderEpoch, End: p.log.End(), Committed: p.log.HighWatermark(),
-		Synced: p.mu.lead.SyncedEnd(p.log.SyncedEnd()),
+		Synced: p.mu.lead.SyncedEnd(p.log.SyncedEnd()), Matched: p.mu.lead.MatchedByAll(),
 	}, nil
 }

@@ -6,6 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/applied"
@@ -60,17 +62,8 @@ func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
 		s.MustShell("echo " + value + " | kctl produce t -p 1")
 	}
 	grow("forgotten")
-	for _, b := range s.Brokers[1:] {
-		b.Kill()
-		noErrors(t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
-	}
-	s.MustKctl("cluster", "recover", "--yes", "--data", survivor.Data)
-	survivor.Start()
+	s.recoverFromFirst()
 	s.Broker(2).Start()
-	testkit.Eventually(t, "broker 3 is fenced", func() bool {
-		out, _, status := s.Kctl("cluster", "members")
-		return status == 0 && !strings.Contains(out, "no answer")
-	})
 	grow("new")
 	late.Start()
 	s.AwaitHealth()
@@ -87,4 +80,38 @@ func TestForgottenLogsAreKeptWhenTheirNamesAreUsedAgain(t *testing.T) {
 		t.Errorf("the losses are %+v", found)
 	}
 	s.FollowAdvice("records-lost")
+}
+
+// The recovered broker leads at once, with an open transaction and without the last records.
+func TestLongerLogWinsAlthoughItsBrokerStartsLater(t *testing.T) {
+	s := losing(t, 3)
+	s.place("t", "1,2")
+	p := s.client(kgo.TransactionalID("x"))
+	noErrors(t, p.BeginTransaction(), p.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Value: []byte("x")}).FirstErr())
+	s.lose(1)
+	noErrors(t, p.EndTransaction(t.Context(), kgo.TryCommit))
+	s.write("t", "y")
+	testkit.Eventually(t, "the marker is written", func() bool { return len(s.committed("t", 0)) == 4 })
+	s.recoverFromFirst()
+	s.Broker(2).Start()
+	s.Broker(3).Start()
+	s.AwaitHealth()
+	s.demandWorking(map[string]string{"t": "a b x y c"})
+	if found, _, _ := s.Findings("records-lost"); len(found) != 1 {
+		t.Errorf("the losses are %+v", found)
+	}
+}
+
+// recoverFromFirst leaves broker 1 running alone, and the others ready to join it.
+func (s mirrorSite) recoverFromFirst() {
+	for _, b := range s.Brokers[1:] {
+		b.Kill()
+		noErrors(s.t, os.RemoveAll(filepath.Join(b.Data, "raft")), os.Remove(filepath.Join(b.Data, "cluster.json")))
+	}
+	s.MustKctl("cluster", "recover", "--yes", "--data", s.Broker(1).Data)
+	s.Broker(1).Start()
+	testkit.Eventually(s.t, "the others are fenced", func() bool {
+		out, _, status := s.Kctl("cluster", "members")
+		return status == 0 && !strings.Contains(out, "no answer")
+	})
 }

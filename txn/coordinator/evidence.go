@@ -4,6 +4,7 @@ import (
 	"context"
 	"sort"
 	"sync"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -40,11 +41,23 @@ func (c *Coordinator) Search(ctx context.Context, q Questions) Answers {
 		missing[at] = true
 	}
 	for l := range c.o.Set.LocalLogs(c.o.Quorum.Image()) {
-		if _, leads := c.marker.Progress(l.At); leads && missing[l.At] && searchLog(ctx, l, q, found) == nil {
+		if missing[l.At] && c.leadsLongest(l.At) && searchLog(ctx, l, q, found) == nil {
 			delete(missing, l.At)
 		}
 	}
 	return Answers{Found: found, Complete: len(missing) == 0}
+}
+
+// leadsLongest reports whether this broker leads a partition, and expects no replica with a longer
+// log, which may have the markers. Brokers that were started together get followerWait to show theirs.
+func (c *Coordinator) leadsLongest(at metadata.TxnPartition) bool {
+	const followerWait = 30 * time.Second
+	p, err := c.o.Set.ByID(at.Topic, at.Partition)
+	if err != nil {
+		return false
+	}
+	now, err := replica.ProgressOf(p)
+	return err == nil && (now.Matched || c.monotonicNow() >= followerWait)
 }
 
 // searchLog adds a log's evidence to found. It reads nothing of a log that the producers did not use.

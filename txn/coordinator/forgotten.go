@@ -150,7 +150,7 @@ func (c *Coordinator) inquire(ctx context.Context, all []forgottenTxn, before ma
 		}
 		d, known := f.Judge(a.Found[index[f.Question]])
 		final := a.Complete || known && f.Known == 0 || now-since[f.openTxn] >= evidenceWait
-		if final && ctx.Err() == nil {
+		if final && c.leadsLongest(f.at) && ctx.Err() == nil {
 			c.endForgotten(f, d, known)
 		}
 	}
