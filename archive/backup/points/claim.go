@@ -230,7 +230,7 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	}); err != nil {
 		return err
 	}
-	cleared, lacking := 0, 0
+	cleared, lacking, untiered := 0, 0, map[string]bool{}
 	for i, id := range ids {
 		have := metadata.ArchivesOf(s.im).Pointer(id.Topic, id.Partition)
 		plan.Origin.Adopt(id, found[i])
@@ -244,7 +244,15 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 		} else if found[i] == have && have.Exists() { // a pointer that was read from the store has no Committed
 			lacking++
 		}
+		if t, _ := s.im.TopicByID(id.Topic); s.mayHaveBeenTiered(t, have, found[i]) {
+			untiered[t.Name] = true
+		}
 		delete(s.catalogs, id)
+	}
+	for _, name := range slices.Sorted(maps.Keys(untiered)) {
+		plan.Notes = append(plan.Notes, private.Note{Topic: name, Text: fmt.Sprintf("%s may have been tiered later than "+
+			"the metadata knows; if so, set its remote.storage.enable=true before the claim, or it loses the records "+
+			"that only the object store has", name)})
 	}
 	if cleared > 0 {
 		plan.Notes = append(plan.Notes, private.Note{
@@ -257,6 +265,23 @@ func (s *storeInventory) planPointerChanges(ctx context.Context, plan *ClaimPlan
 	}
 	plan.Notes = append(plan.Notes, s.notesOnMissingTopics()...)
 	return nil
+}
+
+func isTiered(im *metadata.Image, topic string) bool {
+	settings := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
+	return strings.EqualFold(settings["remote.storage.enable"], "true")
+}
+
+// mayHaveBeenTiered reports whether the store suggests that the metadata has forgotten a topic's
+// tiering: a later backup says so, or none explains the first upload.
+func (s *storeInventory) mayHaveBeenTiered(t *metadata.Topic, have, found metadata.Pointer) bool {
+	switch {
+	case !found.Exists() || isTiered(s.im, t.Name) || metadata.IsOwn(t.Name):
+		return false
+	case s.ahead:
+		return isTiered(s.newest.Image, t.Name)
+	}
+	return !have.Exists()
 }
 
 // newestWhole returns the pointer to a partition's newest catalog whose pieces all exist.
@@ -288,8 +313,7 @@ func (s *storeInventory) newestWhole(ctx context.Context, id metadata.PartitionI
 		}
 	}
 	t, _ := s.im.TopicByID(id.Topic)
-	settings := s.im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
-	if known.Exists() && !best.Exists() && strings.EqualFold(settings["remote.storage.enable"], "true") {
+	if known.Exists() && !best.Exists() && isTiered(s.im, t.Name) {
 		if metadata.ArchivesOf(s.im).Claim().State == metadata.ClaimHeld && !s.ahead && s.onlyUpTo == 0 {
 			return known, nil // the pointer is current; the audit mends what it can, and names the rest
 		}
@@ -309,8 +333,10 @@ func (s *storeInventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) 
 // notesOnMissingTopics returns a note for each topic of the newest backup that has partitions which
 // the cluster lacks. adopt has left only such partitions in s.catalogs.
 func (s *storeInventory) notesOnMissingTopics() (notes []private.Note) {
-	if s.newest == nil {
-		return nil
+	if s.newest == nil && len(s.catalogs) > 0 {
+		return []private.Note{{Text: fmt.Sprintf("the object store has records of %d partitions that the cluster does "+
+			"not know, and no backup of them; they will be deleted, so copy the objects first if you need them",
+			len(s.catalogs))}}
 	}
 	names := map[string]bool{}
 	for id := range s.catalogs {

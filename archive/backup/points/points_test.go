@@ -333,6 +333,20 @@ func TestClaimAdoptsTheWholeCatalogThatEndsHighest(t *testing.T) {
 	}
 }
 
+func TestClaimNamesATopicWhoseTieringMayBeForgotten(t *testing.T) {
+	for _, tiered := range []bool{false, true} {
+		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
+		old := r.im
+		r.upload(0)
+		r.im = old
+		r.apply(metadata.ReleaseClaim{})
+		plan, err := PlanClaim(t.Context(), r.store, r.im, false)
+		if err != nil || strings.Contains(fmt.Sprint(plan.Notes), "remote.storage.enable=true") == tiered {
+			t.Errorf("tiered %v: planned %+v, %v", tiered, plan, err)
+		}
+	}
+}
+
 func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 	for _, tiered := range []bool{false, true} {
 		r := newRig(t, 1, map[string]string{"remote.storage.enable": fmt.Sprint(tiered)})
