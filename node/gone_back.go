@@ -106,7 +106,7 @@ func (n *Node) recoverLogs(ctx context.Context) error {
 	for t := range im.Topics() {
 		for i := range t.Partitions {
 			tp, epoch := files.TopicPartition{Topic: t.Name, Partition: int32(i)}, t.Partitions[i].LeaderEpoch
-			if log, open := n.dirs.Get(tp); open && commitlog.IsAheadOf(log, int32(epoch)) {
+			if log, open := n.dirs.Get(tp); open && isAheadOf(log, int32(epoch)) {
 				proof, n.past.ahead = tp, max(n.past.ahead, metadata.LeaderEpoch(log.LastEpoch())-epoch)
 			}
 		}
@@ -117,6 +117,15 @@ func (n *Node) recoverLogs(ctx context.Context) error {
 	last.Ahead, last.Refused = n.past.ahead, true
 	return errors.Join(errUnknownEpoch(fmt.Sprintf("the log of %s-%d", proof.Topic, proof.Partition)),
 		last.Store(n.o.FS, n.o.Config.Data))
+}
+
+// isAheadOf reports whether a log has leader epochs above the given one that cannot be damage.
+func isAheadOf(log *commitlog.Log, epoch int32) bool {
+	if log.LastEpoch() <= epoch {
+		return false
+	}
+	ahead, ok := errors.AsType[*commitlog.EpochAheadError](log.DisputeEpoch(epoch))
+	return ok && ahead.Damage == nil
 }
 
 // addedAgain lists the logs from before a recovery whose partitions were added to their topics

@@ -25,6 +25,9 @@ func Recover(data string, dry bool) (quorum.Recovery, error) {
 		Dry: true, Now: time.Now(), Random: rand.Float64(), Generation: known.Generation, Ahead: known.Ahead,
 	}
 	plan, err := quorum.Recover(dir, o)
+	if err == nil && plan.ClusterID.IsZero() {
+		err = fmt.Errorf("%s has no metadata yet: recover another broker, or bring back this one's earlier raft/", dir)
+	}
 	if err != nil || dry {
 		return plan, err
 	}

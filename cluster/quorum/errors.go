@@ -160,8 +160,8 @@ type FencedError struct{ Own, Peer uint64 }
 
 func (e *FencedError) Error() string {
 	if e.Own < e.Peer {
-		return fmt.Sprintf("the cluster was recovered without this node (generation %d, this one has %d): %s",
-			e.Peer, e.Own, Rejoin)
+		return fmt.Sprintf("the cluster was recovered without this node (generation %d, this one has %d): %s; "+
+			"if most of the cluster's voters are gone again, `kctl cluster recover` is needed once more", e.Peer, e.Own, Rejoin)
 	}
 	return fmt.Sprintf("the peer is of a cluster before its recovery (generation %d, not %d): %s",
 		e.Peer, e.Own, Rejoin)
