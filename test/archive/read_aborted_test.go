@@ -28,6 +28,9 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)
 	s.awaitTiered("t", 0, 200)
+	s.moveTo("t", 1)
+	s.fill("t", 0, 200, 300)
+	s.awaitTiered("t", 0, 300) // before its first upload, a broker lists the points to check its key
 	var requests atomic.Int32
 	s.s3.SetFaults(func(r objectstest.Request) (f objectstest.Fault) {
 		if r.Op == objects.Get && strings.HasSuffix(r.Name, ".piece") {
@@ -37,8 +40,7 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 		}
 		return f
 	})
-	s.moveTo("t", 1)
-	s.fill("t", 0, 200, 2500)
+	s.fill("t", 0, 300, 2500)
 	s.Must(producer.EndTransaction(s.Ctx(), kgo.TryAbort))
 	s.awaitTiered("t", 0, 2501)
 	if n := len(s.pieces()); n < 100 {
