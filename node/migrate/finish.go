@@ -121,9 +121,10 @@ func (o Options) inspectEarlierImport(s *importState, v controller.View, logs []
 
 // beganAtLaterEpoch reports whether a topic was created with a leader epoch above 0, as only an import
 // does. Every later leader epoch also raises the partition epoch, until other changes hide the trace.
+// The jump of a recovery is no such trace.
 func beganAtLaterEpoch(t *metadata.Topic) bool {
 	return slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool {
-		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch)
+		return int64(p.LeaderEpoch) > int64(p.PartitionEpoch) && p.LeaderEpoch < metadata.RecoveryGap
 	})
 }
 

@@ -1,6 +1,7 @@
 package migrate_test
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -16,7 +17,10 @@ import (
 
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/node/applied"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -61,6 +65,10 @@ func TestStartSkipsProducerIDsThatItsLogsRemember(t *testing.T) {
 		t.Errorf("an ordinary start skips to producer id %d", id)
 	}
 	b.stop()
+	if _, err := k.tryStart(vfs.OS(), backup, "karst.import=false"); !errors.As(err, new(*quorum.GoneBackError)) {
+		t.Fatalf("a broker that has noted the later metadata starts with %v", err)
+	}
+	k.must(applied.Remove(vfs.OS(), k.dir)) // as an earlier release leaves it
 	b = k.start(backup, "karst.import=false")
 	if id := b.newProducerID(); id < cluster.ProducerIDDistance {
 		t.Errorf("producer id %d", id)
