@@ -302,6 +302,7 @@ var errorTable = []errorRow{
 	rowForErrorType[*producer.OpenTxnError](codeNotEnoughReplicas),
 	rowForErrorType[*metadata.TxnConflictError](codeConcurrentTxns),
 	rowForErrorType[*producer.CoordinatorEpochError](codeTxnCoordinatorFenced),
+	rowForErrorType[*commitlog.EpochAheadError](codeStorage).withOldCode(codeNotLeader),
 	rowForErrorType[*files.CorruptError](codeStorage).withOldCode(codeNotLeader),
 	rowForErrorType[*files.OfflineError](codeStorage).withOldCode(codeNotLeader),
 	rowForErrorType[*files.FullError](codeStorage).withOldCode(codeNotLeader),
@@ -368,6 +369,8 @@ var errorTable = []errorRow{
 	rowForErrorType[*quorum.NotSentError](codeRequestTimedOut),
 	rowForErrorType[*quorum.RemovedError](codeUnknown),
 	rowForErrorType[*quorum.FencedError](codeUnknown),
+	rowForErrorType[*quorum.GoneBackError](codeUnknown),
+	rowForErrorValue(replica.ErrCannotTell, codeUnknown), // only between brokers
 	rowForErrorType[*quorum.DamageError](codeUnknown),
 	rowForErrorType[*quorum.IdentityError](codeUnknown),
 	rowForErrorType[*quorum.LockedError](codeUnknown),

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/applied"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
 // The notes trail here, so that only the log's leader epoch proves that raft/ is older.
@@ -44,8 +45,17 @@ func TestUnknownLeaderEpochStopsABrokerUntilItIsRecovered(t *testing.T) {
 					t.Fatalf("it says %s", said)
 				}
 			}
-			s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
-			b.Start()
+			steps := func(proc.Finding) {
+				b.Kill()
+				s.MustKctl("cluster", "recover", "--yes", "--data", b.Data)
+				b.Start()
+			}
+			if noted {
+				steps(proc.Finding{})
+			} else {
+				b.Start()
+				s.FollowAdviceBy("log-unopened", steps)
+			}
 			s.demandWorking(map[string]string{"t": "a b x y c"})
 		})
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -334,9 +335,9 @@ func (s *storeInventory) hasPieces(id metadata.PartitionID, c *archive.Catalog) 
 // the cluster lacks. adopt has left only such partitions in s.catalogs.
 func (s *storeInventory) notesOnMissingTopics() (notes []private.Note) {
 	if s.newest == nil && len(s.catalogs) > 0 {
-		return []private.Note{{Text: fmt.Sprintf("the object store has records of %d partitions that the cluster does "+
+		return []private.Note{{Text: fmt.Sprintf("the object store has records of %s that the cluster does "+
 			"not know, and no backup of them; they will be deleted, so copy the objects first if you need them",
-			len(s.catalogs))}}
+			humanize.Count(len(s.catalogs), "partition"))}}
 	}
 	names := map[string]bool{}
 	for id := range s.catalogs {

@@ -39,7 +39,6 @@ var noCommand = map[string]string{
 	"crl-outdated":                 "get the list from its authority",
 	"listener-unusable":            "choose a host name and restart",
 	"disk-size-unknown":            "watch the disk by other means; the finding stays",
-	"log-unopened":                 "remove the cause that the evidence names",
 	"background-failing":           "remove the cause that the evidence names; package test/background does",
 	"memory-over-limit":            "raise the limit, or delete what the user can do without",
 	"registry-full":                "raise the limit, or choose the subjects to delete; package test/background does",
