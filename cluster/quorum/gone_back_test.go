@@ -242,3 +242,25 @@ func TestLoneServerNoticesItsOlderLog(t *testing.T) {
 		again.mustStop(t)
 	}
 }
+
+// Raft goes on believing in entries that a snapshot has replaced, until it is restarted.
+func TestServerWithALongUncommittedTailTakesASnapshot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := beginRestorable(t, 3, keepFewEntries)
+		m := r.leader()
+		last := m.Applied()
+		r.down(m.id)
+		q, err := Open(Options{Dir: m.o.Dir, LocalID: m.id})
+		for i := uint64(1); i <= 20 && err == nil; i++ {
+			err = q.log.StoreLog(&raft.Log{Index: last.Index + i, Term: last.Term, Type: raft.LogNoop})
+		}
+		if err != nil || q.Close() != nil {
+			t.Fatal(err)
+		}
+		r.add(1, 3)
+		takeSnapshots(t, r.all()...)
+		r.add(3, 4)
+		r.up(m.id)
+		r.add(4, 5)
+	})
+}

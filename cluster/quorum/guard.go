@@ -109,7 +109,11 @@ func (g *guard) allowRepetition(r *raft.AppendEntriesRequest) {
 	if isHeartbeat(r) || !errors.Is(g.q.log.GetLog(r.PrevLogEntry, new(raft.Log)), raft.ErrLogNotFound) {
 		return
 	}
-	if covered := g.q.snapshotIndex(); r.PrevLogEntry <= covered {
+	covered := g.q.snapshotIndex()
+	if last, _ := g.q.log.LastIndex(); g.q.Stats().LastIndex > max(last, covered) {
+		return // Raft believes in entries that the snapshot has replaced; its refusal leads to machine.stuck
+	}
+	if r.PrevLogEntry <= covered {
 		r.Entries = r.Entries[min(covered-r.PrevLogEntry, uint64(len(r.Entries))):]
 		r.PrevLogEntry, r.PrevLogTerm = 0, 0 // Raft then compares no previous entry
 	}
