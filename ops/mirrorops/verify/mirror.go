@@ -244,6 +244,10 @@ func (j *Job) awaitCopies(ctx context.Context, wait time.Duration) (uncopied []R
 	defer cancel()
 	for {
 		missing, awaited := j.missingCopies(topics)
+		if !awaited {
+			local, err := j.Local.Topics(ctx, nil, false) // the comparison reports an error
+			awaited = err == nil && j.opensCopies(local)
+		}
 		if !awaited || !tick.Sleep(deadline.Done(), 200*time.Millisecond) {
 			for _, name := range missing {
 				uncopied = append(uncopied, notCompared(name, -1, errors.New("the mirror has not copied this topic")))
@@ -270,6 +274,18 @@ func (j *Job) missingCopies(source []kmsg.MetadataResponseTopic) (missing []stri
 		}
 	}
 	return missing, awaited && j.Mirror.Copies()
+}
+
+// opensCopies reports whether the mirror's status has partitions that clients do not see yet. A
+// broker shows them once it has opened their logs.
+func (j *Job) opensCopies(local []kmsg.MetadataResponseTopic) bool {
+	shown := map[string]int{}
+	for _, t := range local {
+		shown[*t.Topic] = len(t.Partitions)
+	}
+	return slices.ContainsFunc(j.Mirror.Topics, func(c private.MirrorTopic) bool {
+		return c.State == private.Mirroring && c.Name != private.Hidden && shown[c.Name] < c.PartitionCount
+	})
 }
 
 func (j *Job) renewStatus(ctx context.Context) error {

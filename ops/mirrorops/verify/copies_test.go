@@ -1,0 +1,24 @@
+package verify
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestCopyIsAwaitedUntilClientsSeeItsPartitions(t *testing.T) {
+	var j Job
+	j.Mirror.Topics = []private.MirrorTopic{
+		{Name: "t", State: private.Mirroring, PartitionCount: 2}, {Name: "gone", State: private.Failed, PartitionCount: 1},
+	}
+	for shown := range 3 {
+		local := []kmsg.MetadataResponseTopic{
+			{Topic: new("t"), Partitions: make([]kmsg.MetadataResponseTopicPartition, shown)},
+		}
+		if awaited := j.opensCopies(local[:min(shown, 1)]); awaited != (shown < 2) {
+			t.Errorf("with %d partitions: %v", shown, awaited)
+		}
+	}
+}
