@@ -32,6 +32,10 @@ func (s *Service) start(ctx context.Context, q private.RestoreRequest, report fu
 		a, err = s.joinRestore(ctx, last, q)
 	} else {
 		a, err = s.begin(ctx, q, report)
+		// A proposal that is repeated after a change of controller finds its own restore under way.
+		if begun := metadata.RestoreOf(s.o.Quorum.Image()); err != nil && begun != nil && begun.ID == q.ID {
+			a, err = s.joinRestore(ctx, begun, q)
+		}
 	}
 	a.Store = cmp.Or(q.From, s.o.StoreURL)
 	return a, err
