@@ -121,7 +121,7 @@ func RestartAfter(l *Log, epoch int32, a Archived) error {
 	if !ok || a.Start < 0 || a.Start > a.End {
 		return fmt.Errorf("the archived epoch or producer state of offsets %d to %d is invalid", a.Start, a.End)
 	}
-	ps.Touch(l.o.Wall().UnixMilli())
+	ps.Date(0, l.o.Wall().UnixMilli())
 	ps.BackfillLeaderEpoch(func() int32 { return files.EpochAt(a.Epochs, a.End-1) })
 	return l.restartAt(epoch, a.End, func(int64) error {
 		if err := l.truncator.restartAfterLocked(a, ps); err != nil {

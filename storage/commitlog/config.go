@@ -50,8 +50,10 @@ const (
 	defaultSegmentBytes  = 1 << 30
 	defaultIndexBytes    = 10 << 20
 	defaultIndexInterval = 4096
-	defaultMaxProducers  = 100_000
 )
+
+// DefaultMaxProducers is the default of Config.MaxProducers.
+const DefaultMaxProducers = 100_000
 
 // DefaultConfig has Kafka's defaults.
 func DefaultConfig() Config {
@@ -59,7 +61,7 @@ func DefaultConfig() Config {
 		SegmentBytes: defaultSegmentBytes, SegmentIndexBytes: defaultIndexBytes, IndexIntervalBytes: defaultIndexInterval,
 		SegmentAge: 7 * 24 * time.Hour, RetentionBytes: -1, RetentionAge: 7 * 24 * time.Hour, Delete: true,
 		MinDirtyRatio: 0.5, DeleteRetention: 24 * time.Hour,
-		FileDeleteDelay: time.Minute, ProducerExpiry: 24 * time.Hour, MaxProducers: defaultMaxProducers,
+		FileDeleteDelay: time.Minute, ProducerExpiry: 24 * time.Hour, MaxProducers: DefaultMaxProducers,
 	}
 }
 
@@ -85,7 +87,7 @@ func (c Config) withDefaults() Config {
 		c.ProducerExpiry = 24 * time.Hour
 	}
 	if c.MaxProducers <= 0 {
-		c.MaxProducers = defaultMaxProducers
+		c.MaxProducers = DefaultMaxProducers
 	}
 	return c
 }

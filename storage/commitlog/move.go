@@ -239,7 +239,7 @@ func (m *Move) removeStaleCopies() error {
 
 func (m *Move) writeProducerSnapshot() error {
 	end := m.l.end.Load()
-	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeSnapshot(m.l.writer.mu.producers))
+	return files.WriteUnsynced(m.to, files.SegmentPath(m.tmp, end, files.SuffixSnapshot), producer.EncodeDatedSnapshot(m.l.writer.mu.producers))
 }
 
 // copyDeletedSegmentState copies the two files that describe deleted segments: the producer

@@ -281,7 +281,9 @@ func (r *recovery) loadProducers() error {
 	if err != nil {
 		return err
 	}
-	ps, at, err := r.dir.replayProducers(r.segs, r.snapshots, min(atMost, from), end, func(i int, e files.TxnEntry) {
+	atMost = min(atMost, from)
+	later := r.dir.laterSnapshot(r.segs, r.snapshots, atMost)
+	ps, at, err := r.dir.replayProducers(r.segs, r.snapshots, atMost, end, later, func(i int, e files.TxnEntry) {
 		if e.Last >= from {
 			derived[i] = append(derived[i], e)
 		}

@@ -81,13 +81,16 @@ func (l *Log) ApplyRetention(now time.Time) error {
 	defer l.health.reportOffline()
 	decides := l.retention.decides()
 	err := l.retention.deleteOldSegments(now, decides)
-	c := l.config.Load()
+	c, aged := l.config.Load(), false
 	l.writer.mu.Lock()
 	if err == nil && l.health.check() == nil {
 		err = l.writer.rollAgedLocked(l.wallAt(now))
-		l.writer.mu.producers.Expire(l.withoutPauses(now, c.ProducerExpiry), c.ProducerExpiry, c.KeepProducersBelow)
+		aged = l.writer.mu.producers.Expire(l.withoutPauses(now, c.ProducerExpiry), c.ProducerExpiry, c.KeepProducersBelow)
 	}
 	l.writer.mu.Unlock()
+	if aged {
+		l.writer.saveAges()
+	}
 	if err == nil {
 		err = l.FinishRolls()
 	}
@@ -262,7 +265,7 @@ func (r *retention) syncSnapshot(segs []*segment, base int64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	ps, _, err := r.dir().replayProducers(segs, snapshotsIn(names), base, base, nil)
+	ps, _, err := r.dir().replayProducers(segs, snapshotsIn(names), base, base, laterState{}, nil)
 	if err != nil {
 		return nil, err
 	}

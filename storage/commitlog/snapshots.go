@@ -14,9 +14,9 @@ import (
 
 // The producer state (sequences, epochs and open transactions) follows from the log's batches, but
 // reading the whole log at each start would take too long. A producer snapshot stores the state as
-// of one offset. One is written at each roll, at Close, and by a sync once the active segment has
-// grown by snapshotBytes. Recovery and truncation load the newest usable snapshot and apply the
-// batches after it.
+// of one offset. One is written at each roll, at Close, by a sync once the active segment has
+// grown by snapshotBytes, and when producers have gone idle (idle_producers.go). Recovery and
+// truncation load the newest usable snapshot and apply the batches after it.
 //
 // A snapshot is a cache, so it is not synced, and a damaged one is skipped for an older one. The
 // exception is the snapshot at the first segment, whose batches are gone: retention syncs it before
@@ -24,7 +24,7 @@ import (
 
 // writeSnapshotLocked writes the producer state as of offset, which is the log's end. It is not synced here.
 func (w *writer) writeSnapshotLocked(offset int64) error {
-	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeSnapshot(w.mu.producers))
+	err := files.WriteUnsynced(w.fs(), w.dir().snapshotPath(offset), producer.EncodeDatedSnapshot(w.mu.producers))
 	if err == nil {
 		w.mu.snapshotAt, w.mu.snapshotSize = offset, 0
 	}
@@ -40,7 +40,7 @@ func (w *writer) dueSnapshotLocked() []byte {
 	if s := w.segments.active(); s.size.Load()-max(0, w.mu.snapshotSize) < snapshotBytes {
 		return nil
 	}
-	return producer.EncodeSnapshot(w.mu.producers)
+	return producer.EncodeDatedSnapshot(w.mu.producers)
 }
 
 // writeInterimSnapshot writes a snapshot between two rolls and removes the previous such snapshot. It only speeds up
@@ -70,7 +70,7 @@ func (d *partitionDir) snapshotPath(offset int64) string {
 
 func snapshotIntact(fsys vfs.FS, path string) (bool, error) {
 	p, err := files.ReadIfExists(fsys, path)
-	_, _, intact := producer.DecodeSnapshot(p, defaultMaxProducers)
+	_, _, intact := producer.DecodeSnapshot(p, DefaultMaxProducers)
 	return intact, err
 }
 
@@ -113,19 +113,33 @@ func (d *partitionDir) dropAllSnapshots() error {
 // Unless the callback each is nil, it gets every aborted transaction and the index of the segment
 // that holds its marker.
 func (d *partitionDir) replayProducers(
-	segs []*segment, snapshots []int64, atMost, to int64, each func(segment int, e files.TxnEntry),
+	segs []*segment, snapshots []int64, atMost, to int64, later laterState, each func(segment int, e files.TxnEntry),
 ) (ps *producer.State, from int64, err error) {
 	if ps, from, err = d.newestSnapshot(segs, snapshots, atMost, to); err != nil {
 		return nil, 0, err
 	}
 	now := d.log.o.Wall().UnixMilli()
-	ps.Touch(now)
+	if ps.Len() > 0 {
+		ps.Date(d.modifiedMillis(d.snapshotPath(from)), now)
+	}
+	if from < later.at {
+		ps.AgeAllAs(later.State)
+	}
 	if from >= to {
 		return ps, from, nil
 	}
+	index, modified := -1, int64(0)
 	err = walk(segs, from, to, func(w *visitedBatch) error {
+		id := w.header.ProducerID()
+		if id >= 0 && w.index != index {
+			index, modified = w.index, d.modifiedMillis(segs[w.index].path)
+		}
+		if w.header.BaseOffset() < later.at {
+			defer ps.AgeAs(later.State, id)
+		}
+		wrote := producer.WroteBy(w.header.MaxTimestamp(), modified, now)
 		if !w.header.Control() {
-			ps.Apply(w.header, now)
+			ps.Apply(w.header, wrote)
 			return nil
 		}
 		b, err := w.whole()
@@ -139,7 +153,7 @@ func (d *partitionDir) replayProducers(
 		if e, ok := ps.Aborts(m); ok && each != nil {
 			each(w.index, e)
 		}
-		ps.ApplyMarker(m, now)
+		ps.ApplyMarker(m, wrote)
 		return nil
 	})
 	return ps, from, err

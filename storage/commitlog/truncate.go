@@ -336,7 +336,7 @@ func (t *truncator) publishTruncatedLocked(segs []*segment, end int64) error {
 	if err != nil {
 		return err
 	}
-	ps, at, err := t.dir().replayProducers(segs, snapshots, end, end, nil)
+	ps, at, err := t.dir().replayProducers(segs, snapshots, end, end, laterState{t.writer.mu.producers, noLimit}, nil)
 	if err != nil {
 		return err
 	}

@@ -94,7 +94,8 @@ func (r *reader) rebuildTxnIndex(segs []*segment, i int) ([]files.TxnEntry, erro
 		return nil, err
 	}
 	var entries []files.TxnEntry
-	_, _, err = r.dir().replayProducers(segs[:i+1], snapshotsIn(names), s.base, noLimit, func(at int, e files.TxnEntry) {
+	snapshots := snapshotsIn(names)
+	_, _, err = r.dir().replayProducers(segs[:i+1], snapshots, s.base, noLimit, laterState{}, func(at int, e files.TxnEntry) {
 		if at == i {
 			entries = append(entries, e)
 		}

@@ -161,7 +161,7 @@ func (l Source) ProducersAt(offset int64) (ps *producer.State, err error) {
 	err = l.readWithRetry(func(segs []*segment) error {
 		names, err := l.dir().names()
 		if err == nil {
-			ps, _, err = l.dir().replayProducers(segs, snapshotsIn(names), offset, offset, nil)
+			ps, _, err = l.dir().replayProducers(segs, snapshotsIn(names), offset, offset, laterState{}, nil)
 		}
 		return err
 	})

@@ -26,6 +26,8 @@ import (
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 // Older releases do not read it either.
 //
+// A log's own snapshots go on with "WROTE", then the time of each producer's last write as an int64.
+//
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
 const (
 	snapshotVersion   = 1
@@ -36,11 +38,19 @@ const (
 	earlierEntrySize  = 24
 	endedMagic        = "ENDED"
 	leaderEpochMagic  = "EPOCH"
+	wroteMagic        = "WROTE"
 	formerMagic       = "FORMER"
 )
 
-// EncodeSnapshot is the content of a .snapshot file.
-func EncodeSnapshot(ps *State) []byte {
+// EncodeSnapshot is the content of a .snapshot file without the producers' ages, in which replicas
+// differ.
+func EncodeSnapshot(ps *State) []byte { return encodeSnapshot(ps, false) }
+
+// EncodeDatedSnapshot is the content of a .snapshot file with the producers' ages, which then count
+// as saved.
+func EncodeDatedSnapshot(ps *State) []byte { return encodeSnapshot(ps, true) }
+
+func encodeSnapshot(ps *State, dated bool) []byte {
 	all := ps.sorted()
 	be := binary.BigEndian
 	p := make([]byte, 6, snapshotHeader+len(all)*(snapshotEntrySize+1+2*earlierEntrySize)+8)
@@ -71,6 +81,12 @@ func EncodeSnapshot(ps *State) []byte {
 	}
 	if ps.leaderEpoch >= 0 {
 		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
+	}
+	if dated {
+		p = append(p, wroteMagic...)
+		for _, e := range all {
+			p, e.saved = be.AppendUint64(p, uint64(e.touched)), true
+		}
 	}
 	if former := slices.DeleteFunc(all, func(e *entry) bool { return !e.former }); len(former) > 0 {
 		p = append(p, formerMagic...)
@@ -122,7 +138,7 @@ func DecodeSnapshot(p []byte, maxIDs int) (ps *State, earlier, ok bool) {
 	ps.restoreOpenTxns()
 	if p, earlier = decodeEarlierBatches(p[n*snapshotEntrySize:], order); earlier {
 		ps.leaderEpoch, p = decodeLeaderEpoch(decodeTxnDecisions(p, order))
-		ps.decodeFormer(p)
+		ps.decodeFormer(ps.decodeAges(p, order))
 	}
 	return ps, earlier, true
 }
@@ -143,6 +159,18 @@ func decodeLeaderEpoch(p []byte) (epoch int32, rest []byte) {
 		return int32(binary.BigEndian.Uint32(block)), block[4:]
 	}
 	return -1, p
+}
+
+func (ps *State) decodeAges(p []byte, order []*entry) (rest []byte) {
+	block, ok := bytes.CutPrefix(p, []byte(wroteMagic))
+	if !ok || len(block) < 8*len(order) {
+		return p
+	}
+	for i, e := range order {
+		e.touched, e.saved = int64(binary.BigEndian.Uint64(block[8*i:])), true
+	}
+	ps.dated = true
+	return block[8*len(order):]
 }
 
 func (ps *State) decodeFormer(p []byte) {

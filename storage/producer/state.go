@@ -2,10 +2,8 @@ package producer
 
 import (
 	"cmp"
-	"maps"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -31,6 +29,7 @@ type entry struct {
 	epoch            int16
 	n                int8 // number of batches in the field window
 	former           bool // it has not written since a recovery; see RecoveryGap
+	saved            bool // a snapshot has the time of its last write
 	window           [dedupeWindow]Batch
 	coordinatorEpoch int32  // of the last transaction marker, -1 for none
 	txnFirst         int64  // first offset of the open transaction, -1 for none
@@ -75,6 +74,7 @@ type State struct {
 	skipped bool
 	// leaderEpoch is that of the last batch that was applied, or -1 if it is unknown; see CopyGap.
 	leaderEpoch int32
+	dated       bool // it was read from a snapshot with ages
 }
 
 // NewState returns an empty state that keeps at most maxIDs producers.
@@ -187,27 +187,11 @@ func (ps *State) getOrCreate(id int64, epoch int16, nowMs int64) *entry {
 		p.touched, p.ended = nowMs, 0
 		ps.put(p)
 	}
+	p.saved = false
 	if epoch > p.epoch {
 		p.epoch, p.n, p.ended = epoch, 0, 0
 	}
 	return p
-}
-
-// Touch restarts the expiry of all producers. A snapshot does not say when they last wrote.
-func (ps *State) Touch(nowMs int64) {
-	for _, p := range ps.byID {
-		p.touched = nowMs
-	}
-}
-
-// Expire forgets the producers that have not written for the duration age, unless they have an open
-// transaction or an id below keepBelow. Deleting a producer's segments does not expire it, because
-// a retry may still be in flight.
-func (ps *State) Expire(now time.Time, age time.Duration, keepBelow int64) {
-	limit := now.UnixMilli() - age.Milliseconds()
-	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
-		return p.txnFirst < 0 && p.touched < limit && id >= keepBelow
-	})
 }
 
 // evict removes the least recently used tenth of the producers when the limit of ids is reached.
