@@ -20,7 +20,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
-.PHONY: sim groupsim mutants crash powercuts kills disks chaos netchaos clustertest groupload memoryload
+.PHONY: sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
 
@@ -138,6 +138,9 @@ disks: $(if $(KCTL),,build) ## restores from older disks under SEEDS seeds; SEED
 	@rm -rf build/disks && mkdir -p build/disks
 	@KCTL=$(abspath $(or $(KCTL),bin/kctl)) go test -count=1 -timeout 60m -v -parallel 5 -artifacts \
 		-outputdir $(CURDIR)/build/disks ./test/disks -first=$(or $(SEED),$(FIRST),1) -seeds=$(if $(SEED),1,$(SEEDS))
+
+crowd: build ## an exactly-once application beside one whose ids and producers are dropped early
+	KCTL=$(CURDIR)/bin/kctl go test -count=1 -timeout 40m -v -run BesideACrowd ./test/background -idle
 
 REQUIRE ?= full
 TIME ?= $(if $(filter full,$(REQUIRE)),10m,0s)

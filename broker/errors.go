@@ -228,6 +228,7 @@ var errorTable = []errorRow{
 	rowForErrorValue(txn.ErrNotInTxn, codeTransactionAbortable).withOldCode(codeInvalidTxnState),
 	rowForErrorValue(txn.ErrRecordsLost, codeTransactionAbortable).withOldCode(codeUnknownProducerID),
 	rowForErrorValue(txn.ErrBusy, codeConcurrentTxns),
+	rowForErrorValue(txn.ErrTooManyIDs, codeNoCoordinator),
 	rowForErrorValue(txn.ErrNotFound, codeTxnIDNotFound),
 
 	rowForErrorValue(group.ErrInvalidGroupID, codeInvalidGroupID),

@@ -13,11 +13,12 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/storage/producer"
 )
 
-// The memory limit bounds only requests and buffers. Groups, producers and partitions take what
-// they need. Once they fill the limit, Go collects garbage all the time and a container is close to
-// being killed.
+// The memory limit bounds requests, buffers and what is idle. Groups, live producers and partitions
+// take what they need. Once they fill the limit, Go collects garbage all the time and a container is
+// close to being killed.
 
 const (
 	memoryInterval = 2 * time.Second
@@ -71,7 +72,7 @@ type memoryOwner struct {
 // the limit is far ahead of the rest.
 func (n *Node) largestMemoryOwner() memoryOwner {
 	const perGroup, perMember, perOffset = 2 << 10, 1 << 10, 100
-	const perProducer, perTxn, perReplica, perConnection = 250, 400, 5 << 10, 30 << 10
+	const perTxn, perReplica, perConnection = 600, 5 << 10, 30 << 10
 	var groups, replicas, producers, connections int
 	_ = n.groups.Each(func(g *group.Group) { // groups that are still loading are left out
 		groups += perGroup + perMember*g.Members()
@@ -89,7 +90,7 @@ func (n *Node) largestMemoryOwner() memoryOwner {
 	n.server.EachConn(func(protocol.ConnUsage) { connections++ })
 	return slices.MaxFunc([]memoryOwner{
 		{"groups and their offsets", int64(groups)},
-		{"producers", int64(producers) * perProducer},
+		{"producers", int64(producers) * producer.Bytes},
 		{"transactional ids", int64(n.quorum.Image().TxnCount()) * perTxn},
 		{"partitions", int64(replicas) * perReplica},
 		{"connections", int64(connections) * perConnection},

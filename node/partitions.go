@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // openLogs opens the log directories.
@@ -59,6 +60,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	}
 	o := n.replicaOptions()
 	o.DeleteGrace = settings.Topics.DeleteGrace
+	o.MaxProducers = int(n.budget.IdleBytes / producer.Bytes)
 	n.set = replica.NewSet(o)
 	parts.start("log directories", dirs.Run, nil)
 	return nil

@@ -32,6 +32,7 @@ func (n *Node) newTxns() *txncoordinator.Coordinator {
 			return agreed.BrokerDuration("transactional.id.expiration.ms")
 		},
 		IntactSince: n.cluster.IntactSince,
+		IdleBytes:   n.budget.IdleBytes,
 		Failures:    n.failures,
 	})
 }

@@ -55,6 +55,9 @@ var (
 // MustSync. The producer must abort.
 var ErrRecordsLost = errors.New("records or offsets of the transaction may have been lost in a power failure")
 
+// ErrTooManyIDs refuses a new transactional id until idle ones have been dropped. Clients retry.
+var ErrTooManyIDs = errors.New("the cluster has no room for another transactional id")
+
 // MaxEpoch is the highest epoch that a producer is given. The one remaining int16 value is reserved
 // for the markers that end the producer's last transaction.
 const MaxEpoch = 32766

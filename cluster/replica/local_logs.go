@@ -24,10 +24,17 @@ type LocalLog struct {
 // It works from Recover on.
 func (s *Set) LocalLogs(im *metadata.Image) iter.Seq[LocalLog] {
 	return func(yield func(LocalLog) bool) {
+		s.AllLogs(im)(func(l LocalLog) bool { return l.Meta.Copying.Foreign() || yield(l) })
+	}
+}
+
+// AllLogs is like LocalLogs, but includes the copies.
+func (s *Set) AllLogs(im *metadata.Image) iter.Seq[LocalLog] {
+	return func(yield func(LocalLog) bool) {
 		for t := range im.Topics() {
 			for i := range t.Partitions {
 				m := &t.Partitions[i]
-				if m.Copying.Foreign() || !slices.Contains(m.Replicas, s.self) {
+				if !slices.Contains(m.Replicas, s.self) {
 					continue
 				}
 				log, ok := s.dirs.Get(files.TopicPartition{Topic: t.Name, Partition: int32(i)})

@@ -31,14 +31,16 @@ type Subscription interface {
 
 // Options configures a Set.
 type Options struct {
-	BrokerID  metadata.BrokerID
-	Dirs      *storage.Dirs
-	Static    map[string]string // the broker's settings from file, flags and environment
-	Others    agree.Source      // the other brokers' defaults
-	Subscribe func() Subscription
-	Logger    *slog.Logger
-	Failures  *failing.Tracker
-	Registry  prometheus.Registerer // nil: metrics are not registered
+	BrokerID metadata.BrokerID
+	Dirs     *storage.Dirs
+	Static   map[string]string // the broker's settings from file, flags and environment
+	// MaxProducers raises commitlog.Config.MaxProducers above its default.
+	MaxProducers int
+	Others       agree.Source // the other brokers' defaults
+	Subscribe    func() Subscription
+	Logger       *slog.Logger
+	Failures     *failing.Tracker
+	Registry     prometheus.Registerer // nil: metrics are not registered
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
@@ -103,9 +105,12 @@ type Options struct {
 // the leader of a partition that would refuse writes. A log that cannot be opened takes only its
 // own partition offline.
 type Set struct {
-	self      metadata.BrokerID
-	dirs      *storage.Dirs
-	static    map[string]string
+	self   metadata.BrokerID
+	dirs   *storage.Dirs
+	static map[string]string
+
+	maxProducers int
+
 	others    agree.Source
 	sub       func() Subscription
 	owned     func() bool
@@ -145,8 +150,9 @@ type Set struct {
 func NewSet(o Options) *Set {
 	s := &Set{
 		self: o.BrokerID, dirs: o.Dirs, static: o.Static, sub: o.Subscribe, owned: o.Owned, logger: o.Logger,
-		others: o.Others,
-		byName: newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
+		maxProducers: max(o.MaxProducers, commitlog.DefaultMaxProducers),
+		others:       o.Others,
+		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
 		countLoss: o.CountLoss, sampleOf: o.SampleOf,
 	}
 	s.mu.changed = make(chan struct{})

@@ -53,7 +53,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 		c.Retention.Age, c.Retention.Bytes, c.Compaction.MinLag = -1, -1, math.MaxInt64
 	}
 	settings := newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
-	settings.unsettled = unsettled
+	settings.unsettled, settings.Log.MaxProducers = unsettled, s.maxProducers
 	return settings
 }
 

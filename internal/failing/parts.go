@@ -37,6 +37,10 @@ const (
 	RegistrySpace Part = "registry-space"
 	Signs         Part = "signs-of-life"
 	Notifications Part = "notifications"
+
+	// These are reported while idle ones are dropped early. The Work.Name of TxnIDs is a pattern of ids.
+	TxnIDs    Part = "transactional-ids"
+	Producers Part = "producers"
 )
 
 // Parts lists all parts.
@@ -44,7 +48,7 @@ func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications,
+		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications, TxnIDs, Producers,
 	}
 }
 

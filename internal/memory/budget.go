@@ -65,6 +65,9 @@ type Budget struct {
 	// it. Both are nil without a store. StoreCache gets at most a sixteenth of the memory limit.
 	StoreCache, StoreUpload *Pool
 
+	// IdleBytes is the room of the transactional ids, and also that of the producers. Beyond it, idle
+	// ones are dropped.
+	IdleBytes int64
 	// ParkedBytes bounds the partitions of waiting fetches, and SessionBytes those of fetch sessions.
 	// Beyond them, a fetch is answered at once, or gets no session.
 	ParkedBytes, SessionBytes int64
@@ -141,7 +144,9 @@ func New(o Options) *Budget {
 		HTTP:    HTTP{NewPool("http_bodies", http/8*3), NewPool("http_reading", http/8), NewPool("http_pages", http/2)},
 		Schemas: Schemas{NewPool("schemas", calls), int(parsed), int(min(limit/24, maxStored))},
 	}
+	b.IdleBytes = limit / 8
 	if o.Limit <= 0 {
+		b.IdleBytes = limit / 4
 		rest, b.Console.size = limit, limit/4
 		b.ParkedBytes, b.SessionBytes = math.MaxInt64, math.MaxInt64
 		b.Schemas.ParsedBytes, b.Schemas.StoredBytes = maxParsed, defaultStored

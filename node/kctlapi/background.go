@@ -48,6 +48,8 @@ func maySeeFailure(who caller, w failing.Work) bool {
 		return true
 	case w.Group != "" && !who.Sees(acl.Group, w.Group):
 		return false
+	case w.Part == failing.TxnIDs && !who.Sees(acl.TransactionalID, w.Name):
+		return false
 	case w.Topic != "":
 		return who.Sees(acl.Topic, w.Topic)
 	}

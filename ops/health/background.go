@@ -106,6 +106,16 @@ func ruleOf(part failing.Part) partRule {
 		r.fix = "raise karst.memory.limit and the container's limit, add brokers, or reduce what the largest owner " +
 			"holds; docs/production.md#set-a-memory-limit says what bounds each"
 		return r
+	case failing.TxnIDs:
+		r := warns("transactional ids outgrow their share of the memory, so idle ones cannot stay until they expire")
+		r.fix = "let that application reuse its ids; or lower transactional.id.expiration.ms, or raise " +
+			"karst.memory.limit, on all brokers; docs/transactions.md#when-ids-and-producers-pile-up says who can notice"
+		return r
+	case failing.Producers:
+		r := warns("producers outgrow their share of the memory, so idle ones cannot stay until they expire")
+		r.fix = "let that topic's applications keep their producers open; or let idle ones expire sooner, with " +
+			"`kctl config set broker default producer.id.expiration.ms=600000`; or raise karst.memory.limit"
+		return r
 	case failing.RegistrySpace:
 		r := warns("the schema registry is nearly full, or full, and then refuses new schemas")
 		r.fix = "delete the subjects or versions that no record needs, first softly and then permanently, or raise " +
@@ -176,6 +186,9 @@ func namedInFailure(p private.FailingPart) (names []Resource) {
 	for _, topic := range p.Names.Topics {
 		names = append(names, Resource{Type: acl.Topic, Name: topic})
 	}
+	if failing.Part(p.Part) == failing.TxnIDs {
+		names = append(names, Resource{Type: acl.TransactionalID, Name: p.Subject})
+	}
 	if p.Names.Group != "" {
 		names = append(names, Resource{Type: acl.Group, Name: p.Names.Group})
 	}
@@ -197,7 +210,7 @@ func withoutRepeats(found []Finding) []Finding {
 // report theirs. Those cause no warning, so that a rolling upgrade fails no check.
 func backgroundFailures(s *Snapshot) []Finding {
 	out := s.failureFindings(func(part failing.Part) bool {
-		return part != failing.Memory && part != failing.RegistrySpace && part != failing.LostRecords
+		return part != failing.Memory && part != failing.RegistrySpace && part != failing.LostRecords && !isCrowding(part)
 	})
 	var old []int32
 	for _, m := range s.Members() {
@@ -222,6 +235,10 @@ func readersStuck(s *Snapshot) []Finding {
 func memoryOverLimit(s *Snapshot) []Finding {
 	return s.failureFindings(func(part failing.Part) bool { return part == failing.Memory })
 }
+
+func isCrowding(part failing.Part) bool { return part == failing.TxnIDs || part == failing.Producers }
+
+func droppedEarly(s *Snapshot) []Finding { return s.failureFindings(isCrowding) }
 
 // registryFull returns one finding, because all brokers have the same registry.
 func registryFull(s *Snapshot) []Finding {

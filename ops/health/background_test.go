@@ -22,6 +22,8 @@ var backgroundFaults = []example{
 	{"background-failing", "warning broker 2 of-a-later-release", false, partFails("of-a-later-release", "", "why")},
 	{"readers-stuck", "archive-lost or log-damaged", true, partFails(failing.LostRecords, "", "")},
 	{"memory-over-limit", "mostly groups", false, partFails(failing.Memory, "", "mostly groups")},
+	{"dropped-early", "job-*", false, partFails(failing.TxnIDs, "job-*", "most")},
+	{"dropped-early", "orders", false, partFails(failing.Producers, "orders", "most")},
 	{"registry-full", "the largest", false, partFails(failing.RegistrySpace, "", "the largest")},
 	{NotChecked, "info coordinators and background work of broker 2", false, onBroker2(func(n *private.Node) {
 		n.Background = nil

@@ -111,6 +111,7 @@ func Checks() []Check {
 		{"leader-behind-archive", "leaders that wait for archived records", Logs, leadersBehindArchive, nil},
 		{"background-failing", "coordinators and background work that fail", Logs, backgroundFailures, nil},
 		{"memory-over-limit", "brokers whose memory stays above their limit", Logs, memoryOverLimit, nil},
+		{"dropped-early", "transactional ids and producers that outgrow their memory", Logs, droppedEarly, nil},
 		{"registry-full", "a schema registry that has used three quarters of its space", Logs, registryFull, nil},
 		{"retention-held", "logs that are not deleted or compacted although they should be", Logs | Topics, logsHeld, nil},
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},

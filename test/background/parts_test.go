@@ -47,6 +47,8 @@ var cases = map[failing.Part][]func(*site){
 var testedElsewhere = map[failing.Part]string{
 	failing.LostRecords: "package advice loses the records, and follows the fix",
 	failing.Memory:      "TestMemoryOverTheLimit needs a process of its own",
+	failing.TxnIDs:      "TestIdleIDsGiveWay needs a process of its own",
+	failing.Producers:   "TestExactlyOnceBesideACrowd waits until producers are idle",
 	failing.Controller:  "package cluster gives the controller a command that the metadata log refuses",
 }
 

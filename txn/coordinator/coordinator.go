@@ -86,10 +86,12 @@ type Options struct {
 	// Cutoff returns the time of Wall since which the cluster has run for a term. nil: it always ran.
 	Cutoff func(term time.Duration) time.Time
 	// Expiry returns the transactional.id.expiration.ms that is in force. nil: Rules.Expiry.
-	Expiry   func() time.Duration
-	Logger   *slog.Logger
-	Failures *failing.Tracker
-	Registry prometheus.Registerer // nil: metrics are not registered
+	Expiry func() time.Duration
+	// IdleBytes is memory.Budget.IdleBytes. 0: nothing is dropped early.
+	IdleBytes int64
+	Logger    *slog.Logger
+	Failures  *failing.Tracker
+	Registry  prometheus.Registerer // nil: metrics are not registered
 }
 
 // Coordinator handles transactions on this broker, as their coordinator and as a partition leader. It is safe for concurrent use.
@@ -101,6 +103,7 @@ type Coordinator struct {
 	term    atomic.Uint64   // the term in which a barrier has made the image current
 	work    chan completion // completions to be started
 	marker  markerWriter
+	crowd   crowd
 
 	overruns    map[string]txn.Overrun // by transactional id; only CompareLogs changes it
 	toldAborted map[openTxn]bool       // belongs to endForgottenTxns
@@ -141,7 +144,9 @@ func New(o Options) *Coordinator {
 	if o.ExpireInterval <= 0 {
 		o.ExpireInterval = time.Hour
 	}
-	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o.Registry)}
+	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o)}
+	c.crowd.wake = make(chan struct{}, 1)
+	c.crowd.waitAt.Store(metadata.MaxTxns)
 	c.marker.init(o, c.metrics)
 	c.overruns, c.toldAborted = map[string]txn.Overrun{}, map[openTxn]bool{}
 	c.mu.parked, c.mu.calls = map[string]completion{}, map[metadata.BrokerID]chan struct{}{}
@@ -154,7 +159,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	for _, run := range []func(context.Context){
-		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions, c.endForgottenTxns, c.finishOverruns,
+		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions, c.endForgottenTxns, c.finishOverruns, c.dropIdle,
 	} {
 		wg.Go(func() { run(ctx) })
 	}

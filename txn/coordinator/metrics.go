@@ -9,9 +9,15 @@ import (
 type metrics struct {
 	committed, aborted, completed, timedOut, expired, conflicts, rewritten prometheus.Counter
 	parked, kept                                                           prometheus.Gauge
+
+	droppedIDs, droppedProducers prometheus.Counter
+	producers                    prometheus.Gauge
 }
 
-func newMetrics(r prometheus.Registerer) *metrics {
+func newMetrics(o Options) *metrics {
+	r := o.Registry
+	promauto.With(r).NewGaugeFunc(prometheus.GaugeOpts{Name: "karst_txn_ids", Help: "Transactional ids of the cluster."},
+		func() float64 { return float64(o.Quorum.Image().TxnCount()) })
 	counter := func(name, help string) prometheus.Counter {
 		return promauto.With(r).NewCounter(prometheus.CounterOpts{Name: "karst_txn_" + name, Help: help})
 	}
@@ -19,6 +25,9 @@ func newMetrics(r prometheus.Registerer) *metrics {
 		return promauto.With(r).NewGauge(prometheus.GaugeOpts{Name: "karst_txn_" + name, Help: help})
 	}
 	return &metrics{
+		producers:        gauge("producers", "Idempotent and transactional producers in memory, counted once for each replica."),
+		droppedIDs:       counter("dropped_ids_total", "Idle transactional ids that were dropped early for lack of memory."),
+		droppedProducers: counter("dropped_producers_total", "Idle producers that replicas forgot early for lack of memory."),
 		parked: gauge("parked",
 			"Committed or aborted transactions whose marker cannot be written to one of their partitions yet."),
 		kept: gauge("kept_ids",

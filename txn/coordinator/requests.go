@@ -23,13 +23,18 @@ const (
 
 // Init gives a transactional id to a producer (InitProducerId).
 //
-// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while the metadata log is full.
+// Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Init; txn.ErrBusy, also while the metadata log is full;
+// txn.ErrTooManyIDs.
 func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error) {
 	if err := c.checkIsCoordinator(ctx); err != nil {
 		return txn.Producer{}, err
 	}
+	until := time.Now().Add(completionWait)
+	if err := c.admitID(ctx, q.ID, until); err != nil {
+		return txn.Producer{}, err
+	}
 	q.FreshID = -1
-	return c.decideAndApply(ctx, q.ID, time.Now().Add(completionWait), func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
+	return c.decideAndApply(ctx, q.ID, until, func(t *metadata.Txn, fresh int64) (txn.Decision, error) {
 		q.FreshID, q.NowMillis = fresh, c.wallMillis()
 		if o, ok := c.overruns[q.ID]; ok { // finishOverruns may come too late for this producer
 			if d := c.o.Rules.CatchUp(t, o, q.NowMillis); !d.Done() {
@@ -213,6 +218,9 @@ func (c *Coordinator) propose(ctx context.Context, cmd metadata.Command) (applie
 		failpoint.At(failpoint.BeforePrepare, prepare.ID)
 	}
 	applied, err = c.outcomeOf(c.o.Quorum.ProposeEach(ctx, []metadata.Command{cmd})[0])
+	if init, ok := cmd.(metadata.InitTxn); ok && init.Revision == 0 && errors.As(err, new(*metadata.PreconditionError)) {
+		return false, fmt.Errorf("%w: %v", txn.ErrTooManyIDs, err) // another new id has taken the last place
+	}
 	if applied && decides {
 		c.enqueueCompletion(prepare.ID)
 		failpoint.At(failpoint.AfterPrepare, prepare.ID)

@@ -77,35 +77,35 @@ func (c *Coordinator) expireTxnIDs(ctx context.Context) {
 			if c.o.Expiry != nil {
 				rules.Expiry = c.o.Expiry()
 			}
-			c.proposeAll(ctx, rules.Expired(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
+			expired := c.proposeAll(ctx, rules.Expired(c.o.Quorum.Image(), c.o.Cutoff, metadata.MaxTxns))
+			c.metrics.expired.Add(float64(expired))
 		}
 	}
 }
 
 // proposeAll proposes commands in batches, without retrying. A command that fails is decided again
 // at the caller's next interval.
-func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) {
+func (c *Coordinator) proposeAll(ctx context.Context, all []metadata.Command) (applied int) {
 	for cs := range slices.Chunk(all, expireAtATime) {
 		if ctx.Err() != nil {
-			return
+			break
 		}
 		for i, err := range c.o.Quorum.ProposeEach(ctx, cs) {
 			c.reportProposal(err)
 			if err == nil {
 				c.afterCommandApplied(cs[i])
+				applied++
 			}
 		}
 	}
+	return applied
 }
 
 // afterCommandApplied follows up on a command of proposeAll that was applied.
 func (c *Coordinator) afterCommandApplied(cmd metadata.Command) {
-	switch cmd := cmd.(type) {
-	case metadata.PrepareTxn:
+	if cmd, ok := cmd.(metadata.PrepareTxn); ok {
 		c.o.Logger.Info("transaction took too long, or a mirror has adopted its topic, and is aborted", "txn", cmd.ID)
 		c.metrics.timedOut.Inc()
 		c.enqueueCompletion(cmd.ID)
-	case metadata.ForgetTxn:
-		c.metrics.expired.Inc()
 	}
 }

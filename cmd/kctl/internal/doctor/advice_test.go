@@ -41,6 +41,7 @@ var noCommand = map[string]string{
 	"disk-size-unknown":            "watch the disk by other means; the finding stays",
 	"background-failing":           "remove the cause that the evidence names; package test/background does",
 	"memory-over-limit":            "raise the limit, or delete what the user can do without",
+	"dropped-early":                "change the application, or a limit; TestExactlyOnceBesideACrowd follows the command",
 	"registry-full":                "raise the limit, or choose the subjects to delete; package test/background does",
 	"readers-stuck":                "follow the fix of the loss; the tests named TestReadersAreStuck do",
 	"replica-ahead":                "stop the leader, if it does not hand over",

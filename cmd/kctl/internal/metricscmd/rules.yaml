@@ -123,8 +123,12 @@ groups:
         expr: karst_background_failures{part="registry-space"} > 0
         labels: {severity: warning}
         annotations: {summary: "The schema registry has used three quarters of its space; run kctl doctor"}
+      - alert: KarstDroppedEarly
+        expr: karst_background_failures{part=~"transactional-ids|producers"} > 0
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.instance }} has no room for all idle {{ $labels.part }}; run kctl doctor"}
       - alert: KarstBackgroundWorkFailing
-        expr: karst_background_failing_seconds{part!~"memory|registry-space"} > 600
+        expr: karst_background_failing_seconds{part!~"memory|registry-space|transactional-ids|producers"} > 600
         labels: {severity: warning}
         annotations: {summary: "The part {{ $labels.part }} of {{ $labels.instance }} has failed for {{ $value | humanizeDuration }}; run kctl doctor"}
       - alert: KarstGroupBehind

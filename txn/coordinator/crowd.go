@@ -1,0 +1,167 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/txn"
+)
+
+// Transactional ids and producers each have a share of the memory limit. Beyond it, idle ones are
+// dropped before they expire: ids by the coordinator, and producers by each broker in its own logs.
+
+const (
+	// crowdPauseFactor sets the pause after a search that has left too many, as a multiple of the
+	// time that it took.
+	crowdPauseFactor = 20
+	// crowdToldFor is how long dropping stays a finding, so that it does not come and go between
+	// two rounds that are hours apart. It ends sooner once a quarter of the room is free.
+	crowdToldFor = 24 * time.Hour
+)
+
+// crowd is the state of dropIdle. Requests use only the first three fields.
+type crowd struct {
+	// With searchAt ids, a new one wakes dropIdle. With waitAt, it waits until some have gone: many
+	// clients together can make ids faster than one goroutine drops them.
+	searchAt, waitAt atomic.Int64
+	wake             chan struct{}
+
+	served         txn.Served
+	ids, producers crowding
+}
+
+// crowding is what is known of the ids, or of the producers, since the last search.
+type crowding struct {
+	room      int
+	notBefore time.Duration // of the next search
+	told      failing.Work
+}
+
+// admitID returns nil once an id exists or may be created.
+func (c *Coordinator) admitID(ctx context.Context, id string, until time.Time) error {
+	for {
+		changed, im := c.nextChange(), c.o.Quorum.Image()
+		_, known := im.Txn(id)
+		count := int64(im.TxnCount())
+		if !known && count >= c.crowd.searchAt.Load() {
+			tick.Wake(c.crowd.wake)
+		}
+		if known || count < c.crowd.waitAt.Load() {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Until(until)):
+			return fmt.Errorf("%w: it has %d", txn.ErrTooManyIDs, count)
+		}
+	}
+}
+
+// dropIdle runs on every broker, so that a new coordinator knows which partitions were served.
+func (c *Coordinator) dropIdle(ctx context.Context) {
+	if c.o.IdleBytes == 0 {
+		return
+	}
+	sample := time.After(0)
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.crowd.wake:
+		case <-sample:
+			sample = time.After(txn.SampleInterval)
+			c.sampleServed()
+			c.dropIdleProducers(ctx)
+		}
+		c.dropIdleIDs(ctx)
+	}
+}
+
+func (c *Coordinator) sampleServed() {
+	im := c.o.Quorum.Image()
+	self, registered := im.Broker(c.o.BrokerID)
+	if _, led := c.o.Quorum.Leader(); !led || !registered || self.Fenced {
+		return
+	}
+	unserved := map[metadata.TxnPartition]bool{}
+	for t := range im.Topics() {
+		for i := range t.Partitions {
+			p := &t.Partitions[i]
+			if p.Leader == metadata.NoBroker || p.UnderReplicated() && len(p.ISR) < c.minISR(im, t.Name) {
+				unserved[metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}] = true
+			}
+		}
+	}
+	c.crowd.served.Sample(txn.Moment{Millis: c.wallMillis(), Revision: im.Index()}, unserved)
+}
+
+func (c *Coordinator) minISR(im *metadata.Image, topic string) int {
+	layers := c.o.Set.Layers(im, topic)
+	v, _ := layers.TopicValue("min.insync.replicas")
+	n, _ := strconv.Atoi(v.Value) // it was validated when it was set
+	return n
+}
+
+func (c *Coordinator) dropIdleIDs(ctx context.Context) {
+	s, count := &c.crowd.ids, c.o.Quorum.Image().TxnCount()
+	c.endCrowding(s, count)
+	grown, began := int64(count) >= c.crowd.searchAt.Load(), c.monotonicNow()
+	if !grown && (count <= s.room || began < s.notBefore) || c.checkIsCoordinator(ctx) != nil {
+		return
+	}
+	im := c.o.Quorum.Image()
+	s.room = txn.RoomForIDs(im, c.o.IdleBytes)
+	step := count/8 + 1 // the names' lengths may change, so the room is measured again as the ids grow
+	if count <= s.room {
+		c.crowd.searchAt.Store(int64(min(count+step, s.room+1)))
+		return
+	}
+	c.crowd.waitAt.Store(int64(min(count+step/2, metadata.MaxTxns)))
+	drops, prefix := txn.Crowded(im, txn.LowWater(s.room), &c.crowd.served)
+	s.notBefore = began + crowdPauseFactor*(c.monotonicNow()-began)
+	dropped := 0
+	for some := range slices.Chunk(drops, expireAtATime) {
+		if c.o.Quorum.IsLeader() {
+			dropped += c.proposeAll(ctx, some)
+		}
+	}
+	c.metrics.droppedIDs.Add(float64(dropped))
+	c.crowd.searchAt.Store(int64(max(count-dropped+step/2, s.room) + 1))
+	c.crowd.waitAt.Store(metadata.MaxTxns)
+	c.broadcast(&c.mu.changed)
+
+	outcome := "the longest idle are dropped"
+	if dropped == 0 {
+		outcome = fmt.Sprintf("none can go yet, and at %d new ids must wait", metadata.MaxTxns)
+	}
+	c.tellCrowding(s, failing.Work{Part: failing.TxnIDs, Name: prefix + "*"}, fmt.Errorf(
+		"this prefix has most of the %d ids; their %s have room for %d, and %s",
+		count, humanize.Size(c.o.IdleBytes), s.room, outcome))
+}
+
+func (c *Coordinator) tellCrowding(s *crowding, work failing.Work, why error) {
+	work.Expiry = crowdToldFor
+	if work != s.told {
+		c.o.Failures.Report(s.told, nil)
+		c.o.Logger.Warn("idle state exceeds its share of the memory", "of", work.Part, "name", work.Name, "why", why)
+	}
+	s.told = work
+	c.o.Failures.Report(work, why)
+}
+
+func (c *Coordinator) endCrowding(s *crowding, count int) {
+	if count < s.room-s.room/4 {
+		c.o.Failures.Report(s.told, nil)
+		s.told = failing.Work{}
+	}
+}

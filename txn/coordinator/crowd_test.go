@@ -1,0 +1,59 @@
+package coordinator
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
+	"github.com/karstlog/karst/txn"
+)
+
+func TestIdleProducersGiveWay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l, failures := newMetalog(t), failing.NewTracker()
+		_, s := l.join(1, func(o *Options) { o.IdleBytes, o.Failures = 80*producer.Bytes, failures })
+		s.lead(1)
+		at := l.topic("t", 1)
+		p, err := s.set.ByID(at[0].Topic, 0)
+		for id := range int64(100) {
+			w := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: id})
+			err = errors.Join(err, w.Append(batch.Record{}))
+			b, _ := w.Build()
+			if _, refused := p.Append(b, replica.AppendOptions{Now: time.Now()}); errors.Join(err, refused) != nil {
+				t.Fatal(err, refused)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(txn.LiveFor - time.Second)
+		if all, _ := p.Producers(); len(all) != 100 || len(failures.Failures()) > 0 {
+			t.Fatalf("%d recent producers are left: %v", len(all), failures.Failures())
+		}
+		time.Sleep(time.Minute)
+		if all, _ := p.Producers(); len(all) != 70 || all[0].ID != 30 {
+			t.Errorf("%d producers are left, from %d", len(all), all[0].ID)
+		}
+		if told := failures.Failures(); len(told) != 1 || told[0].Part != failing.Producers || told[0].Topic != "t" {
+			t.Errorf("told: %v", told)
+		}
+	})
+}
+
+func TestNewIDAtTheLimitIsRetriedAndKnownOnesWork(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, s := newMetalog(t).join(1, nil)
+		s.lead(1)
+		c.crowd.waitAt.Store(1)
+		for range 2 {
+			if _, err := c.initX(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err := c.Init(t.Context(), txn.Init{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
+		wantError(t, "a new id", err, txn.ErrTooManyIDs)
+	})
+}
