@@ -12,6 +12,21 @@ import (
 // spanBytes is how many bytes of entries are written between two snapshots that the trimmer takes.
 const spanBytes = 16 << 20
 
+// leastCommandBytes is what a small command counts as. A start after a kill replays up to a span,
+// and its time goes by the number of commands.
+const leastCommandBytes = 256
+
+func commandsIn(l *raft.Log) (n int) {
+	if l.Type != raft.LogCommand {
+		return 0
+	}
+	runs, _, _ := decodeProposalHeaders(l.Data) // an entry without headers counts by its bytes
+	for _, r := range runs {
+		n += r.commands
+	}
+	return n
+}
+
 // trimmer bounds the log by bytes. Raft counts only entries, so large ones would let the file grow
 // to gigabytes, and it is mapped into memory. After each span of bytes the trimmer takes a snapshot
 // and keeps only that span, so the log holds two spans at most.
@@ -32,7 +47,7 @@ func (t *trimmer) add(logs []*raft.Log) {
 	waits := false
 	for _, l := range logs {
 		waits = len(l.Data) > tailBytes && !t.snapshotDue()
-		t.bytes.Add(int64(len(l.Data)))
+		t.bytes.Add(int64(max(len(l.Data), leastCommandBytes*commandsIn(l))))
 	}
 	if t.snapshotDue() && !waits {
 		tick.Wake(t.due)

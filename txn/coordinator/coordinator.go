@@ -112,6 +112,7 @@ type Coordinator struct {
 		sync.Mutex
 		changed chan struct{}                 // closed at the next change of the image
 		applied chan struct{}                 // closed when the local partitions have applied the next image
+		dropped chan struct{}                 // closed after the next round of dropping idle ids
 		working map[string]*runningCompletion // by transactional id
 		parked  map[string]completion
 		calls   map[metadata.BrokerID]chan struct{} // see callLimiterFor
@@ -145,7 +146,7 @@ func New(o Options) *Coordinator {
 		o.ExpireInterval = time.Hour
 	}
 	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o)}
-	c.crowd.wake = make(chan struct{}, 1)
+	c.crowd.wake, c.mu.dropped = make(chan struct{}, 1), make(chan struct{})
 	c.crowd.waitAt.Store(metadata.MaxTxns)
 	c.marker.init(o, c.metrics)
 	c.overruns, c.toldAborted = map[string]txn.Overrun{}, map[openTxn]bool{}

@@ -48,7 +48,10 @@ type crowding struct {
 // admitID returns nil once an id exists or may be created.
 func (c *Coordinator) admitID(ctx context.Context, id string, until time.Time) error {
 	for {
-		changed, im := c.nextChange(), c.o.Quorum.Image()
+		c.mu.Lock()
+		dropped := c.mu.dropped
+		c.mu.Unlock()
+		im := c.o.Quorum.Image()
 		_, known := im.Txn(id)
 		count := int64(im.TxnCount())
 		if !known && count >= c.crowd.searchAt.Load() {
@@ -58,7 +61,7 @@ func (c *Coordinator) admitID(ctx context.Context, id string, until time.Time) e
 			return nil
 		}
 		select {
-		case <-changed:
+		case <-dropped:
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-time.After(time.Until(until)):
@@ -138,7 +141,7 @@ func (c *Coordinator) dropIdleIDs(ctx context.Context) {
 	c.metrics.droppedIDs.Add(float64(dropped))
 	c.crowd.searchAt.Store(int64(max(count-dropped+step/2, s.room) + 1))
 	c.crowd.waitAt.Store(metadata.MaxTxns)
-	c.broadcast(&c.mu.changed)
+	c.broadcast(&c.mu.dropped)
 
 	outcome := "the longest idle are dropped"
 	if dropped == 0 {
