@@ -120,6 +120,8 @@ type FetchPartitionResult struct {
 	// RemovedBelow and RemovalVersion tell a follower what compaction has removed. They are sent
 	// unless the version is 0.
 	RemovedBelow, RemovalVersion int64
+	// ForgottenBelow tells a follower whose producers the leader has forgotten. It is sent unless it is 0.
+	ForgottenBelow int64
 	// SyncNow asks a follower to sync its log and to report that at once.
 	SyncNow bool
 	// Lacks is sent to a follower unless it is nil.

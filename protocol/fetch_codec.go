@@ -334,11 +334,13 @@ const (
 	removalsTag = 10002 // RemovedBelow and RemovalVersion
 	syncNowTag  = 10003 // has no content
 	lacksTag    = 10004 // LeaderLacks
+
+	forgottenBelowTag = 10008
 )
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	dst = append(dst, oneIf(r.Diverging != nil)+oneIf(r.Leader != nil)+oneIf(r.RemovalVersion != 0)+oneIf(r.SyncNow)+
-		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported))
+		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported)+oneIf(r.ForgottenBelow != 0))
 	if d := r.Diverging; d != nil {
 		dst = append(dst, 0, 4+8+1)
 		dst = appendInt32(dst, d.Epoch)
@@ -367,6 +369,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	}
 	if s := r.AgreedStart; s.Reported {
 		dst = append(appendInt64(append(appendUvarint(dst, agreedStartTag), 8+1), s.Offset), oneIf(r.Refill))
+	}
+	if r.ForgottenBelow != 0 {
+		dst = appendOffsetTag(dst, forgottenBelowTag, r.ForgottenBelow)
 	}
 	return dst
 }

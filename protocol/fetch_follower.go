@@ -162,6 +162,7 @@ type FollowedPartition struct {
 	Records      []byte // points into the decoded frame
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
+	ForgottenBelow               int64
 	SyncNow, Refill              bool
 	AgreedStart                  AgreedStart
 	Lacks                        LeaderLacks
@@ -211,6 +212,8 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
 		case syncNowTag:
 			p.SyncNow = true
+		case forgottenBelowTag:
+			p.ForgottenBelow = f.int64()
 		case lacksTag:
 			p.Lacks = LeaderLacks{f.int32(), f.int64(), f.int64(), f.int64(), f.int8() != 0}
 		case agreedStartTag:

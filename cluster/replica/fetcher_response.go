@@ -119,6 +119,9 @@ func (s *session) carryOut(d *followedPartition, action partition.Action, res *p
 	}
 	d.refused.Store(false)
 	d.reportWriteResult(nil)
+	if res.ForgottenBelow > 0 && action.Kind == partition.Append {
+		commitlog.IdleProducersOf(d.p.log).ForgetBelow(res.ForgottenBelow)
+	}
 	if res.SyncNow {
 		d.syncWanted.Store(d.p.log.End())
 		d.p.env.requestSync(d.p.log)

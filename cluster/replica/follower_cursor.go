@@ -141,6 +141,7 @@ type FollowerRead struct {
 	Err       error // an error to send instead of records
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
+	ForgottenBelow               int64
 	SyncNow, Refill              bool
 	AgreedStart                  partition.AgreedStart
 	Lacks                        *protocol.LeaderLacks
@@ -241,6 +242,9 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 			Epoch: b.Epoch, Offset: b.Offset, HolesFrom: b.Holes.From, HolesTo: b.Holes.To,
 			Unverified: c.answer.Unverified,
 		}
+	}
+	if below := commitlog.IdleProducersOf(p.log).ForgottenBelow(); from < below {
+		res.ForgottenBelow = below
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
 	res.Refill = c.answer.Refill

@@ -196,7 +196,7 @@ func (h *history) checkState(l *Log, got []batch.Batch) error {
 // marker, and batch timestamps (a snapshot has one for the last batch and a marker after it). next and skipped describe
 // the replay, not a producer.
 func persistentState() cmp.Option {
-	ignored := []string{"Txns", "max", "next", "skipped", "dated", "byID.saved", "byID.marker", "byID.window.Timestamp"}
+	ignored := []string{"Txns", "max", "next", "skipped", "dated", "byID.saved", "byID.offset", "byID.marker", "byID.window.Timestamp"}
 	return cmp.Options{
 		cmp.Exporter(func(reflect.Type) bool { return true }),
 		cmp.FilterPath(func(p cmp.Path) bool { return slices.Contains(ignored, p.String()) }, cmp.Ignore()),

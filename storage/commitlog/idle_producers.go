@@ -22,12 +22,25 @@ func (p IdleProducers) Each(visit func(id, wroteMs int64)) {
 
 // Forget forgets the chosen producers, also beyond a restart, and returns their number.
 func (p IdleProducers) Forget(chosen func(id, wroteMs int64) bool) int {
-	if p.l.ProducerCount() == 0 {
+	return p.forget(1, func(ps *producer.State, keepBelow int64) int { return ps.Forget(keepBelow, chosen) })
+}
+
+// ForgottenBelow is producer.Txns.ForgottenBelow. It takes no lock.
+func (p IdleProducers) ForgottenBelow() int64 { return p.l.txns.Load().ForgottenBelow() }
+
+// ForgetBelow is producer.State.ForgetBelow, once there are enough producers to be worth a snapshot.
+func (p IdleProducers) ForgetBelow(offset int64) {
+	const enough = 100
+	p.forget(enough, func(ps *producer.State, keepBelow int64) int { return ps.ForgetBelow(offset, keepBelow) })
+}
+
+func (p IdleProducers) forget(least int, from func(ps *producer.State, keepBelow int64) int) int {
+	if p.l.ProducerCount() < least {
 		return 0
 	}
 	w := &p.l.writer
 	w.mu.Lock()
-	n := w.mu.producers.Forget(w.config.Load().KeepProducersBelow, chosen)
+	n := from(w.mu.producers, w.config.Load().KeepProducersBelow)
 	w.mu.Unlock()
 	if n > 0 {
 		w.saveAges()

@@ -74,3 +74,16 @@ func TestCrashRenewsNoProducerThatHasStopped(t *testing.T) {
 		t.Errorf("%d producers, %v", l.ProducerCount(), err)
 	}
 }
+
+func TestForgottenOffsetStaysBelowEveryRememberedProducer(t *testing.T) {
+	mem := fixture.NewDisk(1)
+	l := openTest(t, mem)
+	for id := range int64(6) {
+		mustAppend(t, l, fixture.Spec{Idempotent: true, PID: id + 1})
+	}
+	IdleProducersOf(l).Forget(func(id, _ int64) bool { return id != 4 })
+	mem.KillProcess()
+	if got := IdleProducersOf(openTest(t, mem)).ForgottenBelow(); got != 3 {
+		t.Errorf("forgotten below %d, but the producer of offset 3 is the oldest that stays", got)
+	}
+}

@@ -390,7 +390,7 @@ func TestOperationsOnDisk(t *testing.T) {
 	check("append is one write", "write D/~00.log 0+1271", "write D/~00.log 1271+1271", "write D/~00.log 2542+1271")
 	mustAppend(t, l, fixture.Spec{Size: 1200})
 	check("roll: nothing is synced",
-		"create D/~03.snapshot", "write D/~03.snapshot 0+30",
+		"create D/~03.snapshot", "write D/~03.snapshot 0+38",
 		"create D/~03.log", "write D/~03.log 0+1271")
 	if err := l.Sync(); err != nil {
 		t.Fatal(err)

@@ -123,7 +123,7 @@ func (d *partitionDir) replayProducers(
 		ps.Date(d.modifiedMillis(d.snapshotPath(from)), now)
 	}
 	if from < later.at {
-		ps.AgeAllAs(later.State)
+		ps.AgeAllAs(later.State, to)
 	}
 	if from >= to {
 		return ps, from, nil

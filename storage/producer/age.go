@@ -2,6 +2,7 @@ package producer
 
 import (
 	"maps"
+	"math"
 	"time"
 )
 
@@ -49,8 +50,9 @@ func (ps *State) AgeAs(later *State, id int64) {
 	}
 }
 
-// AgeAllAs is AgeAs for every producer.
-func (ps *State) AgeAllAs(later *State) {
+// AgeAllAs is AgeAs for every producer, before a replay up to the offset end.
+func (ps *State) AgeAllAs(later *State, end int64) {
+	ps.Txns.forgottenBelow.Store(min(later.Txns.ForgottenBelow(), end))
 	before := len(ps.byID)
 	for id := range ps.byID {
 		ps.AgeAs(later, id)
@@ -61,12 +63,34 @@ func (ps *State) AgeAllAs(later *State) {
 // Forget forgets the idle producers that are chosen, and returns their number. A producer is idle if
 // it has no open transaction, and its id is not below keepBelow.
 func (ps *State) Forget(keepBelow int64, chosen func(id, wroteMs int64) bool) int {
-	before := len(ps.byID)
-	maps.DeleteFunc(ps.byID, func(id int64, p *entry) bool {
-		return p.txnFirst < 0 && id >= keepBelow && chosen(id, p.touched)
-	})
+	before, forgotten, remembered := len(ps.byID), ps.Txns.ForgottenBelow(), int64(math.MaxInt64)
+	for id, p := range ps.byID {
+		switch last, ok := p.last(); {
+		case id < keepBelow:
+		case p.txnFirst < 0 && chosen(id, p.touched):
+			delete(ps.byID, id)
+			forgotten = max(forgotten, p.offset+1)
+		case ok:
+			remembered = min(remembered, last.LastOffset)
+		default:
+			remembered = min(remembered, p.offset)
+		}
+	}
+	ps.Txns.forgottenBelow.Store(min(forgotten, remembered))
 	ps.shrinkFrom(before)
 	return before - len(ps.byID)
+}
+
+// ForgottenBelow returns an offset below which every batch is so old that its producer is forgotten,
+// unless it has written again.
+func (t *Txns) ForgottenBelow() int64 { return t.forgottenBelow.Load() }
+
+// ForgetBelow forgets the idle producers that a leader has forgotten, given its ForgottenBelow. To a
+// follower that copies a long log, all producers that it ever had would seem to have just written.
+func (ps *State) ForgetBelow(offset, keepBelow int64) int {
+	n := ps.Forget(keepBelow, func(id, _ int64) bool { return ps.byID[id].offset < offset })
+	ps.skipped = ps.skipped || n > 0 // some may write again, and their last markers are gone
+	return n
 }
 
 // shrinkFrom copies the map if it has lost an eighth of its entries, since a map frees no memory.

@@ -81,7 +81,7 @@ func (ps *State) ApplyMarker(m Marker, nowMs int64) (first int64) {
 	}
 	p := ps.getOrCreate(m.ProducerID, m.Epoch, nowMs)
 	p.coordinatorEpoch = max(p.coordinatorEpoch, m.CoordinatorEpoch)
-	p.timestamp, p.touched, p.marker = m.Timestamp, nowMs, m.Offset
+	p.timestamp, p.touched, p.marker, p.offset = m.Timestamp, nowMs, m.Offset, m.Offset
 	p.ended = cmp.Or(m.Decision, EndedUnknown)
 	first, p.txnFirst = p.txnFirst, -1
 	if first < 0 {

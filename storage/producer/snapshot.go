@@ -26,7 +26,8 @@ import (
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
 // Older releases do not read it either.
 //
-// A log's own snapshots go on with "WROTE", then the time of each producer's last write as an int64.
+// A log's own snapshots go on with "WROTE", then Txns.ForgottenBelow, and the time and the offset of
+// each producer's last write, all as int64.
 //
 // If there are former producers, the last block is "FORMER", then the id of each as an int64.
 const (
@@ -83,9 +84,9 @@ func encodeSnapshot(ps *State, dated bool) []byte {
 		p = be.AppendUint32(append(p, leaderEpochMagic...), uint32(ps.leaderEpoch))
 	}
 	if dated {
-		p = append(p, wroteMagic...)
+		p = be.AppendUint64(append(p, wroteMagic...), uint64(ps.Txns.ForgottenBelow()))
 		for _, e := range all {
-			p, e.saved = be.AppendUint64(p, uint64(e.touched)), true
+			p, e.saved = be.AppendUint64(be.AppendUint64(p, uint64(e.touched)), uint64(e.offset)), true
 		}
 	}
 	if former := slices.DeleteFunc(all, func(e *entry) bool { return !e.former }); len(former) > 0 {
@@ -162,15 +163,20 @@ func decodeLeaderEpoch(p []byte) (epoch int32, rest []byte) {
 }
 
 func (ps *State) decodeAges(p []byte, order []*entry) (rest []byte) {
-	block, ok := bytes.CutPrefix(p, []byte(wroteMagic))
-	if !ok || len(block) < 8*len(order) {
+	rest, ok := bytes.CutPrefix(p, []byte(wroteMagic))
+	if !ok || len(rest) < 8+16*len(order) {
 		return p
 	}
-	for i, e := range order {
-		e.touched, e.saved = int64(binary.BigEndian.Uint64(block[8*i:])), true
+	next := func() (n int64) {
+		n, rest = int64(binary.BigEndian.Uint64(rest)), rest[8:]
+		return n
+	}
+	ps.Txns.forgottenBelow.Store(next())
+	for _, e := range order {
+		e.touched, e.offset, e.saved = next(), next(), true
 	}
 	ps.dated = true
-	return block[8*len(order):]
+	return rest
 }
 
 func (ps *State) decodeFormer(p []byte) {
@@ -186,6 +192,7 @@ func decodeProducer(p []byte) *entry {
 	e := newEntry(int64(be.Uint64(p)), int16(be.Uint16(p[8:])))
 	if s := decodeBatchEntry(p[10:]); s.LastSeq >= 0 {
 		e.remember(s)
+		e.offset = s.LastOffset
 	}
 	e.timestamp = int64(be.Uint64(p[26:]))
 	e.coordinatorEpoch = int32(be.Uint32(p[34:]))

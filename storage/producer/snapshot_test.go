@@ -43,7 +43,7 @@ func TestSnapshotKeepsFiveBatchesAndTransactions(t *testing.T) {
 		ps.Apply(b, 0)
 	}
 	ps.ApplyMarker(Marker{ProducerID: 7, Epoch: 1, CoordinatorEpoch: 4, Offset: at, Timestamp: 5}, 0)
-	got, earlier, ok := DecodeSnapshot(EncodeSnapshot(ps), 10)
+	got, earlier, ok := DecodeSnapshot(EncodeDatedSnapshot(ps), 10)
 	if !ok || !earlier {
 		t.Fatalf("ok %v, earlier %v", ok, earlier)
 	}
@@ -71,6 +71,7 @@ func FuzzSnapshot(f *testing.F) {
 	ps := NewState(10)
 	ps.Apply(fixture.Transactional(fixture.Idempotent(3, 4, 2)).Build(), 0)
 	f.Add(EncodeSnapshot(ps))
+	f.Add(EncodeDatedSnapshot(ps))
 	f.Fuzz(func(t *testing.T, p []byte) {
 		ps, _, ok := DecodeSnapshot(p, 10)
 		if !ok {

@@ -36,6 +36,7 @@ type entry struct {
 	marker           int64  // offset of the last transaction marker since the log was opened, -1 for none; see TxnGuard
 	ended            uint64 // see TxnGuard.Ended
 	timestamp        int64  // of the last batch or marker, ms, as the snapshot stores it
+	offset           int64  // of the last batch or marker; 0 if that is unknown
 	touched          int64  // wall clock of the last write, ms; expiry does not trust the client's timestamps
 }
 
@@ -165,7 +166,7 @@ func (ps *State) Apply(b batch.Batch, nowMs int64) {
 			LastOffset: b.LastOffset(), OffsetDelta: b.LastOffsetDelta(), Timestamp: b.MaxTimestamp(),
 		})
 	}
-	p.timestamp, p.touched = b.MaxTimestamp(), nowMs
+	p.timestamp, p.touched, p.offset = b.MaxTimestamp(), nowMs, b.LastOffset()
 	if b.Transactional() && p.txnFirst < 0 {
 		p.txnFirst = b.BaseOffset()
 		ps.Txns.begin(openTxn{p.txnFirst, id})

@@ -17,6 +17,8 @@ type doneTxn struct{ first, marker int64 }
 // Txns holds the transactions that limit a log's last stable offset. It has its own lock, so that the high watermark can
 // move during an append.
 type Txns struct {
+	forgottenBelow atomic.Int64 // see ForgottenBelow; it is here because it is read without the lock too
+
 	first atomic.Int64 // see FirstUndecided
 	mu    struct {
 		sync.Mutex

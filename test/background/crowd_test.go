@@ -68,6 +68,32 @@ func TestIdleIDsGiveWay(t *testing.T) {
 	s.must(commitOne(s.patience(), quiet, &kgo.Record{Topic: "t"}))
 }
 
+func TestNewReplicaGetsNoProducersThatItsLeaderHasForgotten(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := &site{T: t, Cluster: proc.NewCluster(t, 3, "log.retention.check.interval.ms=200")}
+	s.Start()
+	s.MustKctl("topic", "create", "t", "-p", "1", "-r", "1")
+	awaitProducers := func(want float64) {
+		testkit.AwaitCostly(t, func() error {
+			sum := 0.0
+			for _, b := range s.Brokers {
+				sum += b.Metric("karst_txn_producers")
+			}
+			return testkit.Unless(sum == want, "the brokers have %v producers, want %v", sum, want)
+		})
+	}
+	for range 120 {
+		s.produce("t", "old")
+	}
+	awaitProducers(120)
+	s.MustKctl("config", "set", "broker", "default", "producer.id.expiration.ms=1")
+	awaitProducers(0)
+	s.MustKctl("config", "unset", "broker", "default", "producer.id.expiration.ms")
+	s.produce("t", "live")
+	s.MustKctl("partition", "reassign", "t", "-r", "3", "--yes", "--wait")
+	awaitProducers(3)
+}
+
 // A neighbour takes a new id for each transaction, and writes to the partitions of an application
 // that copies numbers exactly once. The coordinator is killed while ids and producers are dropped.
 func TestExactlyOnceBesideACrowd(t *testing.T) {
