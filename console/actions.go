@@ -17,7 +17,8 @@ import (
 	"github.com/karstlog/karst/schema"
 )
 
-// planner reads a submitted form, and returns the change that it orders.
+// planner reads a submitted form, and returns the change that it orders. If kctl has that change
+// too, its refusals, losses and warnings come from package ops, and the planner adds only messages.
 type planner func() (ops.Change, error)
 
 // action adds a form to the page, and runs its change if this request submits that form. After a
@@ -30,11 +31,15 @@ func (v *visit) action(f page.Form, plan planner) {
 		return
 	}
 	if v.input("do") == f.Title {
+		notes := len(v.Notes)
 		ch, err := plan()
 		if err == nil {
 			err = v.run(&f, ch)
 		}
 		if err == nil && v.Status == http.StatusOK { // with another status, the change has written the answer
+			for _, n := range v.Notes[notes:] { // a redirect would drop them
+				v.setNeutralMessage("%s Note: %s.", v.said, n.Text)
+			}
 			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()))
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
@@ -50,7 +55,10 @@ func (v *visit) action(f page.Form, plan planner) {
 // run carries out the change of the form f. Its message is green only if it is done, without a
 // warning. A page waits just briefly for that, and otherwise says how far the change has come.
 func (v *visit) run(f *page.Form, ch ops.Change) error {
-	late, notes := false, len(v.Notes)
+	if ch.Word != "" && v.input("confirm") == ch.Word {
+		ch.Losses = nil // the question has shown them
+	}
+	late := false
 	if confirm := ch.Confirm; confirm != nil {
 		ch.Confirm = func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, outcomeWait)
@@ -61,12 +69,12 @@ func (v *visit) run(f *page.Form, ch ops.Change) error {
 		}
 	}
 	status, err := ops.Runner{
-		Agreed: ch.Word != "" && v.input("confirm") == ch.Word,
 		NoWait: ch.Confirm == nil,
 		Ask:    func(losses []string) error { return v.ask(f, losses, ch.Word) },
-		Show:   func([]string) {}, // the question has shown them
 	}.Run(v.ctx, ch)
 	switch {
+	case status == ops.Unchanged:
+		v.setNeutralMessage("There was nothing to change.")
 	case status == ops.Unconfirmed:
 		v.setNeutralMessage("%s The change is stored, but not every broker has confirmed it.", v.said)
 	case status == ops.Started && (err == nil || late):
@@ -76,52 +84,30 @@ func (v *visit) run(f *page.Form, ch ops.Change) error {
 	case err != nil:
 		return err
 	}
-	for _, n := range v.Notes[notes:] { // a redirect would drop them
-		v.setNeutralMessage("%s Note: %s.", v.said, n.Text)
-	}
 	return nil
 }
 
-// ask turns f into the question about its losses, unless it is one already. The question carries
-// the submitted values hidden, so that the answer is about exactly those.
+// ask turns f into the question about its losses. The question carries the submitted values hidden,
+// so that the answer is about exactly those.
 func (v *visit) ask(f *page.Form, losses []string, word string) error {
-	if !slices.ContainsFunc(f.Fields, func(field page.Field) bool { return field.Name == "confirm" }) {
-		question := page.Form{Title: f.Title, Losses: losses, Help: "This cannot be undone."}
-		for _, field := range f.Fields {
-			question.Fields = append(question.Fields, hiddenField(field.Name, v.input(field.Name)))
-		}
-		*f = v.withConfirmationField(question, word)
-		return refuse(http.StatusPreconditionRequired, "Nothing was changed yet, because this would delete data.")
+	var fields []page.Field
+	for _, field := range f.Fields {
+		fields = append(fields, hiddenField(field.Name, v.input(field.Name)))
 	}
-	return invalid("Nothing was changed. Type %s to confirm.", word)
-}
-
-// direct plans a change that is done when do returns, because the one broker that serves it has
-// answered.
-func direct(do func() error) planner {
-	return func() (ops.Change, error) {
-		return ops.Change{Apply: func(context.Context) error { return do() }}, nil
+	mistyped := f.Danger && v.input("confirm") != ""
+	*f = page.Form{
+		Title: f.Title, Losses: losses, Danger: true,
+		Help:   "This cannot be undone. This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
+		Fields: append(fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"}),
 	}
-}
-
-// with returns a planner that edits the change of p.
-func (p planner) with(edit func(*ops.Change)) planner {
-	return func() (ops.Change, error) {
-		ch, err := p()
-		edit(&ch)
-		return ch, err
+	if mistyped {
+		return invalid("Nothing was changed. Type %s to confirm.", word)
 	}
+	return refuse(http.StatusPreconditionRequired, "Nothing was changed yet. Read what would be lost, and confirm it.")
 }
 
-// stored plans a change of the metadata, which is done when the brokers have applied it.
-func (v *visit) stored(do func() error) planner {
-	return direct(do).with(func(ch *ops.Change) { ch.Confirm = v.ops().WaitForMetadata })
-}
-
-// begun plans a change that the brokers go on with.
-func begun(do func() error) planner {
-	return direct(do).with(func(ch *ops.Change) { ch.Running = ops.UntilConfirmed })
-}
+// review is the button of a form that always leads to a question.
+const review = "Review"
 
 func (v *visit) withSubmittedValues(f page.Form) page.Form {
 	f.Open, f.Fields = true, slices.Clone(f.Fields)
@@ -153,18 +139,6 @@ func (v *visit) plannedAction(f page.Form, plan string, do planner) {
 
 func hiddenField(name, value string) page.Field {
 	return page.Field{Name: name, Value: value, Type: "hidden"}
-}
-
-// destructiveAction is an action that always loses what its help says, so its form asks at once.
-func (v *visit) destructiveAction(f page.Form, word string, plan planner) {
-	always := func(ch *ops.Change) { ch.Losses, ch.Word = ops.Loses(f.Help), word }
-	v.action(v.withConfirmationField(f, word), plan.with(always))
-}
-
-func (v *visit) withConfirmationField(f page.Form, word string) page.Form {
-	f.Help += " This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + "."
-	f.Danger, f.Fields = true, append(f.Fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"})
-	return f
 }
 
 // rowFormCell returns a table cell whose button opens the form f in place, or an empty cell if the

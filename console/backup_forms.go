@@ -65,30 +65,34 @@ func createBackupPage(v *visit, cluster *archiveops.Client, status health.Archiv
 	v.Table("Topics", "Topic, Partitions, Local, Error", rows)
 	v.plannedAction(page.Form{Title: "Start backup", Fields: []page.Field{
 		{Name: "keep", Label: "Keep this backup until somebody deletes it", Type: "checkbox"},
-	}}, status.Store(), direct(func() error { return createBackup(v, cluster) }))
+	}}, status.Store(), func() (ops.Change, error) { return createBackup(v, cluster), nil })
 	return nil
 }
 
-func createBackup(v *visit, cluster *archiveops.Client) error {
-	ctx, cancel := context.WithTimeout(v.ctx, outcomeWait)
-	defer cancel()
+func createBackup(v *visit, cluster *archiveops.Client) ops.Change {
+	var made private.CreatedBackup
 	var last *archiveops.Progress
-	made, err := cluster.Create(ctx, v.input("keep") != "", func(p archiveops.Progress) { last = &p })
+	ch := cluster.Backup(v.input("keep") != "", &made, func(p archiveops.Progress) { last = &p })
+	backUp := ch.Apply
 	v.redirect = "/backups"
-	switch {
-	case err != nil && ctx.Err() != nil && last != nil:
-		v.setNeutralMessage("The backup has begun (%s), and the brokers go on with it. "+
-			"Reload this page to see whether it is listed.", last)
-	case err != nil:
-		return httpErrorOf(err)
-	case made.Point.Partial:
-		return refuse(http.StatusConflict, "The backup %s is only partial. %s", made.Point.Name,
-			strings.Join(backupNoteTexts(v, made.Point.Lagging), "; "))
-	default:
-		v.setSuccessMessage("The backup %s is complete, and in the object store. %s", made.Point.Name,
-			strings.Join(backupNoteTexts(v, made.Notes), " "))
+	ch.Apply = func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, outcomeWait)
+		defer cancel()
+		err := backUp(ctx)
+		notes := strings.Join(backupNoteTexts(v, made.Notes), "; ")
+		switch {
+		case err == nil:
+			v.setSuccessMessage("The backup %s is complete, and in the object store. %s", made.Point.Name, notes)
+		case made.Point != nil:
+			return fmt.Errorf("%s: %w: %s", made.Point.Name, err, notes)
+		case ctx.Err() != nil && last != nil:
+			v.setNeutralMessage("The backup has begun (%s), and the brokers go on with it. "+
+				"Reload this page to see whether it is listed.", last)
+			return nil
+		}
+		return err
 	}
-	return nil
+	return ch
 }
 
 func backupNoteTexts(v *visit, notes []private.Note) (texts []string) {
@@ -120,27 +124,33 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 	if err != nil {
 		return err
 	}
-	plan, err := cluster.StartRestore(v.ctx, q, func(archiveops.Progress) {})
-	if err == nil && !plan.Resumed {
-		err = cluster.CheckRoom(v.ctx, plan.Topics)
-	}
+	job := archiveops.Restoration{Request: q, Progress: func(archiveops.Progress) {}}
+	ch, err := job.Change(v.ctx, cluster)
 	if err != nil {
 		return httpErrorOf(err)
 	}
-	showRestorePlan(v, q, plan)
-	q.DryRun, q.AtMs, q.Point = false, 0, plan.Point.Name // a backup that is made from now on is not taken
+	showRestorePlan(v, q, job.Plan)
+	q.AtMs, q.Point = 0, job.Plan.Point.Name // a backup that is made from now on is not taken
+	job.Request = q
 	v.Command = fmt.Sprintf("kctl backup restore --topic %s --as %s --point %s",
 		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), q.Point)
 	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() (ops.Change, error) {
-		return restoreTopic(v, cluster, q), nil
+		v.redirect = "/backups"
+		v.setSuccessMessage("The restore of %s as %s has begun, and the brokers go on with it. "+
+			"Reload this page to see its state under Last restore.", q.Topic, q.As)
+		ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
+			v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
+				strings.Join(backupNoteTexts(v, job.Ended.Notes), " "))
+		}))
+		return ch, nil
 	})
 	return nil
 }
 
-// restoreRequest reads the request for a dry run. Without a topic, that would be a request to
-// restore the whole cluster.
+// restoreRequest reads what to restore. Without a topic, that would be a request to restore
+// the whole cluster.
 func restoreRequest(v *visit) (q private.RestoreRequest, _ error) {
-	q.Topic, q.As, q.DryRun = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as")), true
+	q.Topic, q.As = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as"))
 	if q.Topic == "" || q.As == "" {
 		return q, invalid("Name the topic in the backup, and give it a new name.")
 	}
@@ -168,30 +178,5 @@ func showRestorePlan(v *visit, q private.RestoreRequest, plan private.RestorePla
 		v.Tile("Replicas", t.Replicas)
 		v.Tile("Size", page.Bytes(t.Bytes))
 		v.Tile("To copy", page.Bytes(t.CopyBytes))
-	}
-}
-
-func restoreTopic(v *visit, cluster *archiveops.Client, q private.RestoreRequest) ops.Change {
-	v.redirect = "/backups"
-	v.setSuccessMessage("The restore of %s as %s has begun, and the brokers go on with it. "+
-		"Reload this page to see its state under Last restore.", q.Topic, q.As)
-	var plan private.RestorePlan
-	return ops.Change{
-		Apply: func(ctx context.Context) (err error) {
-			plan, err = cluster.StartRestore(ctx, q, func(archiveops.Progress) {})
-			return err
-		},
-		Confirm: func(ctx context.Context) error {
-			ended, err := cluster.FollowRestore(ctx, plan.ID, func(archiveops.Progress) {})
-			if err == nil {
-				err = cluster.WaitForRestored(ctx, plan)
-			}
-			if err == nil {
-				v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
-					strings.Join(backupNoteTexts(v, ended.Notes), " "))
-			}
-			return err
-		},
-		Running: ops.UntilConfirmed,
 	}
 }

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -96,12 +97,12 @@ func skipForm(v *visit, t *metadata.Topic, s groupops.Skip) {
 		Title: "Skip this record", Danger: true,
 		Help: "Consumers that choose their partitions themselves are no members of the group. Stop those too.",
 	}
-	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), direct(func() error {
+	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), func() (ops.Change, error) {
 		v.redirect = addressByID("/group", s.Group)
 		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
 			s.Record, s.Partition, s.Topic, s.To())
-		return httpErrorOf(s.Apply(v.ctx, v.ops()))
-	}))
+		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, v.ops()) }}, nil
+	})
 }
 
 // skipReader reads the partition that the page's parameters name.

@@ -171,10 +171,12 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	v.Table("Members", "Member, Instance, Client, Host, Assignment", members)
 	v.Table("Rebalances", "Time, Generation, Cause, Reason, Members, Duration", rebalances)
 	showFindingsAbout(v, health.Groups, func(f health.Finding) bool { return f.Group == g.ID })
-	deletion := page.Form{Title: "Delete group", Help: "Its committed offsets are lost."}
-	v.destructiveAction(deletion, "delete", func() (ops.Change, error) {
+	deletion := page.Form{Title: "Delete group", Danger: true, Button: review, Help: "Its committed offsets are lost."}
+	v.action(deletion, func() (ops.Change, error) {
 		v.redirect = "/groups"
-		return groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {}), nil
+		ch := groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {})
+		ch.Word = "delete" // not every id can be typed
+		return ch, nil
 	})
 	return nil
 }

@@ -85,7 +85,7 @@ func (c mirrorChange) show(v *visit) error {
 	v.Lead(page.Info, fmt.Sprintf("Mirror %s %s %s.", name, c.will, humanize.Count(len(plan.Topics), "topic")),
 		slices.Concat(c.details, noteTexts(v, plan.Notes))...)
 	if c.action == private.MirrorResume {
-		warnOfPendingDeletions(v, name)
+		showPendingDeletions(v, mirrorops.Client{Client: v.ops()}.WarnOfPendingDeletions(v.ctx, name))
 	}
 	var rows [][]any
 	for _, topic := range plan.Topics {
@@ -98,19 +98,6 @@ func (c mirrorChange) show(v *visit) error {
 		return c.change(v, q), nil
 	})
 	return nil
-}
-
-// warnOfPendingDeletions shows what a pause holds back. That may be why the mirror is paused.
-func warnOfPendingDeletions(v *visit, name string) {
-	status, err := v.mirrorStatus(private.MirrorsRequest{Name: name})
-	v.warnIfIncomplete(err)
-	for _, m := range status {
-		if slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return len(t.Pending) > 0 }) {
-			v.Note(page.Warn, "The source has made changes that delete records. Once the mirror is resumed, it applies "+
-				"them here when they are due. If a changed setting is a mistake, first undo it at the source.")
-			showPendingDeletions(v, m)
-		}
-	}
 }
 
 func (c mirrorChange) change(v *visit, q private.ChangeMirrorRequest) ops.Change {

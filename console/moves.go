@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"slices"
@@ -12,8 +13,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/partitionops"
-	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -31,58 +32,54 @@ func movesPage(v *visit) error {
 	v.Table("Running moves", "Topic, Partition, Replicas, Adding, Removing, ISR, Size", rows)
 	which := []page.Field{{Name: "topic", Label: "Topic"}, {Name: "partition", Label: "Partition"}}
 	v.action(page.Form{
-		Title: "Move partition", Help: "The first broker becomes the preferred leader.",
+		Title: "Move partition", Help: "Name every broker that shall have a replica. The first becomes the preferred leader.",
 		Fields: append(which, page.Field{Name: "brokers", Label: "Brokers", Hint: "1, 2, 3"}),
-	}, begun(func() error {
-		var brokers []int32
-		for text := range strings.SplitSeq(v.input("brokers"), ",") {
-			id, err := requiredNumber[int32]("Brokers", text)
-			if err != nil {
-				return err
-			}
-			brokers = append(brokers, id)
+	}, func() (ops.Change, error) { return movePartition(v) })
+	v.action(page.Form{Title: "Cancel move", Fields: which}, func() (ops.Change, error) {
+		partition, err := requiredNumber[int32]("Partition", v.input("partition"))
+		if err != nil {
+			return ops.Change{}, err
 		}
-		return reassign(v, brokers)
-	}))
-	v.action(page.Form{Title: "Cancel move", Fields: which}, v.stored(func() error { return reassign(v, nil) }))
+		only := map[string][]int32{strings.TrimSpace(v.input("topic")): {partition}}
+		_, ch, err := partitionops.Cancellation(v.ctx, v.ops(), only)
+		return ch, err
+	})
 	throttleForms(v)
 	v.Command = "kctl partition rebalance"
 	return nil
 }
 
-func reassign(v *visit, brokers []int32) error {
-	topic := strings.TrimSpace(v.input("topic"))
-	partition, err := requiredNumber[int32]("Partition", v.input("partition"))
-	if err != nil {
-		return err
+func movePartition(v *visit) (ch ops.Change, err error) {
+	want := partitionops.ReassignmentPartition{Topic: strings.TrimSpace(v.input("topic"))}
+	want.Partition, err = requiredNumber[int32]("Partition", v.input("partition"))
+	for text := range strings.SplitSeq(v.input("brokers"), ",") {
+		id, badID := requiredNumber[int32]("Brokers", text)
+		if err := cmp.Or(err, badID); err != nil {
+			return ch, err
+		}
+		want.Replicas = append(want.Replicas, id)
 	}
-	move := partitionops.ReplicaMove{TopicPartition: ops.TopicPartition{Topic: topic, Partition: partition}, To: brokers}
-	if brokers == nil {
-		return httpErrorOf(partitionops.RequestCancel(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+	file := partitionops.ReassignmentFile{Partitions: []partitionops.ReassignmentPartition{want}}
+	plan, err := partitionops.PlanExact(v.ctx, v.ops(), file.Plan())
+	if len(plan.Moves) == 0 {
+		return ch, err
 	}
-	if err := throttleNewMove(v, move); err != nil {
-		return fmt.Errorf("nothing was moved, because the throttle could not be set: %w", err)
-	}
-	return httpErrorOf(partitionops.StartMoves(v.ctx, v.ops(), []partitionops.ReplicaMove{move}))
+	ch = plan.Change(v.ops(), 0, nil)
+	ch.Apply, ch.Confirm = throttleNewMove(v, plan.Moves[0]).Then(ch.Apply), nil // the page shows the move run
+	return ch, nil
 }
 
-// throttleNewMove adds the replicas of a move to the topic's throttled replicas, if a throttle
-// rate is set. It does nothing for an invalid move, which the controller then refuses.
-func throttleNewMove(v *visit, move partitionops.ReplicaMove) error {
-	t, ok := v.Image().Topic(move.Topic)
-	unknown := func(id int32) bool {
-		return !slices.ContainsFunc(v.view.Brokers, func(b readmodel.Broker) bool { return b.ID == id })
-	}
-	if !ok || int(move.Partition) >= len(t.Partitions) || v.throttleRate() < 0 || slices.ContainsFunc(move.To, unknown) {
+// throttleNewMove returns the step that puts a move under the rate of "Set throttle", if one is set.
+func throttleNewMove(v *visit, move partitionops.ReplicaMove) ops.Step {
+	if v.throttleRate() < 0 || len(move.Moved()) == 0 {
 		return nil
 	}
-	move.From = copyBrokersOf(&t.Partitions[move.Partition]).From
 	copies := partitionops.Copies{}
 	copies.Add(move)
-	if len(copies[move.TopicPartition].To) == 0 {
-		return nil
+	return func(context.Context) error {
+		err := addThrottledReplicas(v, move.Topic, copies)
+		return fault.About("nothing was moved, because the throttle could not be set", err)
 	}
-	return addThrottledReplicas(v, move.Topic, copies)
 }
 
 // copyBrokersOf returns the brokers that already have a partition (From), and those to which a
@@ -132,10 +129,18 @@ func throttleForms(v *visit) {
 	v.action(page.Form{
 		Title: "Set throttle", Help: "It limits the running moves and those started here. A broker's own rate takes precedence.",
 		Fields: []page.Field{{Name: "rate", Label: "MiB/s per broker"}},
-	}, v.stored(func() error { return setThrottle(v) }))
+	}, func() (ops.Change, error) {
+		return ops.Change{
+			Apply: func(context.Context) error { return setThrottle(v) }, Confirm: v.ops().WaitForMetadata,
+		}, nil
+	})
 	v.action(page.Form{
 		Title: "Remove throttle", Help: "This removes the cluster's rate, and every topic's list of throttled replicas unless it is *.",
-	}, v.stored(func() error { return removeThrottle(v) }))
+	}, func() (ops.Change, error) {
+		return ops.Change{
+			Apply: func(context.Context) error { return removeThrottle(v) }, Confirm: v.ops().WaitForMetadata,
+		}, nil
+	})
 }
 
 func setThrottle(v *visit) error {

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/console/page"
@@ -38,10 +39,14 @@ func (v *visit) connect(more ...kgo.Opt) (*kgo.Client, error) {
 	return client, nil
 }
 
-// outlastLogin returns the context for a change that may end the user's own login, and must not be
-// left half done by that. A revocation by somebody else still closes the change's connections.
-func (v *visit) outlastLogin() (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(v.ctx), pageTimeout)
+// outlastLogin wraps a step that may end the user's own login, and must not be left half done by
+// that. A revocation by somebody else still closes the step's connections.
+func outlastLogin(step ops.Step) ops.Step {
+	return func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), pageTimeout)
+		defer cancel()
+		return step(ctx)
+	}
 }
 
 var faultStatuses = map[fault.Kind]int{
@@ -55,6 +60,9 @@ func httpErrorOf(err error) error {
 	if several, ok := errors.AsType[*fault.Several](err); ok {
 		return refusal{statusOf(httpErrorOf(several.First())), err.Error()}
 	}
+	if errors.Is(err, fault.ErrDenied) {
+		return refusal{http.StatusForbidden, err.Error()}
+	}
 	for e := err; e != nil; {
 		f, ok := errors.AsType[*fault.Error](e)
 		if !ok {
@@ -64,6 +72,9 @@ func httpErrorOf(err error) error {
 			return refusal{faultStatuses[f.Kind], err.Error()}
 		}
 		e = f.Err
+	}
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return refusal{http.StatusNotFound, err.Error()}
 	}
 	if b, ok := errors.AsType[*fault.BrokerError](err); ok {
 		return withBrokerMessage(err, b.Message)

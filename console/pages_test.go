@@ -262,13 +262,13 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	ops.await(200, "/quotas", "123456789")
 	ops.await(200, "/config?format=csv&table=differences_between_brokers", "node.id,3,3")
 	ops.await(200, "/quorum", ">leader<")
-	ops.post(200, "/moves", "do=Move partition&topic=salaries&partition=0&brokers=2")
+	ops.post(200, "/moves", "do=Move partition&topic=salaries&partition=0&brokers=2&confirm=salaries")
 	ops.await(200, "/doctor", "single-replica")
 	if quick := ops.await(200, "/doctor?checks=quick", "Run the checks"); strings.Contains(quick, "single-replica") {
 		t.Error("the quick checks have looked at every topic")
 	}
 	ops.await(200, "/doctor?checks=all", "single-replica")
-	ops.post(200, "/acls", "do=Remove ACL&"+read)
+	ops.post(200, "/acls", "do=Remove ACL&confirm=delete&"+read)
 	ops.post(404, "/acls", "do=Remove ACL&principal=User:nobody&operation=READ&type=TOPIC&resource=t")
 	app.await(403, messages, "")
 	ops.post(200, "/users", "do=Delete user&user=app&confirm=delete")

@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -14,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -32,7 +34,9 @@ func produceForm(v *visit, t *metadata.Topic) {
 		{Name: "message", Label: "Protobuf message", Hint: "the first"},
 		{Name: "key_schema", Label: "Key schema", Hint: "none"},
 		{Name: "key_message", Label: "Protobuf message of the key", Hint: "the first"},
-	}}, direct(func() error { return produce(v, t) }))
+	}}, func() (ops.Change, error) {
+		return ops.Change{Apply: func(context.Context) error { return produce(v, t) }}, nil
+	})
 }
 
 // suggestSchemas fills the form with the schemas of a record, so that nobody sends plain text by
@@ -121,23 +125,23 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 			{Name: "topic", Label: "To topic", Value: to},
 			{Name: "partition", Label: "Partition", Hint: "the same; by key in another topic"},
 		},
-	}, direct(func() (err error) {
+	}, func() (ch ops.Change, err error) {
 		r := &kgo.Record{Topic: strings.TrimSpace(v.input("topic")), Key: old.Key, Value: old.Value, Headers: old.Headers}
 		if err := v.require(acl.Write, acl.Topic, r.Topic); err != nil {
-			return err
+			return ch, err
 		}
 		target, ok := v.Image().Topic(r.Topic)
 		if !ok {
-			return refuse(http.StatusNotFound, "There is no topic %q.", r.Topic)
+			return ch, refuse(http.StatusNotFound, "There is no topic %q.", r.Topic)
 		}
 		if r.Partition, err = partitionOf(target, v.input("partition")); err != nil {
-			return err
+			return ch, err
 		}
 		if r.Partition < 0 && r.Topic == t.Name { // whatever partitioner its producer used
 			r.Partition = old.Partition
 		}
-		return sendRecord(v, r)
-	}))
+		return ops.Change{Apply: func(context.Context) error { return sendRecord(v, r) }}, nil
+	})
 }
 
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,

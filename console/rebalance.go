@@ -86,30 +86,24 @@ func rebalancePage(v *visit) error {
 			{Name: "throttle", Label: "Throttle per broker", Value: rate},
 			{Name: "copies", Type: "hidden", Value: fmt.Sprint(plan.Bytes)},
 		},
-	}, begun(func() error { return startRebalance(v, plan) }))
+	}, func() (ops.Change, error) { return startRebalance(v, plan) })
 	return nil
 }
 
 // startRebalance starts a plan that was made for this request. Logs grow, so it may differ a little
 // from the one that the user saw. It must not copy much more.
-func startRebalance(v *visit, plan partitionops.Plan) error {
-	throttle, err := partitionops.ParseThrottle(v.input("throttle"))
-	if err != nil {
-		return httpErrorOf(err)
-	}
+func startRebalance(v *visit, plan partitionops.Plan) (ch ops.Change, _ error) {
+	throttle, badThrottle := partitionops.ParseThrottle(v.input("throttle"))
 	seen, err := requiredNumber[int64]("copies", v.input("copies"))
-	switch {
-	case err != nil:
-		return err
-	case len(plan.Moves) == 0:
-		return invalid("There is nothing to move.")
-	case plan.Bytes-seen > max(seen/5, 1<<20):
-		return refuse(http.StatusConflict, "The cluster has changed, and the plan with it. Check it, and start again.")
+	if err := cmp.Or(badThrottle, err); err != nil {
+		return ch, err
 	}
-	if err := partitionops.StartThrottled(v.ctx, v.ops(), plan.Moves, throttle); err != nil {
-		return httpErrorOf(err)
+	if plan.Bytes-seen > max(seen/5, 1<<20) {
+		return ch, refuse(http.StatusConflict, "The cluster has changed, and the plan with it. Check it, and start again.")
 	}
 	v.setSuccessMessage("Started: %s.", partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle)))
 	v.redirect = "/moves"
-	return nil
+	ch = plan.Change(v.ops(), throttle, nil)
+	ch.Confirm = nil // that page shows the moves run
+	return ch, nil
 }

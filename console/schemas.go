@@ -2,9 +2,7 @@ package console
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -14,7 +12,6 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema/formats"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -39,15 +36,8 @@ type schemaVisit struct {
 func schemaPage(show func(schemaVisit) error) func(*visit) error {
 	return func(v *visit) error {
 		v.Live = false
-		return schemaRefusal(show(schemaVisit{v, schemaops.New(v.ops())}))
+		return httpErrorOf(show(schemaVisit{v, schemaops.New(v.ops())}))
 	}
-}
-
-func schemaRefusal(err error) error {
-	if errors.Is(err, fault.ErrDenied) {
-		return refusal{http.StatusForbidden, err.Error()}
-	}
-	return httpErrorOf(err)
 }
 
 func subjectAddress(subject string, version int32) string {

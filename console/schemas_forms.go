@@ -2,11 +2,13 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"net/http"
 	"strings"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/schemaops"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
@@ -45,12 +47,12 @@ func (v schemaVisit) addSchemaForm(from state.Version) {
 		f = v.visit.withSubmittedValues(f) // after a comparison, the user goes on with the same text
 	}
 	subject := cmp.Or(from.Subject, strings.TrimSpace(v.input("subject")))
-	v.action(f, direct(func() error { return v.submitSchema(subject) }))
+	v.action(f, func() (ops.Change, error) { return v.submitSchema(subject) })
 }
 
-func (v schemaVisit) submitSchema(subject string) error {
+func (v schemaVisit) submitSchema(subject string) (ch ops.Change, _ error) {
 	if subject == "" {
-		return invalid("Subject: a name is needed.")
+		return ch, invalid("Subject: a name is needed.")
 	}
 	d := schemaops.Draft{Subject: subject, Text: v.input("schema")}
 	if v.input("type") != detectType {
@@ -63,32 +65,35 @@ func (v schemaVisit) submitSchema(subject string) error {
 	}
 	candidate, err := v.registry.Complete(v.ctx, d)
 	if err != nil {
-		return schemaRefusal(err)
+		return ch, err
 	}
 	draft := state.Version{Subject: subject, Schema: candidate}
 	if v.input(onlyCompare) != "" {
-		return v.compareSchema(draft)
+		return ch, v.compareSchema(draft)
 	}
-	made, isNew, err := v.registry.Add(v.ctx, draft, false)
-	switch {
-	case schemaops.Code(err) == state.CodeIncompatible:
-		return cmp.Or(v.compareSchema(draft), schemaRefusal(err))
-	case err != nil:
-		return schemaRefusal(err)
-	case isNew:
-		v.setSuccessMessage("Registered version %d of %s, with the id %d%s.", made.Version, made.Subject, made.ID,
-			strings.Join(append([]string{""}, made.Warnings...), "; "))
-	default:
-		v.setSuccessMessage("Nothing was changed: version %d of %s is this schema.", made.Version, made.Subject)
+	var outcome schemaops.Registered
+	ch = v.registry.Registration(draft, false, v.ops().Warn, &outcome)
+	register, made := ch.Apply, &outcome.Version
+	ch.Apply = func(ctx context.Context) error {
+		err := register(ctx)
+		switch {
+		case schemaops.Code(err) == state.CodeIncompatible: // the comparison shows where
+			return cmp.Or(v.compareSchema(draft), err)
+		case outcome.New:
+			v.setSuccessMessage("Registered version %d of %s, with the id %d.", made.Version, made.Subject, made.ID)
+		default:
+			v.setSuccessMessage("Nothing was changed: version %d of %s is this schema.", made.Version, made.Subject)
+		}
+		v.redirect = subjectAddress(made.Subject, made.Version)
+		return err
 	}
-	v.redirect = subjectAddress(made.Subject, made.Version)
-	return nil
+	return ch, nil
 }
 
 func (v schemaVisit) compareSchema(draft state.Version) error {
 	verdict, err := v.registry.Compare(v.ctx, draft.Subject, 0, draft.Schema)
 	if err != nil {
-		return schemaRefusal(err)
+		return httpErrorOf(err)
 	}
 	if latest, err := v.registry.Version(v.ctx, draft.Subject, state.Latest, false); err == nil { // if it has one
 		if parsed, err := v.registry.Parse(v.ctx, draft); err == nil { // so that spelling makes no difference
@@ -144,54 +149,42 @@ func (v schemaVisit) showSubjectSettings(subject string) error {
 				Help: "Only for JSON Schema. LENIENT lets objects gain and lose optional properties.",
 			},
 		},
-	}, direct(func() error { return schemaRefusal(v.setCompatibility(subject, config)) }))
+	}, func() (ops.Change, error) { return v.setCompatibility(subject, config) })
 	v.action(page.Form{
 		Title: "Set mode", Button: "Save",
 		Help:   "READONLY refuses changes. IMPORT takes schemas with given ids, and needs an empty subject.",
 		Fields: []page.Field{field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes()))},
-	}, direct(func() error { return schemaRefusal(v.setMode(subject, ownMode)) }))
+	}, func() (ops.Change, error) { return v.setMode(subject, mode, ownMode) })
 	return nil
 }
 
-func (v schemaVisit) setCompatibility(subject string, now schemaops.Settings) error {
-	policy, err := schemaops.OneOf("policy", v.input("policy"), schemaops.Policies())
-	if err != nil {
-		return err
-	}
+func (v schemaVisit) setCompatibility(subject string, now schemaops.Settings) (ch ops.Change, err error) {
 	var set state.Config
+	policy, badPolicy := schemaops.OneOf("policy", v.input("policy"), schemaops.Policies())
 	if policy != now.Policy {
 		set.Policy = policy
 	}
-	if v.input("level") != inherit {
-		if set.Level, err = schemaops.OneOf("compatibility", v.input("level"), state.Levels()); err != nil {
-			return err
-		}
-	} else if now.Own {
-		err = v.registry.DeleteConfig(v.ctx, subject)
+	reset := v.input("level") == inherit
+	if !reset {
+		set.Level, err = schemaops.OneOf("compatibility", v.input("level"), state.Levels())
 	}
-	if err == nil && set != (state.Config{}) {
-		err = v.registry.SetConfig(v.ctx, subject, set)
-	}
-	if err == nil {
-		now, err = v.registry.Settings(v.ctx, subject)
-	}
-	v.setSuccessMessage("The compatibility of %s is now %s, %s.", cmp.Or(subject, "the registry"), now.Level, now.Policy)
-	return err
+	ch = v.registry.ConfigChange(subject, reset, set, &now)
+	ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
+		v.setSuccessMessage("The compatibility of %s is now %s, %s.", cmp.Or(subject, "the registry"), now.Level, now.Policy)
+	}))
+	return ch, cmp.Or(badPolicy, err)
 }
 
-func (v schemaVisit) setMode(subject string, own bool) (err error) {
+func (v schemaVisit) setMode(subject string, now state.Mode, own bool) (ch ops.Change, err error) {
 	var mode state.Mode
 	if v.input("mode") != inherit {
 		mode, err = schemaops.OneOf("mode", v.input("mode"), schemaops.Modes())
 	}
-	if err == nil && (mode != "" || own) {
-		err = v.registry.SetMode(v.ctx, subject, mode, false)
-	}
-	if err == nil {
-		mode, _, err = v.registry.ModeInForce(v.ctx, subject)
-	}
-	v.setSuccessMessage("The mode of %s is now %s.", cmp.Or(subject, "the registry"), mode)
-	return err
+	ch = v.registry.ModeChange(subject, mode, false, &now, &own)
+	ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
+		v.setSuccessMessage("The mode of %s is now %s.", cmp.Or(subject, "the registry"), now)
+	}))
+	return ch, err
 }
 
 // addDeletionForms adds the forms that delete a schema version and its subject: a soft deletion
@@ -203,9 +196,9 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 		if permanent {
 			title, verb = title+" permanently", "Permanently deleted"
 		}
-		f := page.Form{Title: title, Help: schemaops.Consequence(permanent)}
-		v.destructiveAction(f, s.Subject, direct(func() error {
-			_, err := v.registry.Delete(v.ctx, s.Subject, version, permanent)
+		f := page.Form{Title: title, Danger: true, Button: review, Help: schemaops.Consequence(permanent)}
+		v.action(f, func() (ops.Change, error) {
+			d, err := v.registry.PlanDeletion(v.ctx, s.Subject, version, permanent)
 			v.redirect = subjectAddress(s.Subject, version)
 			if permanent {
 				v.redirect = "/schemas"
@@ -214,8 +207,8 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 			if version == 0 {
 				v.setSuccessMessage("%s %s.", verb, s.Subject)
 			}
-			return schemaRefusal(err)
-		}))
+			return v.registry.Removal(&d), err
+		})
 	}
 	offer(fmt.Sprint("version ", s.Version), s.Version, s.Deleted)
 	offer("subject", 0, subjectDeleted)

@@ -116,7 +116,7 @@ func aclsPage(v *visit) error {
 	t := v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
 	t.Empty = "No ACLs yet."
 	t.Add("Remove", func(row []any) any {
-		f := page.Form{Title: "Remove ACL", Danger: true}
+		f := page.Form{Title: "Remove ACL", Danger: true, Button: review}
 		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
 			f.Fields = append(f.Fields, hiddenField(name, page.Text(row[i])))
 		}
@@ -125,7 +125,12 @@ func aclsPage(v *visit) error {
 	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
 	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACL(v) })
-	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true}, v.stored(func() error { return removeACL(v) }))
+	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true, Button: review}, func() (ops.Change, error) {
+		a, badACL := readACL(v.input)
+		found, err := all.ToDelete(func(b acl.Binding) bool { return b == bindingOf(a) })
+		v.setSuccessMessage("Removed: %s.", aclInWords(a))
+		return v.ops().ACLChange(found, false, nil), cmp.Or(badACL, err)
+	})
 	v.ops().WarnOfIdleACLs(v.ctx, all.Sorted())
 	memberOf := page.Field{Name: "groups", Label: "Member of", Hint: "sales; contractors"}
 	v.addQueryForm("Check access", slices.Insert(accessFields(), 1, memberOf)...)
@@ -180,19 +185,6 @@ func addACL(v *visit) (ops.Change, error) {
 	return v.ops().ACLChange([]acl.Binding{bindingOf(a)}, true, nil), nil
 }
 
-func removeACL(v *visit) error {
-	a, err := readACL(v.input)
-	if err != nil {
-		return err
-	}
-	v.setSuccessMessage("Removed: %s.", aclInWords(a))
-	err = v.ops().DeleteACL(v.ctx, bindingOf(a))
-	if errors.Is(err, ops.ErrNoSuchACL) {
-		return refuse(http.StatusNotFound, "There is no such ACL.")
-	}
-	return httpErrorOf(err)
-}
-
 func quotasPage(v *visit) error {
 	quotas, err := v.ops().Quotas(v.ctx, nil)
 	if err != nil {
@@ -237,10 +229,9 @@ func setQuota(v *visit) (ops.Change, error) {
 	v.setSuccessMessage("%s of %s is now %s.", v.input("quota"), whose, text)
 	if text == "" {
 		v.setSuccessMessage("%s of %s was removed.", v.input("quota"), whose)
+		_, ch, err := v.ops().QuotaRemoval(v.ctx, entity, v.input("quota"))
+		return ch, err
 	}
 	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
-	if caveat := q.Caveat(); caveat != "" {
-		v.setNeutralMessage("The quota is stored, but %s.", caveat)
-	}
 	return v.ops().QuotaChange(q), nil
 }

@@ -166,17 +166,13 @@ func logLevel(ctx context.Context, v *visit, id int32) error {
 	v.Tile("Log level", *root.Value)
 	v.action(page.Form{Title: "Set log level", Help: "It lasts until the broker restarts.", Fields: []page.Field{
 		{Name: "level", Label: "Level", Value: *root.Value, Options: []string{"DEBUG", "INFO", "WARN", "ERROR"}},
-	}}, direct(func() error {
+	}}, func() (ops.Change, error) {
 		v.setSuccessMessage("Broker %d logs at level %s until it restarts.", id, v.input("level"))
-		resp, err := (&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kind, ResourceName: fmt.Sprint(id),
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: root.Name, Value: new(v.input("level"))}},
-		}}}).RequestWith(v.ctx, v.requester(id))
-		if err != nil {
-			return err
-		}
-		return codeError(resp.Resources[0].ErrorCode, resp.Resources[0].ErrorMessage)
-	}))
+		level := ops.Resource{Kind: kind, Name: fmt.Sprint(id)}.Set(v.input("level"), root.Name)
+		ch := configops.Change(v.ops(), level, func([]ops.Alteration) {})
+		ch.Confirm = nil // only the broker that has answered has the level
+		return ch, nil
+	})
 	return nil
 }
 

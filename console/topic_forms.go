@@ -5,14 +5,13 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/configops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
@@ -173,28 +172,28 @@ func topicForms(v *visit, t *metadata.Topic) {
 		Title: "Clone topic", Help: "Creates an empty topic with the same settings and numbers of partitions and replicas.",
 		Fields: []page.Field{{Name: "topic", Label: "New name"}},
 	}, func() (ops.Change, error) { return cloneTopic(v, t) })
-	v.destructiveAction(page.Form{Title: "Delete records", Help: "This cannot be undone.", Fields: []page.Field{
+	v.action(page.Form{Title: "Delete records", Danger: true, Button: review, Fields: []page.Field{
 		{Name: "partition", Label: "Partition"}, {Name: "before", Label: "Before offset"},
-	}}, t.Name, direct(func() error {
+	}}, func() (ops.Change, error) {
 		partition, badPartition := requiredNumber[int32]("Partition", v.input("partition"))
 		before, badOffset := requiredNumber[int64]("Offset", v.input("before"))
-		if err := cmp.Or(badPartition, badOffset); err != nil {
-			return err
+		where, err := ops.ParsePosition(fmt.Sprintf("%d:%d", partition, before))
+		if err := cmp.Or(badPartition, badOffset, err); err != nil {
+			return ops.Change{}, err
 		}
-		var offsets kadm.Offsets
-		offsets.AddOffset(t.Name, partition, before, -1)
 		v.setSuccessMessage("%s/%d has no records before offset %d now.", t.Name, partition, before)
-		trimmed, err := v.ops().DeleteRecords(v.ctx, offsets)
-		return httpErrorOf(cmp.Or(err, trimmed[ops.TopicPartition{Topic: t.Name, Partition: partition}].Err))
-	}))
-	deletion := page.Form{Title: "Delete topic", Help: "All its records are deleted. This cannot be undone."}
-	v.destructiveAction(deletion, t.Name, func() (ops.Change, error) {
+		_, ch, err := configops.Trim(v.ctx, v.ops(), t.Name, where)
+		return ch, err
+	})
+	v.action(page.Form{
+		Title: "Delete topic", Danger: true, Button: review, Help: "All its records are deleted. You see first how many.",
+	}, func() (ops.Change, error) {
+		topics, err := v.ops().Topics(v.ctx, []string{t.Name}, true)
+		if err != nil {
+			return ops.Change{}, err
+		}
 		v.redirect = "/topics"
 		v.setSuccessMessage("Topic %s was deleted.", t.Name)
-		for _, note := range archiveops.KeptAfterDeletion(v.ctx, v.ops(), t.Name) {
-			v.setSuccessMessage("Topic %s was deleted, but %s.", t.Name, note)
-		}
-		topics := []kmsg.MetadataResponseTopic{{Topic: &t.Name, TopicID: t.ID}}
-		return v.ops().TopicDeletion(topics, ops.TopicOutcome.Failure), nil
+		return configops.Deletion(v.ctx, v.ops(), topics, ops.TopicOutcome.Failure), nil
 	})
 }

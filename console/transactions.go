@@ -133,15 +133,16 @@ func transactionPage(v *visit) error {
 		return nil
 	}
 	started := fmt.Sprint(t.StartTimestamp)
-	v.destructiveAction(page.Form{
+	v.action(page.Form{
 		Title: "Abort transaction", Help: "Its records in the partitions below are aborted, and its producer is fenced.",
-		Fields: []page.Field{{Name: "started", Type: "hidden", Value: started}},
-	}, "abort", direct(func() error {
+		Danger: true, Button: review, Fields: []page.Field{hiddenField("started", started)},
+	}, func() (ops.Change, error) {
 		if v.input("started") != started {
-			return refuse(http.StatusConflict, "That transaction has ended, and another one has begun.")
+			return ops.Change{}, refuse(http.StatusConflict, "That transaction has ended, and another one has begun.")
 		}
-		timeout := time.Duration(t.TimeoutMillis) * time.Millisecond
-		return httpErrorOf(txnops.Fence(v.ctx, v.ops(), txnops.Transaction{ID: id, Timeout: timeout}))
-	}))
+		ch := txnops.Abort(v.ops(), txnops.NewTransaction(t))
+		ch.Word = "abort" // not every id can be typed
+		return ch, nil
+	})
 	return nil
 }

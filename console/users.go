@@ -2,6 +2,7 @@ package console
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -16,16 +17,12 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/scram"
 )
 
 const (
-	// scramIterations is the default of Kafka's tools.
-	scramIterations = 4096
-	noRole          = "none yet"
-	endsLogins      = "Ends the user's connections, console sessions and tokens on all brokers. "
+	noRole     = "none yet"
+	endsLogins = "Ends the user's connections, console sessions and tokens on all brokers. "
 )
 
 func usersPage(v *visit) error {
@@ -38,29 +35,8 @@ func usersPage(v *visit) error {
 	if !open {
 		v.warnIfIncomplete(err)
 	}
-	v.action(addUserForm(open), v.stored(func() error { return addUser(v, users, acls) }))
-	user, field := v.input("user"), page.Field{Name: "user", Label: "User"}
-	v.action(passwordForm(field), v.stored(func() error {
-		if v.input("password") == "" {
-			return invalid("A password is needed.")
-		}
-		v.setSuccessMessage("%s has a new password.", user)
-		return setPassword(v, user, v.input("password"))
-	}))
-	v.destructiveAction(deleteUserForm(field), "delete", direct(func() error {
-		if len(users[user]) == 0 {
-			return refuse(http.StatusNotFound, "There is no SCRAM user %q.", user)
-		}
-		v.setSuccessMessage("User %s was deleted. Its ACLs stay.", user)
-		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user, Delete: true})
-	}))
-	v.destructiveAction(page.Form{
-		Title: "Revoke user", Fields: []page.Field{field},
-		Help: endsLogins + "A valid password or certificate, or a new OAuth token, can log in again.",
-	}, "revoke", direct(func() error {
-		v.setSuccessMessage("The connections, sessions and tokens of %s have ended.", user)
-		return revokeUser(v, private.RevokeRequest{Principal: "User:" + user})
-	}))
+	v.action(addUserForm(open), func() (ops.Change, error) { return addUser(v, users, acls) })
+	userForms(v, users)
 	usersTable(v, users, func(name string) any {
 		switch {
 		case open:
@@ -71,6 +47,46 @@ func usersPage(v *visit) error {
 		return permissionsOf(acls, "User:"+name)
 	})
 	return nil
+}
+
+func userForms(v *visit, users map[string]ops.Credentials) {
+	field := page.Field{Name: "user", Label: "User"}
+	user, badName := ops.UserName(v.input("user"))
+	if users[v.input("user")] != nil { // a row's name is exact
+		user, badName = v.input("user"), nil
+	}
+	v.action(passwordForm(field), func() (ops.Change, error) {
+		v.setSuccessMessage("%s has a new password.", user)
+		if users[user] == nil {
+			v.setSuccessMessage("User %s was added with this password.", user)
+		}
+		ch := v.ops().PasswordChange(user, users[user].Renewed(), func() (string, error) { return v.input("password"), nil })
+		ch.Apply = outlastLogin(ch.Apply)
+		return ch, badName
+	})
+	var answer ops.Revocation
+	complete := func(context.Context) error {
+		if answer.Complete() {
+			return nil
+		}
+		return refuse(http.StatusGatewayTimeout, "The change is stored, but some broker may still serve the user.")
+	}
+	v.action(deleteUserForm(field), func() (ops.Change, error) {
+		v.setSuccessMessage("User %s was deleted. Its ACLs stay.", user)
+		ch, err := v.ops().UserDeletion(user, users[user], &answer)
+		ch.Word, ch.Apply = "delete", outlastLogin(ch.Apply.Then(complete))
+		return ch, cmp.Or(badName, err)
+	})
+	v.action(page.Form{
+		Title: "Revoke user", Danger: true, Button: review, Fields: []page.Field{field},
+		Help: endsLogins + "A valid password or certificate, or a new OAuth token, can log in again.",
+	}, func() (ops.Change, error) {
+		q, err := ops.RevokeRequest(v.input("user"), false)
+		ch := v.ops().RevocationChange(q, &answer)
+		v.setSuccessMessage("The connections, sessions and tokens of %s have ended.", ch.Word)
+		ch.Word, ch.Apply = "revoke", outlastLogin(ch.Apply.Then(complete))
+		return ch, err
+	})
 }
 
 // usersTable has a row for each user, and in exports one for each credential.
@@ -92,9 +108,7 @@ func usersTable(v *visit, users map[string]ops.Credentials, rights func(name str
 	user := func(row []any) page.Field { return hiddenField("user", page.Text(row[0])) }
 	t.Add("Own ACLs", func(row []any) any { return rights(page.Text(row[0])) })
 	t.Add("Password", func(row []any) any { return v.rowFormCell("Change", passwordForm(user(row))) })
-	t.Add("Delete", func(row []any) any {
-		return v.rowFormCell("Delete", v.withConfirmationField(deleteUserForm(user(row)), "delete"))
-	})
+	t.Add("Delete", func(row []any) any { return v.rowFormCell("Delete", deleteUserForm(user(row))) })
 }
 
 // permissionsOf sums up a principal's ACLs by resource.
@@ -126,13 +140,16 @@ func permissionsOf(acls ops.ACLs, principal string) any {
 
 func passwordForm(user page.Field) page.Form {
 	return page.Form{
-		Title: "Set password", Help: "It serves SCRAM-SHA-256, SCRAM-SHA-512 and PLAIN.",
+		Title: "Set password", Help: "It replaces all credentials of the user. A new name adds a user.",
 		Fields: []page.Field{user, {Name: "password", Label: "New password", Type: "password"}},
 	}
 }
 
 func deleteUserForm(user page.Field) page.Form {
-	return page.Form{Title: "Delete user", Help: endsLogins + "The user's ACLs stay.", Fields: []page.Field{user}}
+	return page.Form{
+		Title: "Delete user", Danger: true, Button: review, Fields: []page.Field{user},
+		Help: endsLogins + "The user's ACLs stay.",
+	}
 }
 
 // addUserForm returns the form that creates a user. If the parameter open is true, every user may
@@ -153,39 +170,25 @@ func addUserForm(open bool) page.Form {
 
 // addUser creates a user. It responds with a page instead of a redirect, so that the password
 // appears in no URL.
-func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) error {
-	name := strings.TrimSpace(v.input("user"))
-	if name == "" {
-		return invalid("A name is needed.")
-	}
-	if len(users[name]) > 0 {
-		return refuse(http.StatusConflict, "User %s exists. Change its password in its row.", name)
-	}
-	bindings, err := roleBindings(name, v.input("role"), v.input("topic"), v.input("group"))
-	if err != nil {
-		return err
-	}
-	password := rand.Text()
-	if err := setPassword(v, name, password); err != nil {
-		return err
-	}
-	users[name] = ops.Credentials{}
-	for _, m := range scram.Mechanisms {
-		users[name][m] = scramIterations
-	}
-	v.Status = http.StatusCreated
-	v.Lead(page.Good, fmt.Sprintf("User %s was added. Copy its password now: it is not shown again.", name))
-	for i, err := range v.ops().CreateACLs(v.ctx, bindings) {
-		if err != nil {
+func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) (ops.Change, error) {
+	name, badName := ops.UserName(strings.TrimSpace(v.input("user")))
+	bindings, badRole := roleBindings(name, v.input("role"), v.input("topic"), v.input("group"))
+	password, want := rand.Text(), users[name].Renewed()
+	ch, err := v.ops().UserCreation(name, users[name], want, func() (string, error) { return password, nil })
+	ch.Apply = outlastLogin(ch.Apply).Then(func(ctx context.Context) error {
+		users[name], v.Status = want, http.StatusCreated
+		v.Lead(page.Good, fmt.Sprintf("User %s was added. Copy its password now: it is not shown again.", name))
+		showPassword(v, name, password)
+		if err := v.ops().ACLChange(bindings, true, nil).Apply(ctx); err != nil {
 			v.Note(page.Bad, "It lacks some of its permissions. Add them under ACLs. "+httpErrorOf(err).Error())
-			break
+		} else if acls != nil {
+			for _, b := range bindings {
+				acls[b] = true
+			}
 		}
-		if acls != nil {
-			acls[bindings[i]] = true
-		}
-	}
-	showPassword(v, name, password)
-	return nil
+		return nil
+	})
+	return ch, cmp.Or(badName, err, badRole)
 }
 
 func showPassword(v *visit, name, password string) {
@@ -225,23 +228,4 @@ func roleBindings(user, roles, topic, group string) ([]acl.Binding, error) {
 		}
 	}
 	return all.Sorted(), nil
-}
-
-func setPassword(v *visit, user, password string) (err error) {
-	ctx, cancel := v.outlastLogin()
-	defer cancel()
-	for _, m := range scram.Mechanisms {
-		err = cmp.Or(err, v.ops().SetPassword(ctx, user, m, scramIterations, password))
-	}
-	return httpErrorOf(err)
-}
-
-func revokeUser(v *visit, q private.RevokeRequest) error {
-	ctx, cancel := v.outlastLogin()
-	defer cancel()
-	r, err := v.ops().Revoke(ctx, q)
-	if err == nil && !r.Complete() {
-		return refuse(http.StatusGatewayTimeout, "The change is stored, but %s.", r.Remarks())
-	}
-	return err
 }

@@ -3,7 +3,6 @@ package ops
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 
@@ -29,6 +28,14 @@ func (a ACLs) Sorted() []acl.Binding {
 // Select returns the sorted bindings for which keep is true.
 func (a ACLs) Select(keep func(acl.Binding) bool) []acl.Binding {
 	return slices.DeleteFunc(a.Sorted(), func(b acl.Binding) bool { return !keep(b) })
+}
+
+// ToDelete is Select for a deletion, which must find something.
+func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
+	if found := a.Select(chosen); len(found) > 0 {
+		return found, nil
+	}
+	return nil, &fault.Error{Kind: fault.NotFound, Text: "no ACL matches", Advice: "`kctl acl list` shows what exists"}
 }
 
 // aclsPerRequest stays below Kafka's limit of 10,000 changes in one request.
@@ -83,18 +90,6 @@ func (c Client) CreateACLs(ctx context.Context, bindings []acl.Binding) []error 
 // DeleteACLs removes exactly the given bindings and returns the outcome of each.
 // One that does not exist counts as removed.
 func (c Client) DeleteACLs(ctx context.Context, bindings []acl.Binding) []error {
-	return c.deleteACLs(ctx, bindings, nil)
-}
-
-// ErrNoSuchACL is DeleteACL's result for a binding that does not exist.
-var ErrNoSuchACL = errors.New("there is no such ACL")
-
-// DeleteACL removes one binding, which must exist.
-func (c Client) DeleteACL(ctx context.Context, b acl.Binding) error {
-	return c.deleteACLs(ctx, []acl.Binding{b}, ErrNoSuchACL)[0]
-}
-
-func (c Client) deleteACLs(ctx context.Context, bindings []acl.Binding, ifAbsent error) []error {
 	return sendACLsInChunks(bindings, func(chunk []acl.Binding) (outcomes []error, err error) {
 		req := kmsg.NewPtrDeleteACLsRequest()
 		for _, b := range chunk {
@@ -110,9 +105,6 @@ func (c Client) deleteACLs(ctx context.Context, bindings []acl.Binding, ifAbsent
 		}
 		for _, r := range resp.Results {
 			outcome := fault.Kafka(r.ErrorCode, r.ErrorMessage)
-			if len(r.MatchingACLs) == 0 {
-				outcome = cmp.Or(outcome, ifAbsent)
-			}
 			for _, m := range r.MatchingACLs {
 				outcome = cmp.Or(outcome, fault.Kafka(m.ErrorCode, m.ErrorMessage))
 			}
@@ -146,17 +138,25 @@ func (c Client) WaitForACLs(ctx context.Context, bindings []acl.Binding, present
 // nil.
 func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error) Change {
 	send := c.CreateACLs
+	var warn Step = func(ctx context.Context) error {
+		c.WarnOfIdleACLs(ctx, bindings)
+		return nil
+	}
 	var losses []string
 	if !create {
-		send = c.DeleteACLs
+		send, warn = c.DeleteACLs, nil
 		for _, b := range bindings {
-			losses = append(losses, b.String())
+			line := "the ACL " + b.String() + " is removed"
+			if b.Permission == acl.Deny {
+				line += ", which widens access"
+			}
+			losses = append(losses, line)
 		}
 	}
 	var accepted []acl.Binding
 	return Change{
-		Losses: Loses(losses...), Word: "delete",
-		Apply: func(ctx context.Context) error {
+		Losses: Loses(losses...), Word: "delete", Rehearse: warn,
+		Apply: warn.Then(func(ctx context.Context) error {
 			errs := send(ctx, bindings)
 			copy(outcomes, errs)
 			for i, err := range errs {
@@ -165,7 +165,7 @@ func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error)
 				}
 			}
 			return Partly(len(accepted), cmp.Or(errs...))
-		},
+		}),
 		Confirm: func(ctx context.Context) error { return c.WaitForACLs(ctx, accepted, create) },
 	}
 }

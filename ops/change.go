@@ -20,6 +20,24 @@ const (
 // Step is one part of a Change. A nil step is left out.
 type Step func(context.Context) error
 
+// Then returns a step that runs s and, if that succeeds, next.
+func (s Step) Then(next Step) Step {
+	return func(ctx context.Context) error {
+		if err := s.run(ctx); err != nil {
+			return err
+		}
+		return next.run(ctx)
+	}
+}
+
+// Tell returns a step in which a command or a page prints how far a change has come.
+func Tell(say func()) Step {
+	return func(context.Context) error {
+		say()
+		return nil
+	}
+}
+
 // Change is a plan, an action and a confirmation. The function that makes one changes nothing. It
 // does not know whether this is a dry run, or whether the user has agreed: a Runner does.
 type Change struct {
@@ -31,6 +49,8 @@ type Change struct {
 	// Ordered says that the command itself spells the loss out, as a shorter retention does. A script
 	// is then warned, and needs no agreement.
 	Ordered bool
+	// Counted says that the losses count records, which the user is told even after agreeing.
+	Counted bool
 	// Rehearse takes the place of Apply in a dry run, and fails where Apply would.
 	Rehearse Step
 	// Apply makes the change. It is nil if there is nothing to do.
@@ -124,7 +144,7 @@ func (r Runner) Run(ctx context.Context, ch Change) (string, error) {
 
 // review puts the losses of a change before the user.
 func (r Runner) review(ctx context.Context, ch Change) error {
-	if ch.Losses == nil || r.Agreed && !r.DryRun && !ch.Ordered {
+	if ch.Losses == nil || r.Agreed && !r.DryRun && !ch.Ordered && !ch.Counted {
 		return nil
 	}
 	ctx, cancel := r.limit(ctx, ch)

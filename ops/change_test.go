@@ -19,6 +19,7 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 		{"dry bad-rehearse", "show rehearse failed"},
 		{"bad-ask", "ask failed"},
 		{"yes", "apply confirm done"},
+		{"yes counted", "show apply confirm done"},
 		{"yes ordered", "show apply confirm done"},
 		{"yes bad-apply", "apply failed"},
 		{"yes bad-apply partly", "apply confirm done"},
@@ -38,7 +39,7 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 			}
 		}
 		ch := Change{
-			Losses: Loses("all"), Ordered: has("ordered"), Running: func() bool { return has("running") },
+			Losses: Loses("all"), Ordered: has("ordered"), Counted: has("counted"), Running: func() bool { return has("running") },
 			Rehearse: step("rehearse"), Apply: step("apply"), Confirm: step("confirm"),
 		}
 		if has("harmless") {

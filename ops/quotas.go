@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -124,6 +125,26 @@ func (q Quota) Caveat() string {
 
 // QuotaChange is AlterQuota with its confirmation.
 func (c Client) QuotaChange(q Quota) Change {
+	if caveat := q.Caveat(); caveat != "" {
+		c.Warn("%s", caveat)
+	}
 	return Validated(func(ctx context.Context, dry bool) error { return c.AlterQuota(ctx, q, dry) },
 		func(ctx context.Context) error { return c.WaitForQuota(ctx, q) })
+}
+
+// QuotaRemoval removes the named limits of an entity, or all if none is named. It also returns
+// their values.
+func (c Client) QuotaRemoval(ctx context.Context, e QuotaEntity, keys ...string) (map[string]float64, Change, error) {
+	limits, err := c.QuotaOf(ctx, e)
+	maps.DeleteFunc(limits, func(key string, _ float64) bool { return len(keys) > 0 && !slices.Contains(keys, key) })
+	if err == nil && len(limits) == 0 {
+		err = &fault.Error{
+			Kind: fault.NotFound, Text: e.String() + " has no such quota", Advice: "`kctl quota list` shows what exists",
+		}
+	}
+	removal := Quota{Entity: e, Values: map[string]float64{}}
+	for key := range limits {
+		removal.Values[key] = 0
+	}
+	return limits, c.QuotaChange(removal), err
 }

@@ -31,7 +31,11 @@ func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func
 // TopicGrowth adds partitions.
 func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
-		return c.AddPartitions(ctx, dry, topics...)
+		outcomes, err := c.AddPartitions(ctx, dry, topics...)
+		if slices.ContainsFunc(outcomes, func(o TopicOutcome) bool { return o.Err == nil }) {
+			c.Warn("records with a key will go to other partitions than before")
+		}
+		return outcomes, err
 	}, func(ctx context.Context, names []string) (err error) {
 		for _, t := range topics {
 			if err == nil && slices.Contains(names, t.Topic) {
@@ -42,7 +46,7 @@ func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge fu
 	})
 }
 
-// TopicDeletion deletes topics. The caller adds the losses.
+// TopicDeletion has the steps of configops.Deletion, which also knows what is lost.
 func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(TopicOutcome) error) Change {
 	ids := map[string][16]byte{}
 	for _, t := range topics {

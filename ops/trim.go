@@ -1,9 +1,12 @@
 package ops
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -24,4 +27,42 @@ func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[Top
 		out[TopicPartition{Topic: o.Topic, Partition: o.Partition}] = Trimmed{r.LowWatermark, fault.Item(found, r.Err, err)}
 	})
 	return out, err
+}
+
+// LogsFor is Logs for the partitions of a topic that a position names, so that another partition
+// may lack its leader.
+func (c Client) LogsFor(ctx context.Context, t kmsg.MetadataResponseTopic, p Position) (logs []PartitionLog, _ error) {
+	if p.Kind != PerPartition {
+		return c.Logs(ctx, []string{*t.Topic}, kgo.ReadUncommitted())
+	}
+	const earliest, latest = -2, -1
+	for _, m := range t.Partitions {
+		if _, named := p.partitions[m.Partition]; !named {
+			continue
+		}
+		g := PartitionLog{TopicPartition: TopicPartition{*t.Topic, m.Partition}, Leader: m.Leader, Epoch: m.LeaderEpoch}
+		err := retryFailover(ctx, min(c.Timeout, FailoverTimeout), func() (err error) {
+			if g.Start, err = c.listOffset(ctx, g.TopicPartition, earliest); err == nil {
+				g.End, err = c.listOffset(ctx, g.TopicPartition, latest)
+			}
+			return err
+		})
+		if err != nil {
+			return nil, fault.About(g.String(), err)
+		}
+		logs = append(logs, g)
+	}
+	return logs, nil
+}
+
+func (c Client) listOffset(ctx context.Context, tp TopicPartition, timestamp int64) (int64, error) {
+	req, p := kmsg.NewPtrListOffsetsRequest(), kmsg.NewListOffsetsRequestTopicPartition()
+	p.Partition, p.Timestamp = tp.Partition, timestamp
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: tp.Topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
+		return 0, cmp.Or(err, fault.ErrNoAnswer)
+	}
+	answer := resp.Topics[0].Partitions[0]
+	return answer.Offset, fault.Kafka(answer.ErrorCode, nil)
 }

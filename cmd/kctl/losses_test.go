@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -75,6 +76,32 @@ func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
 	w.says("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain loses")
 }
 
+func TestEveryDeletionOfRecordsNamesTheGroupsThatLoseThem(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fill("t", "v", 10)
+	w.commit("slow", "t", 2)
+	w.commit("quick", "t", 10)
+	w.shareFrom("jobs", "t", 3)
+	w.client(kgo.ConsumerGroup("new"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit()).PollFetches(t.Context())
+	w.says("topic delete t --dry-run", 0, `10 records.*read by jobs \(7\), new \(10\), slow \(8\)`, "!quick")
+	w.says("topic trim t --before-offset 3 --yes", 0, `3 records.*read by new \(3\), slow \(1\)`)
+	file := w.file(`{"partitions":[{"topic":"t","partition":0,"offset":-1}]}`)
+	w.says("kafka-delete-records --offset-json-file "+file, 0, `7 records.*read by jobs \(7\)`)
+	w.atTerminal("topic delete t", "no", exit.Failed, "there are none now")
+	w.fill("t", "v", 1)
+	w.says("kafka-topics --delete --topic t", 0, `1 record.*quick \(1\)`)
+}
+
+// shareFrom gives a share group its start offset in partition 0.
+func (w witness) shareFrom(group, topic string, at int64) {
+	offsets := kadm.Offsets{}
+	offsets.AddOffset(topic, 0, at, -1)
+	w.until("the share group has an offset", func() bool {
+		altered, err := w.adm.AlterShareGroupOffsets(w.Context(), group, offsets)
+		return err == nil && altered.Error() == nil
+	})
+}
+
 func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
 	root := startSecured(t, t.TempDir())
 	root.says("topic create t", 0)
@@ -89,6 +116,9 @@ func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
 	u.says("topic alter t -c retention.ms=5d", 0, "unknown", "done")
 	root.says("acl create --allow u --op describe --topic t", 0)
 	u.says("topic alter t -c retention.ms=1d", 0, "1 record, size unknown; whether all groups .* unknown", "!secret")
+	for _, line := range []string{"topic trim t --before-offset end", "topic delete t"} {
+		u.says(line+" --dry-run", 0, "2 records.*whether all groups .* unknown", "!secret")
+	}
 	u.says("topic alter t -c retention.bytes=1", 0, "how many is unknown")
 }
 

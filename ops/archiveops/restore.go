@@ -37,6 +37,11 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 // if the controller has reported this very restore as done.
 func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
 ) (last private.Restore, _ error) {
+	defer func() {
+		for _, l := range last.Lost {
+			c.Warn("%s-%d has lost the offsets %d to %d: %s", l.Topic, l.Partition, l.FirstOffset, l.LastOffset, l.Cause)
+		}
+	}()
 	for seen := time.Now(); ; {
 		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
 		switch {

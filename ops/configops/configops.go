@@ -1,4 +1,5 @@
-// Package configops changes settings, and says first which records a new setting would delete.
+// Package configops has the changes that can delete records: new settings, trims and deletions of
+// topics. Each says first how many records it takes, and which groups have not read them.
 //
 // The plan uses only Kafka's protocol, with the user's own permissions. That protocol does not show
 // where segments end, so the figures are those of the records that lose their protection: a segment
@@ -9,6 +10,7 @@ package configops
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -76,7 +78,13 @@ func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines 
 	if err != nil {
 		return []string{"which records this deletes is unknown: " + fault.Text(err)}
 	}
-	losses := p.measure(ctx, cuts)
+	var losses []*loss
+	for _, topic := range slices.Sorted(maps.Keys(cuts)) {
+		if cuts[topic] != (cut{}) {
+			losses = append(losses, &loss{cut: cuts[topic], topic: topic})
+		}
+	}
+	losses = p.measure(ctx, losses)
 	for _, l := range losses[:min(len(losses), mostLines)] {
 		lines = append(lines, l.String())
 	}

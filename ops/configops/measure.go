@@ -5,23 +5,30 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/groupops"
 )
 
-// loss is what a cut takes from one topic.
+// loss is what a cut, a trim or a deletion takes from one topic.
 type loss struct {
 	cut
+	// A trim or a deletion has no cut. It says itself what it does, and takes the whole topic or the
+	// records before some offsets.
+	deed   string
+	whole  bool
+	before map[ops.TopicPartition]int64
+
 	topic   string
 	ranges  []ops.PartitionLog // each End is that of the offsets at stake
 	records int64
@@ -33,21 +40,22 @@ type loss struct {
 	hiddenGroups bool
 }
 
-// measure returns the losses of the topics that have any, the largest first.
-func (p *planner) measure(ctx context.Context, cuts map[string]cut) (losses []*loss) {
-	maps.DeleteFunc(cuts, func(_ string, c cut) bool { return c == cut{} })
-	if len(cuts) == 0 {
+// askedAtOnce is how many topics or groups a plan asks about at a time.
+const askedAtOnce = 8
+
+// measure counts the records of some losses, and finds the groups that have not read them. It
+// returns the largest loss first, and leaves out the cuts that take nothing.
+func (p *planner) measure(ctx context.Context, losses []*loss) []*loss {
+	if len(losses) == 0 {
 		return nil
 	}
 	sizes, _ := ops.LeaderSizes(ctx, p.Client, p.topics) // a missing size is unknown
 	archived := archiveops.TieredBytes(ctx, p.Client)
-	for _, topic := range slices.Sorted(maps.Keys(cuts)) {
-		l := &loss{cut: cuts[topic], topic: topic}
-		if l.err = l.count(ctx, p.Client, sizes, archived[topic]); l.err != nil || l.records > 0 {
-			losses = append(losses, l)
-		}
-	}
-	if slices.ContainsFunc(losses, func(l *loss) bool { return l.err == nil }) {
+	tasks.Each(askedAtOnce, len(losses), func(i int) {
+		losses[i].err = losses[i].count(ctx, p.Client, sizes, archived[losses[i].topic])
+	})
+	losses = slices.DeleteFunc(losses, func(l *loss) bool { return l.deed == "" && l.err == nil && l.records == 0 })
+	if slices.ContainsFunc(losses, func(l *loss) bool { return l.err == nil && l.records > 0 }) {
 		// Brokers list all groups only to a user who may also see sizes.
 		complete := p.findUnread(ctx, losses) && len(sizes) > 0
 		for _, l := range losses {
@@ -58,6 +66,36 @@ func (p *planner) measure(ctx context.Context, cuts map[string]cut) (losses []*l
 	return losses
 }
 
+// lines returns Change.Losses for trims or deletions.
+func (p *planner) lines(losses ...*loss) func(context.Context) ([]string, error) {
+	return func(ctx context.Context) (lines []string, _ error) {
+		ctx, cancel := context.WithTimeout(ctx, min(planTimeout, p.Timeout/2))
+		defer cancel()
+		for _, l := range p.measure(ctx, losses) {
+			lines = append(lines, l.String())
+		}
+		return lines, nil
+	}
+}
+
+// WarnOfUnread is for Kafka's tools, which delete without a plan. It warns if groups have not read
+// the records of some topics: those before the given offsets, or all if before is nil.
+func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map[ops.TopicPartition]int64) {
+	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
+	defer cancel()
+	p := planner{Client: c}
+	p.topics, _ = c.Topics(ctx, topics, true) // without them the sizes are unknown
+	var losses []*loss
+	for _, topic := range topics {
+		losses = append(losses, &loss{topic: topic, deed: "loses records", whole: before == nil, before: before})
+	}
+	for _, l := range p.measure(ctx, losses) {
+		if len(l.unread) > 0 {
+			c.Warn("%s", l)
+		}
+	}
+}
+
 // count finds the offsets at stake. It takes the records of a partition to be of equal size.
 func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicPartition]int64, archived int64) error {
 	if l.unknown {
@@ -66,7 +104,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	logs, err := c.Logs(ctx, []string{l.topic}, kgo.ReadUncommitted())
-	var young map[ops.TopicPartition]int64
+	young := l.before
 	if err == nil && l.ms.set {
 		at, _ := ops.ParsePosition(ops.TimePosition(time.UnixMilli(max(0, c.Now().UnixMilli()-l.ms.n)))) // valid
 		young, err = c.Resolve(ctx, at, logs)
@@ -84,7 +122,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 		size = max(size, share(archived, held, all))
 		lost := max(0, young[g.TopicPartition]-g.Start)
 		switch {
-		case l.compacts || l.untiers || lost == held:
+		case l.whole || l.compacts || l.untiers || lost >= held:
 			lost = held
 		case l.bytes.set && !sized:
 			return errors.New("the brokers do not tell you its size")
@@ -115,10 +153,19 @@ func (p *planner) findUnread(ctx context.Context, losses []*loss) (complete bool
 	for _, l := range losses {
 		topics = append(topics, l.topic)
 	}
-	for _, group := range listed.Groups() {
-		committed, err := groupops.ResumeOffsets(ctx, p.Client, group, topics)
-		complete = complete && err == nil
+	groups := listed.Groups()
+	offsets, errs := make([]map[ops.TopicPartition]int64, len(groups)), make([]error, len(groups))
+	tasks.Each(askedAtOnce, len(groups), func(i int) {
+		offsets[i], errs[i] = groupops.ResumeOffsets(ctx, p.Client, groups[i], topics)
+	})
+	held, err := p.assignments(ctx, listed)
+	complete = complete && err == nil
+	for i, committed := range offsets {
+		complete = complete && errs[i] == nil
 		reads := map[string]bool{}
+		for _, tp := range held[groups[i]] { // also if it has committed nothing yet
+			reads[tp.Topic] = errs[i] == nil
+		}
 		for tp := range committed {
 			reads[tp.Topic] = true
 		}
@@ -131,11 +178,27 @@ func (p *planner) findUnread(ctx context.Context, losses []*loss) (complete bool
 				n += max(0, g.End-max(g.Start, committed[g.TopicPartition]))
 			}
 			if n > 0 {
-				l.unread = append(l.unread, fmt.Sprintf("%s (%d)", group, n))
+				l.unread = append(l.unread, fmt.Sprintf("%s (%d)", groups[i], n))
 			}
 		}
 	}
 	return complete
+}
+
+// assignments returns the partitions that the members of each group hold.
+func (p *planner) assignments(ctx context.Context, groups kadm.ListedGroups) (map[string][]ops.TopicPartition, error) {
+	active := slices.DeleteFunc(groups.Groups(), func(name string) bool { return groups[name].State == "Empty" })
+	if len(active) == 0 {
+		return nil, nil
+	}
+	described, err := groupops.DescribeGroups(ctx, p.Client, active)
+	held := map[string][]ops.TopicPartition{}
+	for _, g := range described {
+		for _, m := range g.Members {
+			held[g.ID] = append(held[g.ID], m.Assigned...)
+		}
+	}
+	return held, err
 }
 
 func (l *loss) String() string {
@@ -155,10 +218,13 @@ func (l *loss) String() string {
 	}
 	text := l.topic + " loses the records that are " + strings.Join(rules, " or ")
 	if len(rules) == 0 {
-		text = l.topic + " may lose records"
+		text = l.topic + " " + cmp.Or(l.deed, "may lose records")
 	}
 	if l.err != nil {
 		return text + "; how many is unknown: " + fault.Text(l.err)
+	}
+	if l.records == 0 {
+		return text + ": there are none now"
 	}
 	size := "about " + humanize.Size(l.size)
 	if l.unsized {

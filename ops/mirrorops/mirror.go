@@ -82,12 +82,31 @@ func (c Client) WaitForTopics(ctx context.Context, plan private.MirrorPlan) erro
 // Action returns q as a change, which stores the brokers' answer in changed.
 func (c Client) Action(q private.ChangeMirrorRequest, changed *private.MirrorChanged) ops.Change {
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		if q.Action == private.MirrorResume {
+			c.WarnOfPendingDeletions(ctx, q.Name)
+		}
 		q.DryRun = dry
 		*changed, err = c.Change(ctx, q)
 		return err
 	}, c.WaitForMetadata)
 	ch.Word = q.Name
 	return ch
+}
+
+// WarnOfPendingDeletions warns of what a pause holds back, which may be why the mirror is paused.
+// It returns the mirror's status.
+func (c Client) WarnOfPendingDeletions(ctx context.Context, name string) private.Mirror {
+	ctx, cancel := context.WithTimeout(ctx, c.Timeout/2)
+	defer cancel()
+	m, err := c.Status(ctx, name, false)
+	if err != nil && ctx.Err() != nil { // the resume itself reports other errors
+		c.Warn("whether deletions of the source are pending is unknown: %s", fault.Text(err))
+	}
+	if slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return len(t.Pending) > 0 }) {
+		c.Warn("the source has made changes that delete records, and the resumed mirror applies them here when they " +
+			"are due; if a changed setting is a mistake, undo it at the source")
+	}
+	return m
 }
 
 // Change sends one action. Every action may be repeated, so it is sent again if a broker is lost.

@@ -23,16 +23,10 @@ func StartMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 	return alterReplicas(ctx, c, moves, "started", func(m ReplicaMove) []int32 { return m.To })
 }
 
-// RequestCancel asks the controller to cancel reassignments, and sets each move's status from the
-// answer. It does not wait for the other brokers.
-func RequestCancel(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
-	return alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
-}
-
-// CancelMoves is RequestCancel, and waits until all brokers show the old replicas.
+// CancelMoves cancels reassignments, and waits until all brokers show the old replicas.
 // A move that completed first keeps its new replicas and is an error.
 func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
-	err := RequestCancel(ctx, c, moves)
+	err := alterReplicas(ctx, c, moves, "cancelled", func(ReplicaMove) []int32 { return nil })
 	for i, m := range moves {
 		if m.Status == "cancelled" {
 			moves[i].To = m.From

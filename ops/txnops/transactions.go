@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -12,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -50,13 +52,14 @@ func Describe(ctx context.Context, c ops.Client, ids []string) ([]Transaction, e
 		if err := fault.Item(ok, d.Err, requestErr); err != nil {
 			return fault.About(id, err)
 		}
-		out = append(out, newTransaction(d))
+		out = append(out, NewTransaction(d))
 		return nil
 	})
 	return out, err
 }
 
-func newTransaction(d kadm.DescribedTransaction) Transaction {
+// NewTransaction converts a coordinator's description.
+func NewTransaction(d kadm.DescribedTransaction) Transaction {
 	t := Transaction{
 		ID: d.TxnID, Producer: d.ProducerID, Epoch: d.ProducerEpoch, State: d.State, Coordinator: d.Coordinator,
 		Timeout: time.Duration(d.TimeoutMillis) * time.Millisecond, Partitions: map[string][]int32{},
@@ -91,4 +94,14 @@ func Fence(ctx context.Context, c ops.Client, t Transaction) error {
 		return fault.About(t.ID, cmp.Or(ctx.Err(), err))
 	}
 	return nil
+}
+
+// Abort is Fence as a change.
+func Abort(c ops.Client, t Transaction) ops.Change {
+	return ops.Change{
+		Losses: ops.Loses(fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %s) is aborted",
+			t.ID, t.Producer, t.State, humanize.Count(t.Count, "partition"))),
+		Word:  t.ID,
+		Apply: func(ctx context.Context) error { return Fence(ctx, c, t) },
+	}
 }

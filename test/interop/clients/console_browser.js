@@ -183,6 +183,8 @@ async function main() {
   await keyboard(page);
   await resetWizard(plain);
   await page.goto("/transaction?name=checkout");
+  await submit(page, "Abort transaction");
+  assert.match(await page.innerText(".opened"), /checkout: producer \d+ is refused/);
   await submit(page, "Abort transaction", { confirm: "abort" });
   for (const end = Date.now() + 60000; ; await page.waitForTimeout(200)) {
     await page.goto("/transactions");

@@ -92,6 +92,8 @@ async function settingsAndCharts(page, { submit, inspect, plain }) {
   await submit(plain, "Change setting", { confirm: "live" });
   assert.match(await plain.innerText(".note.good"), /is now 30 milliseconds; it was 2 days/);
   await plain.goto("/topic?name=live");
+  await submit(plain, "Delete topic");
+  assert.match(await plain.innerText(".opened"), /live is deleted with the records of its \d+ partition/);
   await submit(plain, "Delete topic", { confirm: "live" });
   assert.equal(await plain.innerText(".note.good"), "Topic live was deleted.");
 }
@@ -106,8 +108,9 @@ async function users(page, { submit, inspect }) {
   await page.goto("/users");
   const row = page.locator("tbody tr", { hasText: "shop" });
   await row.locator("summary", { hasText: "Delete" }).click();
-  await row.locator("[name=confirm]").fill("delete");
-  await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
+  await Promise.all([page.waitForEvent("load"), row.getByRole("button", { name: "Review" }).press("Enter")]);
+  assert.match(await page.innerText(".opened"), /user shop will no longer be able to log in/);
+  await submit(page, "Delete user", { confirm: "delete" });
   assert.equal(await row.count(), 0);
 }
 

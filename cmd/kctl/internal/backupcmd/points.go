@@ -126,29 +126,14 @@ func createCommand(s *ui.Session) *cli.Command {
 	})
 }
 
-func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (made []private.Point, err error) {
-	_, err = run(s, c, cluster, ops.Change{
-		Rehearse: func(context.Context) error { return previewBackup(s, c, cluster) },
-		Apply: func(context.Context) (err error) {
-			made, err = makeBackup(s, c, cluster)
-			return err
-		},
-	})
-	return made, err
-}
-
-func makeBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
-	made, err := cluster.Create(c.Context, c.Bool("keep"), progressPrinter(s))
+func create(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]private.Point, error) {
+	var made private.CreatedBackup
+	ch := cluster.Backup(c.Bool("keep"), &made, progressPrinter(s))
+	ch.Rehearse = func(context.Context) error { return previewBackup(s, c, cluster) }
+	_, err := run(s, c, cluster, ch)
 	printNotes(s, made.Notes)
-	if err != nil {
+	if made.Point == nil {
 		return nil, err
-	}
-	if made.Point.Partial {
-		printNotes(s, made.Point.Lagging)
-		err = &exit.Error{
-			Status: exit.Precondition, Text: "the backup is only partial",
-			Advice: "`kctl doctor` shows what holds the partitions up",
-		}
 	}
 	return []private.Point{*made.Point}, err
 }

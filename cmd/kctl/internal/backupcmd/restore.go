@@ -157,45 +157,34 @@ func runRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, q pri
 			return nil, &exit.Error{Status: exit.NotFound, Text: "no restore runs or has failed"}
 		}
 	}
-	q.DryRun = true
-	progress := progressPrinter(s)
-	plan, err := cluster.StartRestore(c.Context, q, progress)
+	job := archiveops.Restoration{Request: q, Force: c.Bool("force"), Progress: progressPrinter(s)}
+	shown := ""
+	showPlan := func() {
+		if job.Plan.Point.Name != shown {
+			shown = job.Plan.Point.Name
+			printPlan(s, job.Plan)
+		}
+	}
+	ch, err := job.Change(c.Context, cluster)
+	showPlan()
 	if err != nil {
 		return nil, err
 	}
-	plan.Resumed = plan.Resumed || q.ID != ""
-	printPlan(s, plan)
-	if !plan.Resumed && !c.Bool("force") {
-		if err := cluster.CheckRoom(c.Context, plan.Topics); err != nil {
-			return nil, err
-		}
-	}
-	r := &restoreResult{RestorePlan: plan}
-	q.DryRun = false
-	ch := ops.Change{
-		Rehearse: func(context.Context) error {
-			note := archiveops.UncheckedNote(plan.Point.Name, q.From)
-			printNotes(s, []private.Note{note})
-			r.Notes = append(r.Notes, note)
-			return nil
-		},
-		Apply: func(ctx context.Context) (err error) {
-			r.RestorePlan, err = cluster.StartRestore(ctx, q, progress)
-			if err == nil && r.Point.Name != plan.Point.Name { // a backup was made meanwhile
-				printPlan(s, r.RestorePlan)
-			}
-			return err
-		},
-		Confirm: func(context.Context) error { return finishRestore(s, c, cluster, r) },
-		Running: ops.UntilConfirmed,
-	}
-	if q.TakeOver && !plan.Resumed {
-		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
-			plan.Store, plan.Point.ClusterID)
-		ch.Losses, ch.Word, ch.Ordered = ops.Loses(effect), "take-over", true
-	}
-	if r.status, err = run(s, c, cluster, ch); r.status == ops.Failed {
+	ch.Apply = ch.Apply.Then(ops.Tell(showPlan)) // a backup may have been made meanwhile
+	status, err := run(s, c, cluster, ch)
+	if status == ops.Failed {
 		return nil, err
+	}
+	sayIfInterrupted(s, err)
+	r := &restoreResult{RestorePlan: job.Plan, status: status}
+	news := slices.DeleteFunc(job.Ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
+	if status == ops.Planned {
+		news = append(news, archiveops.UncheckedNote(shown, q.From))
+	}
+	printNotes(s, news)
+	r.Notes = append(r.Notes, news...)
+	if job.Ended.State == private.RestoreDone {
+		r.lost = output.NotNil(job.Ended.Lost)
 	}
 	return r, err
 }
@@ -213,29 +202,16 @@ func printPlan(s *ui.Session, p private.RestorePlan) {
 	printNotes(s, p.Notes)
 }
 
-// finishRestore waits until clients can use the topics on every broker.
-func finishRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, r *restoreResult) error {
-	ended, err := followRestore(s, c, cluster, r.ID)
-	news := slices.DeleteFunc(ended.Notes, func(n private.Note) bool { return slices.Contains(r.Notes, n) })
-	printNotes(s, news)
-	r.Notes = append(r.Notes, news...)
-	if err != nil {
-		return err
-	}
-	r.lost = output.NotNil(ended.Lost)
-	return cluster.WaitForRestored(c.Context, r.RestorePlan)
-}
-
 func followRestore(s *ui.Session, c *cli.Context, cluster *archiveops.Client, id string) (private.Restore, error) {
 	ended, err := cluster.FollowRestore(c.Context, id, progressPrinter(s))
+	sayIfInterrupted(s, err)
+	return ended, err
+}
+
+func sayIfInterrupted(s *ui.Session, err error) {
 	if errors.Is(err, context.Canceled) {
 		s.Say("the brokers go on with it; `kctl backup status --wait` follows it, and `kctl backup cancel` ends it")
 	}
-	for _, l := range ended.Lost {
-		s.Warn("%s", ui.Printable(fmt.Sprintf("%s-%d has lost the offsets %d to %d: %s",
-			l.Topic, l.Partition, l.FirstOffset, l.LastOffset, l.Cause)))
-	}
-	return ended, err
 }
 
 func cancelCommand(s *ui.Session) *cli.Command {

@@ -5,6 +5,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 )
 
 func getOffsetsAlias(*ui.Session) Alias {
@@ -245,6 +248,14 @@ func runDeleteRecords(a *aliasCall) error {
 		}
 		offsets.Add(kadm.Offset{Topic: p.Topic, Partition: p.Partition, At: p.Offset})
 	}
+	before := map[ops.TopicPartition]int64{}
+	offsets.Each(func(o kadm.Offset) {
+		if o.At == -1 { // the end
+			o.At = math.MaxInt64
+		}
+		before[ops.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = o.At
+	})
+	configops.WarnOfUnread(ctx, l.Ops(), slices.Sorted(maps.Keys(offsets)), before)
 	a.print("Executing records delete operation")
 	trimmed, requestErr := l.Ops().DeleteRecords(ctx, offsets)
 	a.print("Records delete operation completed:")

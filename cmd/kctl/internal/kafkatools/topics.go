@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/partitionops"
 )
@@ -329,6 +330,7 @@ func deleteTopics(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	for _, t := range topics {
 		gone[*t.Topic] = t.TopicID
 	}
+	configops.WarnOfUnread(ctx, l.Ops(), slices.Sorted(maps.Keys(gone)), nil)
 	if err := ops.AllTopics(l.DeleteTopics(ctx, slices.Sorted(maps.Keys(gone))...)); err != nil {
 		return err
 	}

@@ -177,13 +177,6 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 	if err != nil {
 		return nil, err
 	}
-	var grown []string
-	for _, move := range plan.Moves {
-		if len(move.To) > max(2, len(move.From)) {
-			grown = append(grown, move.Topic)
-		}
-	}
-	m.Ops().WarnOfLowMinISR(ctx, grown)
 	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
 		return waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes)
 	})
@@ -192,19 +185,13 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	only map[string][]int32,
 ) ([]partitionops.ReplicaMove, error) {
-	// Check that the named partitions exist. Otherwise a mistyped name would give the answer
-	// "nothing is moving".
-	if _, err := partitionops.ChosenPartitions(ctx, l.Ops(), only); err != nil {
-		return nil, err
-	}
-	moves, err := partitionops.RunningMoves(ctx, l.Ops(), only)
+	moves, cancel, err := partitionops.Cancellation(ctx, l.Ops(), only)
 	switch {
 	case err != nil:
 	case len(moves) == 0:
 		l.Session.Say("no reassignment is running")
 	case c.Bool("cancel"):
-		cancel := func(ctx context.Context) error { return partitionops.CancelMoves(ctx, l.Ops(), moves) }
-		_, err = l.Run(c, ops.Change{Apply: cancel}) // it waits, with or without --wait
+		_, err = l.Run(c, cancel) // it waits, with or without --wait
 	default:
 		partitionops.MarkLeaderless(ctx, l.Ops(), moves)
 		if c.Bool("wait") {
@@ -218,8 +205,7 @@ func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
 	only map[string][]int32,
 ) (plan partitionops.Plan, err error) {
 	if file := c.String("file"); file != "" {
-		plan.Moves, err = movesOfFile(ctx, l, file)
-		return plan, err
+		return planOfFile(ctx, l, file)
 	}
 	want := partitionops.Placement{Only: only, Factor: c.Int("replication-factor")}
 	if want.To, err = admin.ParsePartitions(c.String("to")); err != nil {
@@ -231,24 +217,17 @@ func planReassign(ctx context.Context, l *admin.Client, c *cli.Context,
 	return partitionops.PlanReassign(ctx, l.Ops(), want)
 }
 
-func movesOfFile(ctx context.Context, l *admin.Client, file string) ([]partitionops.ReplicaMove, error) {
+func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partitionops.Plan, err error) {
 	var f partitionops.ReassignmentFile
 	if err := ui.ReadJSONFile(l.Session, file, &f); err != nil {
-		return nil, err
+		return plan, err
 	}
-	plan := f.Plan()
-	rows, err := partitionops.CheckPlan(ctx, l.Ops(), plan)
-	if err != nil {
-		return nil, exit.About(ui.InputName(file), err)
+	want := f.Plan()
+	if plan, err = partitionops.PlanExact(ctx, l.Ops(), want); err != nil || len(want.Dirs) == 0 {
+		return plan, exit.About(ui.InputName(file), err)
 	}
-	if len(plan.Dirs) > 0 {
-		return nil, exit.Usagef("%s chooses log directories, which kctl kafka-reassign-partitions --execute moves replicas to", file)
-	}
-	var moves []partitionops.ReplicaMove
-	for _, r := range rows {
-		moves = partitionops.AppendMove(moves, r, plan.Replicas[r.TopicPartition])
-	}
-	return moves, nil
+	return plan, exit.Usagef("%s chooses log directories, which kctl kafka-reassign-partitions --execute "+
+		"moves replicas to", file)
 }
 
 // execute runs the plan. Each move has a status of its own, which only await can make "done".
@@ -258,18 +237,12 @@ func (m *mover) execute(ctx context.Context, plan partitionops.Plan, await ops.S
 		return nil
 	}
 	m.rate = plan.Rate(ctx, m.Ops(), m.throttle)
-	status, err := m.Run(m.c, ops.Change{
-		Apply: func(ctx context.Context) error {
-			m.printPlan(plan)
-			defer partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
-			return partitionops.StartThrottled(ctx, m.Ops(), plan.Moves, m.throttle)
-		},
-		Confirm: await, Running: ops.UntilConfirmed,
-	})
+	ch := plan.Change(m.Ops(), m.throttle, await)
+	ch.Apply = ops.Tell(func() { m.printPlan(plan) }).Then(ch.Apply)
+	status, err := m.Run(m.c, ch)
 	if status != ops.Planned {
 		return err
 	}
-	partitionops.MarkLeaderless(ctx, m.Ops(), plan.Moves)
 	m.dryRun = &plan
 	if m.c.Bool("detailed-exitcode") {
 		return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}

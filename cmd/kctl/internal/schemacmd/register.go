@@ -78,25 +78,12 @@ func register(s *ui.Session, c *cli.Context) (row, error) {
 		if v.Schema, err = r.Complete(ctx, d); err != nil {
 			return row{}, err
 		}
-		var result row
-		status, err := r.link.Run(c, ops.Change{
-			Rehearse: func(ctx context.Context) (err error) {
-				result, err = r.planRegistration(ctx, v, c.Bool("normalize"))
-				return err
-			},
-			Apply: func(ctx context.Context) error {
-				made, isNew, err := r.Add(ctx, v, c.Bool("normalize"))
-				for _, warning := range made.Warnings {
-					s.Warn("%s", ui.Printable(warning))
-				}
-				result = row{made, ""}
-				if !isNew {
-					result.status = ops.Unchanged
-				}
-				return err
-			},
-		})
-		result.status = cmp.Or(result.status, status)
+		var made schemaops.Registered
+		status, err := r.link.Run(c, r.Registration(v, c.Bool("normalize"), s.Warn, &made))
+		result := row{made.Version, status}
+		if !made.New {
+			result.status = ops.Unchanged
+		}
 		return result, r.blameReference(ctx, v.Schema, err)
 	})
 }
@@ -114,32 +101,6 @@ func (r registry) blameReference(ctx context.Context, refused state.Schema, err 
 		}
 	}
 	return err
-}
-
-func (r registry) planRegistration(ctx context.Context, v state.Version, normalize bool) (row, error) {
-	if found, ok, err := r.Existing(ctx, v, normalize); err != nil || ok && (v.ID == 0 || v.ID == found.ID) {
-		return row{found, "unchanged"}, err
-	}
-	if err := r.CheckOwned(ctx); err != nil {
-		return row{}, err
-	}
-	needed, planned := state.ReadWrite, row{v, ops.Planned}
-	if v.ID != 0 {
-		needed = state.Import
-	}
-	switch mode, _, err := r.ModeInForce(ctx, v.Subject); {
-	case err != nil:
-		return row{}, err
-	case mode != needed:
-		return row{}, &exit.Error{
-			Status: exit.Precondition, Text: fmt.Sprintf("%s is in the mode %s, and this needs %s", v.Subject, mode, needed),
-		}
-	}
-	verdict, err := r.Compare(ctx, v.Subject, 0, v.Schema)
-	if err == nil && verdict.Err() != nil && needed != state.Import {
-		err = fmt.Errorf("%w: %s", verdict.Err(), strings.Join(verdict.Reasons, "; "))
-	}
-	return planned, err
 }
 
 // checkResult is the result of `kctl schema check`.
@@ -233,22 +194,8 @@ func deleteSchema(s *ui.Session, c *cli.Context) ([]row, error) {
 		if err != nil {
 			return nil, err
 		}
-		var numbers []int32
-		planned := map[int32]state.Version{}
+		status, err := r.link.Run(c, r.Removal(&d))
 		for _, v := range d.Versions {
-			numbers, planned[v.Version] = append(numbers, v.Version), v
-		}
-		loss := fmt.Sprintf("%s loses version %s", ui.Printable(d.Subject), output.JoinInts(numbers))
-		status, err := r.link.Run(c, ops.Change{
-			Losses: ops.Loses(loss, schemaops.Consequence(d.Permanent)), Word: d.Subject,
-			Apply: func(ctx context.Context) (err error) {
-				numbers, err = r.Delete(ctx, d.Subject, d.Version, d.Permanent)
-				return err
-			},
-		})
-		for _, n := range numbers {
-			v := planned[n]
-			v.Subject, v.Version = d.Subject, n // it may have been registered after the plan
 			rows = append(rows, row{v, status})
 		}
 		return rows, err

@@ -3,7 +3,6 @@ package schemacmd
 import (
 	"cmp"
 	"context"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -115,32 +114,13 @@ func configure(s *ui.Session, c *cli.Context) (settings, error) {
 	}
 	return withRegistry(s, c, func(ctx context.Context, r registry) (now settings, err error) {
 		now = settings{subject: subject, status: "unchanged"}
-		if now.Settings, err = r.Settings(ctx, subject); err != nil || !sets && (!reset || !now.Own) {
+		if now.Settings, err = r.Settings(ctx, subject); err != nil {
 			return now, err
 		}
-		now.status, err = r.link.Run(c, ops.Change{
-			Rehearse: func(ctx context.Context) error {
-				if reset {
-					s.Say("these settings would be removed")
-				}
-				now.Settings = schemaops.Settings{Own: true, Config: state.Config{
-					Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
-					Normalize: cmp.Or(set.Normalize, now.Normalize), Alias: cmp.Or(set.Alias, now.Alias),
-					Group: cmp.Or(set.Group, now.Group), Validate: cmp.Or(set.Validate, now.Validate),
-				}}
-				return r.CheckWritable(ctx, subject)
-			},
-			Apply: func(ctx context.Context) error {
-				if reset {
-					return r.DeleteConfig(ctx, subject)
-				}
-				return r.SetConfig(ctx, subject, set)
-			},
-			Confirm: func(ctx context.Context) (err error) {
-				now.Settings, err = r.Settings(ctx, subject)
-				return err
-			},
-		})
+		now.status, err = r.link.Run(c, r.ConfigChange(subject, reset, set, &now.Settings))
+		if reset && now.status == ops.Planned {
+			s.Say("these settings would be removed")
+		}
 		return now, err
 	})
 }
@@ -175,37 +155,13 @@ func changeMode(s *ui.Session, c *cli.Context) (settings, error) {
 	return withRegistry(s, c, func(ctx context.Context, r registry) (now settings, err error) {
 		now = settings{subject: subject, status: "unchanged"}
 		now.mode, now.Own, err = r.ModeInForce(ctx, subject)
-		if err != nil || mode == "" && (!c.Bool("reset") || !now.Own) {
+		if err != nil || mode == "" && !c.Bool("reset") {
 			return now, err
 		}
-		now.status, err = r.link.Run(c, ops.Change{
-			Rehearse: func(ctx context.Context) error {
-				err := r.CheckOwned(ctx)
-				if mode == "" {
-					s.Say("this mode would be removed")
-				} else if err == nil && mode == state.Import && now.mode != mode && !c.Bool("force") {
-					err = r.checkEmpty(ctx, subject)
-				}
-				now.mode, now.Own = cmp.Or(mode, now.mode), true
-				return err
-			},
-			Apply: func(ctx context.Context) error { return r.SetMode(ctx, subject, mode, c.Bool("force")) },
-			Confirm: func(ctx context.Context) (err error) {
-				now.mode, now.Own, err = r.ModeInForce(ctx, subject)
-				return err
-			},
-		})
+		now.status, err = r.link.Run(c, r.ModeChange(subject, mode, c.Bool("force"), &now.mode, &now.Own))
+		if mode == "" && now.status == ops.Planned {
+			s.Say("this mode would be removed")
+		}
 		return now, err
 	})
-}
-
-// checkEmpty returns an error if the subject or context already has schemas. The registry
-// refuses the mode IMPORT then, and a dry run must fail in the same way.
-func (r registry) checkEmpty(ctx context.Context, subject string) error {
-	names, err := r.Subjects(ctx, state.Filter{Prefix: subject})
-	isContext := subject == "" || strings.HasPrefix(subject, ":.") && strings.HasSuffix(subject, ":")
-	if err != nil || len(names) == 0 || !isContext && !slices.Contains(names, subject) {
-		return err
-	}
-	return &exit.Error{Status: exit.Precondition, Text: "there are schemas already", Advice: "add --force"}
 }

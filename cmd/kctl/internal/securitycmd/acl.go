@@ -72,12 +72,13 @@ func ifExistsFlag() cli.Flag {
 	return &cli.BoolFlag{Name: "if-exists", Usage: "succeed if there is nothing to delete"}
 }
 
-// notFound is the error of a deletion that found nothing; nil with --if-exists.
-func notFound(c *cli.Context, noun, text string) error {
-	if c.Bool("if-exists") {
+// unlessAbsent returns err, or nil if it says that there is nothing to delete and --if-exists
+// allows that.
+func unlessAbsent(c *cli.Context, err error) error {
+	if c.Bool("if-exists") && exit.IsNotFound(err) {
 		return nil
 	}
-	return &exit.Error{Status: exit.NotFound, Text: text, Advice: "`kctl " + noun + " list` shows what exists"}
+	return err
 }
 
 func statusColumn[T any](status func(T) string) output.Column[T] {
@@ -150,7 +151,6 @@ func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.WarnOfIdleACLs(ctx, wanted)
 	rows, err := changeACLs(l, c, wanted, true) // also the known ones: the list may come from a broker that lags
 	for i, row := range rows {
 		if have[row.Binding] && err == nil {
@@ -177,9 +177,9 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	selected := have.Select(r.selects)
-	if len(selected) == 0 {
-		return nil, notFound(c, "acl", "no ACL matches")
+	selected, err := have.ToDelete(r.selects)
+	if err != nil {
+		return nil, unlessAbsent(c, err)
 	}
 	return changeACLs(l, c, selected, false)
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"strings"
 
@@ -37,11 +38,13 @@ func wantedCredentials(c *cli.Context, have ops.Credentials) (ops.Credentials, e
 	if c.IsSet("mechanism") && !known {
 		return nil, exit.Usagef("--mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512; PLAIN uses the credential of SCRAM-SHA-512")
 	}
-	want := ops.Credentials{}
-	for _, m := range scram.Mechanisms {
-		if have[m] != 0 || known && m == named || !known && len(have) == 0 {
-			want[m] = cmp.Or(int32(iterations), have[m], scram.MinIterations)
-		}
+	want := have.Renewed()
+	if known {
+		want = ops.Credentials{named: scram.MinIterations}
+		maps.Copy(want, have)
+	}
+	for m := range want {
+		want[m] = cmp.Or(int32(iterations), want[m])
 	}
 	return want, nil
 }

@@ -188,9 +188,6 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	}
 	defer closeClient()
 	q := ops.Quota{Entity: e, Values: limits}
-	if caveat := q.Caveat(); caveat != "" {
-		s.Warn("%s", caveat)
-	}
 	status, err := l.Run(c, l.QuotaChange(q))
 	return quotaRows(e, limits, status), err
 }
@@ -211,18 +208,10 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	limits, err := l.QuotaOf(ctx, e)
+	limits, ch, err := l.QuotaRemoval(ctx, e, keys...)
 	if err != nil {
-		return nil, err
+		return nil, unlessAbsent(c, err)
 	}
-	maps.DeleteFunc(limits, func(key string, _ float64) bool { return len(keys) > 0 && !slices.Contains(keys, key) })
-	if len(limits) == 0 {
-		return nil, notFound(c, "quota", e.String()+" has no such quota")
-	}
-	removal := ops.Quota{Entity: e, Values: map[string]float64{}}
-	for key := range limits {
-		removal.Values[key] = 0
-	}
-	status, err := l.Run(c, l.QuotaChange(removal))
+	status, err := l.Run(c, ch)
 	return quotaRows(e, limits, status), err
 }

@@ -212,6 +212,9 @@ func changeExpiry(flag string, change expiryChange) func(*ui.Session, *cli.Conte
 			}
 			return token{t, status}, err
 		}
-		return token{}, cmp.Or(err, notFound(c, "token", "no token with this id is visible to this user"))
+		return token{}, cmp.Or(err, unlessAbsent(c, &exit.Error{
+			Status: exit.NotFound, Text: "no token with this id is visible to this user",
+			Advice: "`kctl token list` shows what exists",
+		}))
 	}
 }

@@ -3,7 +3,6 @@ package securitycmd
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -18,7 +17,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"
 )
@@ -115,11 +113,7 @@ func userName(c *cli.Context) (string, error) {
 	if c.NArg() > 1 { // do not repeat the extra argument: it is likely a password
 		return "", exit.Usagef("give one user name; a password comes from --password-file, --generate or the prompt")
 	}
-	name := strings.TrimPrefix(c.Args().First(), "User:")
-	if name == "" {
-		return "", exit.Usagef("missing user name")
-	}
-	return name, nil
+	return ops.UserName(c.Args().First())
 }
 
 // withUser connects and calls do with the named user, whose credentials are nil if it does not exist.
@@ -148,15 +142,12 @@ func userCreate(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		return nil, exit.Usagef("--admin needs --data; on a running cluster use kctl acl create --allow NAME --role admin")
 	}
 	return withUser(s, c, func(l *admin.Client, u userRow) ([]userRow, error) {
-		switch {
-		case u.credentials == nil:
-			return storeInCluster(l, c, u)
-		case c.Bool("if-not-exists"):
+		if u.credentials != nil && c.Bool("if-not-exists") {
 			return []userRow{u}, nil
 		}
-		return nil, &exit.Error{
-			Status: exit.Conflict, Text: "user " + u.name + " exists", Advice: "`kctl user set-password` changes its password",
-		}
+		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password prompt) (ops.Change, error) {
+			return l.UserCreation(u.name, u.credentials, want, password)
+		})
 	})
 }
 
@@ -166,121 +157,85 @@ func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		return nil, err
 	}
 	files := ops.Client{Where: c.String("data")}
-	return storePassword(s, c, files, userRow{name: name}, func(u userRow, password string) error {
-		first := firstusers.User{Name: name, Admin: c.Bool("admin"), RequestedMillis: time.Now().UnixMilli()}
-		for _, m := range u.mechanisms() {
-			credential, err := scram.New(m, password, u.credentials[m], rand.Reader)
-			if err != nil {
-				return err
-			}
-			first.Credentials = append(first.Credentials, credential)
-		}
-		s.Owners.Add(c.String("data"))
-		if err := firstusers.Add(c.String("data"), first); err != nil {
+	return storePassword(s, c, files, userRow{name: name}, func(want ops.Credentials, ask prompt) (ops.Change, error) {
+		return ops.Change{Apply: func(context.Context) error { return addFirstUser(s, c, name, want, ask) }}, nil
+	})
+}
+
+func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentials, ask prompt) error {
+	password, err := ask()
+	if err != nil {
+		return err
+	}
+	first := firstusers.User{Name: name, Admin: c.Bool("admin"), RequestedMillis: time.Now().UnixMilli()}
+	for _, m := range slices.Sorted(maps.Keys(want)) {
+		credential, err := scram.New(m, password, want[m], rand.Reader)
+		if err != nil {
 			return err
 		}
-		s.Say("the next start with --data %s creates user %s; if that user exists, it keeps its old password", c.String("data"), name)
-		return nil
-	})
+		first.Credentials = append(first.Credentials, credential)
+	}
+	s.Owners.Add(c.String("data"))
+	if err := firstusers.Add(c.String("data"), first); err != nil {
+		return err
+	}
+	s.Say("the next start with --data %s creates user %s; if that user exists, it keeps its old password",
+		c.String("data"), name)
+	return nil
 }
 
 func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return withUser(s, c, func(l *admin.Client, u userRow) ([]userRow, error) {
 		if u.credentials == nil {
-			return nil, notFound(c, "user", "there is no user "+u.name)
+			return nil, ops.MissingUser(u.name)
 		}
-		return storeInCluster(l, c, u)
-	})
-}
-
-func storeInCluster(l *admin.Client, c *cli.Context, u userRow) ([]userRow, error) {
-	return storePassword(l.Session, c, l.Ops(), u, func(u userRow, password string) error {
-		return changeCredentials(l, c, u, func(ctx context.Context, m scram.Mechanism) error {
-			return l.SetPassword(ctx, u.name, m, u.credentials[m], password)
+		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password prompt) (ops.Change, error) {
+			return l.PasswordChange(u.name, want, password), nil
 		})
 	})
 }
 
-// storePassword gets the new password and passes it to store, along with the credentials that the
-// flags ask for. The time at the prompt does not count against the timeout.
-func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow, store func(userRow, string) error,
+// prompt reads, generates or asks for a new password.
+type prompt = func() (string, error)
+
+// storePassword runs the change that plan makes for the credentials and the password that the flags
+// ask for.
+func storePassword(s *ui.Session, c *cli.Context, on ops.Client, u userRow,
+	plan func(ops.Credentials, prompt) (ops.Change, error),
 ) (_ []userRow, err error) {
 	if u.credentials, err = wantedCredentials(c, u.credentials); err != nil {
 		return nil, err
 	}
 	sent := false
-	ch := ops.Change{
-		Unbounded: true,
-		Rehearse:  func(context.Context) error { return checkPasswordFile(s, c) },
-		Apply: func(context.Context) error {
-			if s.InTTY && !c.Bool("generate") && !c.IsSet("password-file") {
-				s.Say("user %s in %s", u.name, on.Where)
-			}
-			password, err := newPassword(s, c)
-			if err != nil {
-				return err
-			}
-			if c.Bool("generate") && c.String("password-file") == "" {
-				u.generated = password // also after an error: one mechanism may have it already
-			}
-			sent = true
-			return store(u, password)
-		},
-	}
-	if on.Kafka != nil {
-		ch.Confirm = func(ctx context.Context) error {
-			ctx, cancel := context.WithTimeout(ctx, on.Timeout)
-			defer cancel()
-			return on.WaitForUser(ctx, u.name, u.credentials)
+	ch, err := plan(u.credentials, func() (string, error) {
+		if s.InTTY && !c.Bool("generate") && !c.IsSet("password-file") {
+			s.Say("user %s in %s", u.name, on.Where)
 		}
+		password, err := newPassword(s, c)
+		if c.Bool("generate") && c.String("password-file") == "" {
+			u.generated = password // also after an error: one mechanism may have it already
+		}
+		sent = err == nil
+		return password, err
+	})
+	if err != nil {
+		return nil, err
 	}
+	ch.Rehearse = func(context.Context) error { return checkPasswordFile(s, c) }
 	if u.status, err = cmdline.RunChange(s, c, on, ch); err != nil && !sent {
 		return nil, err
 	}
 	return []userRow{u}, err
 }
 
-// changeCredentials calls change for each mechanism of u. Its timeout starts after any prompt.
-func changeCredentials(l *admin.Client, c *cli.Context, u userRow,
-	change func(context.Context, scram.Mechanism) error,
-) error {
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	for i, m := range u.mechanisms() {
-		if err := change(ctx, m); err != nil && i > 0 {
-			return exit.About(fmt.Sprintf("changed %s but not %s", u.mechanisms()[0], m), err)
-		} else if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	return withUser(s, c, func(l *admin.Client, u userRow) ([]userRow, error) {
-		if u.credentials == nil {
-			return nil, notFound(c, "user", "there is no user "+u.name)
+		var answer ops.Revocation
+		ch, err := l.UserDeletion(u.name, u.credentials, &answer)
+		if err != nil {
+			return nil, unlessAbsent(c, err)
 		}
-		r := &revocation{Client: l, q: private.RevokeRequest{Principal: "User:" + u.name, Delete: true}}
-		onlyCredentials := false
-		return r.run(c, u, ops.Change{
-			Losses: ops.Loses("user " + u.name + " will no longer be able to log in"), Word: u.name,
-			Apply: func(ctx context.Context) error {
-				err := r.apply(ctx)
-				if onlyCredentials = errors.Is(err, ops.ErrCannotRevoke); !onlyCredentials {
-					return err
-				}
-				s.Warn("these brokers keep the user's open connections and delegation tokens; delete its ACLs to end its access")
-				return changeCredentials(l, c, u, func(ctx context.Context, m scram.Mechanism) error {
-					return l.DeleteCredential(ctx, u.name, m)
-				})
-			},
-			Confirm: func(ctx context.Context) error {
-				if onlyCredentials {
-					return l.WaitForUser(ctx, u.name, ops.Credentials{scram.SHA256: 0, scram.SHA512: 0})
-				}
-				return r.confirm(ctx)
-			},
-		})
+		u.status, err = l.Run(c, ch)
+		return revokedRows(u, answer), err
 	})
 }

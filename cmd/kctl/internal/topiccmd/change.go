@@ -184,7 +184,6 @@ func topicAddPartitions(s *ui.Session, c *cli.Context) ([]change, error) {
 		r.Topic, r.Count = *t.Topic, int32(to)
 		wanted = append(wanted, r)
 	}
-	s.Say("%s records with a key will go to other partitions than before", s.Paint("33", "warning:"))
 	var rows []change
 	status, err := l.Run(c, l.TopicGrowth(wanted, func(t ops.TopicOutcome) error {
 		if t.Err == nil {

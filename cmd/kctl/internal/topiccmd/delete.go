@@ -20,7 +20,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
-	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/ops/configops"
 )
 
 func topicDeleteCommand(s *ui.Session) *cli.Command {
@@ -70,21 +70,17 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	if len(missing) > 0 && !c.Bool("if-exists") {
 		return nil, exit.Each(missing, ops.MissingTopic)
 	}
-	plan, losses, err := deletionPlan(ctx, l, topics)
+	plan, err := deletionRows(ctx, l, topics)
 	if err != nil || len(plan) == 0 {
 		return unchangedRows(missing, "delete"), err
 	}
 	var rows []change
-	ch := l.TopicDeletion(topics, func(t ops.TopicOutcome) error {
+	ch := configops.Deletion(ctx, l.Ops(), topics, func(t ops.TopicOutcome) error {
 		if i := slices.IndexFunc(plan, func(p change) bool { return p.topic == t.Topic }); i >= 0 && t.Err == nil {
 			rows = append(rows, plan[i])
 		}
 		return t.Failure()
 	})
-	ch.Losses, ch.Word = ops.Loses(losses...), plan[0].topic
-	if len(plan) > 1 {
-		ch.Word = fmt.Sprintf("%d topics", len(plan))
-	}
 	status, err := l.Run(c, ch)
 	return append(withStatus(rows, status), unchangedRows(missing, "delete")...), err
 }
@@ -97,31 +93,20 @@ func unchangedRows(topics []string, action string) []change {
 	return out
 }
 
-func deletionPlan(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic,
-) (plan []change, losses []string, err error) {
+func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) (plan []change, _ error) {
 	rows, err := topicRows(ctx, l, topics, "")
 	archived := archiveops.TieredBytes(ctx, l.Ops())
-	var names []string
 	for _, r := range rows {
-		names = append(names, r.name)
 		details := output.Object{{Key: "partitions", Value: r.partitions}}
-		loss := r.name + ": " + humanize.Count(r.partitions, "partition")
 		if r.size >= 0 {
 			details = append(details, output.Member{Key: "size_bytes", Value: r.size})
-			loss += ", " + units.FormatSize(r.size)
 		}
 		if n, ok := archived[r.name]; ok {
 			details = append(details, output.Member{Key: "archived_bytes", Value: n})
-			loss += ", and " + units.FormatSize(n) + " in the object store"
 		}
 		plan = append(plan, change{r.name, "delete", "", details})
-		losses = append(losses, loss)
 	}
-	for _, note := range archiveops.KeptAfterDeletion(ctx, l.Ops(), names...) {
-		l.Ops().Warn("%s", note)
-	}
-	mirrorops.WarnOfNewCopies(ctx, l.Ops(), names)
-	return plan, losses, err
+	return plan, err
 }
 
 // refuseWiderThanItLooks refuses a pattern that is written for whole names, as Kafka's tool and rpk

@@ -2,7 +2,6 @@ package txncmd
 
 import (
 	"context"
-	"fmt"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,8 +10,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/txnops"
 )
 
@@ -82,13 +79,7 @@ func fenceTxn(ctx context.Context, c *cli.Context, l *admin.Client, id string) (
 	if err != nil {
 		return nil, err
 	}
-	t := found[0]
-	status, err := l.Run(c, ops.Change{
-		Losses: ops.Loses(fmt.Sprintf("%s: producer %d is refused from now on; its transaction (%s, %s) is aborted",
-			id, t.Producer, t.State, humanize.Count(t.Count, "partition"))),
-		Word:  id,
-		Apply: func(ctx context.Context) error { return txnops.Fence(ctx, l.Ops(), t) },
-	})
+	status, err := l.Run(c, txnops.Abort(l.Ops(), found[0]))
 	if err != nil {
 		return nil, err
 	}

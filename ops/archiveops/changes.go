@@ -1,0 +1,68 @@
+package archiveops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Backup is Create as a change, which stores the answer in made. A partial backup is an error.
+func (c *Client) Backup(keep bool, made *private.CreatedBackup, progress func(Progress)) ops.Change {
+	return ops.Change{Unbounded: true, Apply: func(ctx context.Context) (err error) {
+		if *made, err = c.Create(ctx, keep, progress); err != nil || !made.Point.Partial {
+			return err
+		}
+		made.Notes = append(made.Notes, made.Point.Lagging...)
+		return &fault.Error{
+			Kind: fault.Precondition, Text: "the backup is only partial",
+			Advice: "`kctl doctor` shows what holds the partitions up",
+		}
+	}}
+}
+
+// Restoration is a restore from its plan to its end.
+type Restoration struct {
+	Request  private.RestoreRequest
+	Force    bool // restore although the disks seem too small
+	Progress func(Progress)
+
+	Plan  private.RestorePlan // also set if the restore is refused for lack of room
+	Ended private.Restore     // the last status that the change has seen
+}
+
+// Change plans the restore. It is confirmed when clients can use the topics on every broker.
+func (r *Restoration) Change(ctx context.Context, c *Client) (ops.Change, error) {
+	dry := r.Request
+	dry.DryRun = true
+	plan, err := c.StartRestore(ctx, dry, r.Progress)
+	if err != nil {
+		return ops.Change{}, err
+	}
+	plan.Resumed = plan.Resumed || dry.ID != ""
+	r.Plan = plan
+	if !plan.Resumed && !r.Force {
+		err = c.CheckRoom(ctx, plan.Topics)
+	}
+	ch := ops.Change{
+		Apply: func(ctx context.Context) (err error) {
+			r.Plan, err = c.StartRestore(ctx, r.Request, r.Progress)
+			return err
+		},
+		Confirm: func(ctx context.Context) (err error) {
+			if r.Ended, err = c.FollowRestore(ctx, r.Plan.ID, r.Progress); err != nil {
+				return err
+			}
+			return c.WaitForRestored(ctx, r.Plan)
+		},
+		Running: ops.UntilConfirmed, Unbounded: true,
+	}
+	if dry.TakeOver && !plan.Resumed {
+		effect := fmt.Sprintf("this cluster becomes the owner of %s; cluster %s, if it still runs, makes no more backups",
+			plan.Store, plan.Point.ClusterID)
+		ch.Losses, ch.Word, ch.Ordered = ops.Loses(effect), "take-over", true
+	}
+	return ch, err
+}

@@ -1,0 +1,35 @@
+package configops
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/ops/mirrorops"
+)
+
+// Deletion deletes one or more topics. judge gets the outcome of each, as in ops.TopicCreation.
+func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
+	judge func(ops.TopicOutcome) error,
+) ops.Change {
+	var names []string
+	var losses []*loss
+	for _, t := range topics {
+		deed := "is deleted with the records of its " + humanize.Count(len(t.Partitions), "partition")
+		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, deed: deed, whole: true})
+	}
+	for _, note := range archiveops.KeptAfterDeletion(ctx, c, names...) {
+		c.Warn("%s", note)
+	}
+	mirrorops.WarnOfNewCopies(ctx, c, names)
+	ch := c.TopicDeletion(topics, judge)
+	ch.Losses, ch.Counted, ch.Word = (&planner{Client: c, topics: topics}).lines(losses...), true, names[0]
+	if len(names) > 1 {
+		ch.Word = fmt.Sprintf("%d topics", len(names))
+	}
+	return ch
+}

@@ -1,0 +1,124 @@
+package configops
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// TrimRow is a partition whose first records are deleted.
+type TrimRow struct {
+	ops.PartitionLog
+	NewStart int64
+	Status   string
+}
+
+// Trim deletes the records of a topic before a position. The change keeps the rows up to date. It
+// has no Confirm, because a leader answers when its replicas have followed.
+func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
+	topics, err := c.Topics(ctx, []string{topic}, true)
+	if err == nil {
+		err = refuseTrim(ctx, c, topics[0])
+	}
+	if err != nil {
+		return nil, ops.Change{}, err
+	}
+	rows, err := trimRows(ctx, c, topics[0], where)
+	l := &loss{topic: topic, before: map[ops.TopicPartition]int64{}}
+	var spans []string
+	for _, r := range rows {
+		if r.Status == ops.Planned {
+			l.before[r.TopicPartition] = r.NewStart
+			spans = append(spans, fmt.Sprintf("%d to %d of partition %d", r.Start, r.NewStart-1, r.Partition))
+		}
+	}
+	if len(spans) == 0 {
+		return rows, ops.Change{}, err
+	}
+	if more := len(spans) - mostLines; more > 0 {
+		spans = append(spans[:mostLines], "and those of "+humanize.Count(more, "more partition"))
+	}
+	l.deed = "loses the records at offsets " + strings.Join(spans, ", ")
+	return rows, ops.Change{
+		Losses: (&planner{Client: c, topics: topics}).lines(l), Counted: true, Word: topic,
+		Apply: func(ctx context.Context) error { return trim(ctx, c, rows) },
+	}, nil
+}
+
+// refuseTrim returns an error for a topic that the brokers would refuse to trim, so that a dry run
+// fails too. The error says how to free space instead.
+func refuseTrim(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic) error {
+	if t.IsInternal {
+		return &fault.Error{
+			Kind: fault.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
+			Advice: "compaction shrinks it; `kctl group delete` removes the offsets of unused groups",
+		}
+	}
+	rows, _ := c.ConfigRows(ctx, ops.TopicResource(*t.Topic), []string{cleanupPolicy}) // else the brokers decide
+	for _, r := range rows {
+		if r.Value != nil && strings.Contains(*r.Value, "compact") && !strings.Contains(*r.Value, "delete") {
+			return &fault.Error{
+				Kind: fault.Precondition,
+				Text: "topic " + *t.Topic + " is compacted and cannot be trimmed: that would delete the last value of keys",
+				Advice: "write tombstones, or allow deletion with `kctl topic alter " + *t.Topic +
+					" -c cleanup.policy=compact,delete`, which also turns on retention.ms",
+			}
+		}
+	}
+	return nil
+}
+
+func trimRows(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic, where ops.Position,
+) (rows []TrimRow, _ error) {
+	logs, err := c.LogsFor(ctx, t, where)
+	if err != nil {
+		return nil, err
+	}
+	targets, err := c.Resolve(ctx, where, logs)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range logs {
+		switch to, chosen := targets[g.TopicPartition]; {
+		case !chosen:
+		case to > g.End:
+			return nil, &fault.Error{
+				Kind: fault.Invalid, Text: fmt.Sprintf("%s ends at %d, before %d", g.TopicPartition, g.End, to),
+				Advice: "`kctl topic describe " + g.Topic + " --partitions` shows start and end",
+			}
+		case to > g.Start:
+			rows = append(rows, TrimRow{g, to, ops.Planned})
+		default:
+			rows = append(rows, TrimRow{g, g.Start, ops.Unchanged})
+		}
+	}
+	return rows, nil
+}
+
+func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
+	offsets := kadm.Offsets{}
+	for _, r := range rows {
+		if r.Status == ops.Planned {
+			offsets.AddOffset(r.Topic, r.Partition, r.NewStart, -1)
+		}
+	}
+	trimmed, _ := c.DeleteRecords(ctx, offsets) // each partition has its error
+	var errs []error
+	for i, r := range rows {
+		switch outcome, sent := trimmed[r.TopicPartition]; {
+		case outcome.Err != nil:
+			rows[i].Status, rows[i].NewStart = ops.Failed, r.Start
+			errs = append(errs, fault.About(r.String(), outcome.Err))
+		case sent:
+			rows[i].Status, rows[i].NewStart = ops.Done, outcome.Start
+		}
+	}
+	return fault.All(errs...)
+}

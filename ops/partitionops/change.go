@@ -1,0 +1,98 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+)
+
+// PlanExact plans the moves that give partitions exactly the named replicas.
+func PlanExact(ctx context.Context, c ops.Client, want Reassignment) (plan Plan, _ error) {
+	rows, err := CheckPlan(ctx, c, want)
+	if err != nil {
+		return plan, err
+	}
+	for _, r := range rows {
+		plan.Moves = AppendMove(plan.Moves, r, want.Replicas[r.TopicPartition])
+	}
+	return plan, nil
+}
+
+// Change starts the moves of a plan, and keeps their statuses up to date. Fewer replicas are a
+// loss. The step wait sees the moves end; nil stands for WaitForMoves.
+func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
+	if len(p.Moves) == 0 {
+		return ops.Change{}
+	}
+	if wait == nil {
+		wait = func(ctx context.Context) error { return WaitForMoves(ctx, c, p.Moves, func(int) {}) }
+	}
+	var grown []string
+	for _, m := range p.Moves {
+		if len(m.To) > max(2, len(m.From)) {
+			grown = append(grown, m.Topic)
+		}
+	}
+	ch := ops.Validated(func(ctx context.Context, dry bool) error {
+		c.WarnOfLowMinISR(ctx, grown)
+		defer MarkLeaderless(ctx, c, p.Moves)
+		if dry {
+			return nil
+		}
+		return StartThrottled(ctx, c, p.Moves, throttle)
+	}, wait)
+	lines, topic := lostReplicas(p.Moves)
+	ch.Losses, ch.Word, ch.Ordered, ch.Running = ops.Loses(lines...), topic, true, ops.UntilConfirmed
+	return ch
+}
+
+// lostReplicas describes the moves that leave fewer replicas, and returns the first such topic.
+// The partitions of a topic that shrink alike share a line.
+func lostReplicas(moves []ReplicaMove) (lines []string, first string) {
+	type shrink struct {
+		topic    string
+		from, to int
+	}
+	var order []shrink
+	alike := map[shrink][]ReplicaMove{}
+	for _, m := range moves {
+		s := shrink{m.Topic, len(m.From), len(m.To)}
+		if s.to >= s.from {
+			continue
+		}
+		if alike[s] == nil {
+			order, first = append(order, s), cmp.Or(first, m.Topic)
+		}
+		alike[s] = append(alike[s], m)
+	}
+	for _, s := range order {
+		line := fmt.Sprintf("%d partitions of %s go from %d replicas to %d", len(alike[s]), s.topic, s.from, s.to)
+		if len(alike[s]) == 1 {
+			m := alike[s][0]
+			line = fmt.Sprintf("%s goes from %d replicas to %d, and is removed from %s", m, s.from, s.to,
+				health.BrokerList(slices.Sorted(slices.Values(Without(m.From, m.To)))))
+		}
+		if s.to == 1 {
+			line += "; acks=all then succeeds with a record on one disk, whatever min.insync.replicas says"
+		}
+		lines = append(lines, line)
+	}
+	return lines, first
+}
+
+// Cancellation returns the running moves of some partitions, and the change that cancels them. The
+// partitions must exist, or a mistyped name would seem not to be moving.
+func Cancellation(ctx context.Context, c ops.Client, only map[string][]int32) ([]ReplicaMove, ops.Change, error) {
+	if _, err := ChosenPartitions(ctx, c, only); err != nil {
+		return nil, ops.Change{}, err
+	}
+	moves, err := RunningMoves(ctx, c, only)
+	if len(moves) == 0 {
+		return nil, ops.Change{}, err
+	}
+	return moves, ops.Change{Apply: func(ctx context.Context) error { return CancelMoves(ctx, c, moves) }}, nil
+}

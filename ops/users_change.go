@@ -1,0 +1,169 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/scram"
+)
+
+// UserName reads a text of the form NAME or User:NAME.
+func UserName(given string) (string, error) {
+	if name := strings.TrimPrefix(given, "User:"); name != "" {
+		return name, nil
+	}
+	return "", fault.Invalidf("missing user name")
+}
+
+// MissingUser is the error for a name that has no credentials.
+func MissingUser(name string) error {
+	return &fault.Error{
+		Kind: fault.NotFound, Text: "there is no user " + name, Advice: "`kctl user list` shows what exists",
+	}
+}
+
+// Renewed returns the credentials that a new password gets: all that the user has, so that none
+// keeps the old password, or every mechanism for a new user.
+func (have Credentials) Renewed() Credentials {
+	want := Credentials{}
+	for _, m := range scram.Mechanisms {
+		if have[m] != 0 || len(have) == 0 {
+			want[m] = cmp.Or(have[m], scram.MinIterations)
+		}
+	}
+	return want
+}
+
+// each changes one credential after the other, and says how far it has come if one fails.
+func (have Credentials) each(change func(scram.Mechanism) error) error {
+	mechanisms := slices.Sorted(maps.Keys(have))
+	for i, m := range mechanisms {
+		if err := change(m); err != nil && i > 0 {
+			return fault.About(fmt.Sprintf("changed %s but not %s", mechanisms[0], m), err)
+		} else if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// UserCreation is PasswordChange for a user who must not have credentials yet.
+func (c Client) UserCreation(user string, have, want Credentials, password func() (string, error)) (Change, error) {
+	if len(have) > 0 {
+		return Change{}, &fault.Error{
+			Kind: fault.Conflict, Text: "user " + user + " exists", Advice: "`kctl user set-password` changes its password",
+		}
+	}
+	return c.PasswordChange(user, want, password), nil
+}
+
+// PasswordChange stores a user's credentials. A dry run does not call password. That function may
+// ask a person, so the timeout begins when it has returned.
+func (c Client) PasswordChange(user string, want Credentials, password func() (string, error)) Change {
+	return Change{
+		Unbounded: true,
+		Apply: func(ctx context.Context) error {
+			text, err := password()
+			if err != nil || text == "" {
+				return cmp.Or(err, fault.Invalidf("the password is empty"))
+			}
+			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+			defer cancel()
+			return want.each(func(m scram.Mechanism) error { return c.SetPassword(ctx, user, m, want[m], text) })
+		},
+		Confirm: func(ctx context.Context) error {
+			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+			defer cancel()
+			if err := c.WaitForUser(ctx, user, want); err != nil {
+				return err
+			}
+			return c.WaitForMetadata(ctx)
+		},
+	}
+}
+
+// UserDeletion deletes a user and ends its logins, and stores the brokers' answer. Brokers that
+// cannot end logins only delete the credentials.
+func (c Client) UserDeletion(user string, have Credentials, answer *Revocation) (Change, error) {
+	if len(have) == 0 {
+		return Change{}, MissingUser(user)
+	}
+	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, answer)
+	onlyCredentials := false
+	return Change{
+		Losses: Loses("user " + user + " will no longer be able to log in"), Word: user,
+		Apply: func(ctx context.Context) error {
+			err := revoke.Apply(ctx)
+			if onlyCredentials = errors.Is(err, ErrCannotRevoke); !onlyCredentials {
+				return err
+			}
+			c.Warn("these brokers keep the user's open connections and delegation tokens; delete its ACLs to end its access")
+			return have.each(func(m scram.Mechanism) error { return c.DeleteCredential(ctx, user, m) })
+		},
+		Confirm: func(ctx context.Context) error {
+			if onlyCredentials {
+				return c.WaitForUser(ctx, user, Credentials{scram.SHA256: 0, scram.SHA512: 0})
+			}
+			return revoke.Confirm(ctx)
+		},
+	}, nil
+}
+
+// RevokeRequest reads the name of a user to revoke. It refuses a name that probably matches no
+// login, because "done" would leave the user logged in.
+func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
+	name, err := UserName(given)
+	q := private.RevokeRequest{Principal: "User:" + name, Undo: undo}
+	bare := name
+	if kind, rest, typed := strings.Cut(name, ":"); typed && strings.EqualFold(strings.TrimSpace(kind), "User") {
+		bare = rest
+	}
+	switch meant := strings.TrimPrefix(acl.LikelyMeant("User:"+bare), "User:"); {
+	case err != nil || undo:
+	case name == acl.Wildcard || strings.HasPrefix(given, acl.GroupPrefix): // only ACLs have these spellings
+		err = fault.Invalidf("%s is not one user; revoke each user, or stop them all at once with "+
+			"`kctl acl create --deny`", given)
+	case meant != name && given == name:
+		err = fault.Invalidf("names are compared exactly: write %q, or %q if that is the name", meant, q.Principal)
+	}
+	return q, err
+}
+
+// RevocationChange is Revoke as a change, which stores the brokers' answer.
+func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation) Change {
+	ch := Change{
+		Word: strings.TrimPrefix(q.Principal, "User:"), Ordered: true,
+		Apply: func(ctx context.Context) (err error) {
+			if *answer, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
+				return &fault.Error{Kind: fault.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}
+			}
+			if remarks := answer.Remarks(); remarks != "" {
+				c.Warn("%s", remarks)
+			}
+			return err
+		},
+		Confirm: func(context.Context) error {
+			if len(answer.Unreached) == 0 {
+				return nil
+			}
+			return &fault.Error{
+				Kind: fault.Timeout, Text: "the change is stored, but not confirmed by " + health.BrokerList(answer.Unreached),
+				Advice: "`kctl cluster status` shows the brokers",
+			}
+		},
+	}
+	if !q.Undo {
+		ch.Losses = Loses(ch.Word + " loses its connections, console sessions and tokens, and can log in again with a " +
+			"valid password or certificate, or with an OAuth token issued from now on")
+	}
+	return ch
+}
