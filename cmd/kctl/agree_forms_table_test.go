@@ -1,0 +1,205 @@
+package main
+
+// formCase is one wish, as a form and as a command. Each surface has a topic, a group, a user, a
+// mirror and more of its own, and @ stands for their name. The cases build on each other.
+type formCase struct {
+	form, page, fields string
+	before             string // a command that prepares the case
+	line               string // after < comes what a file holds: a schema, or the replicas of partition 0
+	want               string // a pattern for the refusal, or for the losses and warnings; "" if there are none
+	word               string // what kctl wants typed; "" if nothing is lost
+	refused            bool
+}
+
+// uncompared has the forms whose change no command of kctl plans, each with the reason.
+var uncompared = map[string]string{
+	"Log in":          "it changes nothing in the cluster",
+	"Produce":         "kctl produce streams records without a plan",
+	"Resend":          "kctl has no such command",
+	"Set throttle":    "kctl's throttle belongs to a move, and ends with it",
+	"Remove throttle": "likewise",
+	"Set log level":   "only kafka-configs has it, and an embedded broker has no level",
+}
+
+// computedTitles has the titles that the console's source does not spell out in the form.
+var computedTitles = map[string][]string{
+	"actions.go: f.Title":                nil, // the question about another form
+	"visit.go: title":                    nil, // it chooses what a page shows
+	"settings.go: changeSetting":         {"Change setting"},
+	`mirror_forms.go: c.tab + " mirror"`: {"Pause mirror", "Resume mirror"},
+	"schemas_forms.go: title":            {"Delete version 2", "Delete subject", "Delete subject permanently"},
+}
+
+var formCases = []formCase{
+	{
+		form: "Create topic", page: "/topics", fields: "topic=@-new&replicas=3", line: "topic create @-new -r 3",
+		want: "gets min.insync",
+	},
+	{
+		form: "Create topic", page: "/topics", fields: "topic=@", line: "topic create @", want: "exists",
+		refused: true,
+	},
+	{
+		form: "Clone topic", page: "/topic?name=@-new", fields: "topic=@-twin", line: "topic create @-twin -r 3",
+		want: "gets min.insync",
+	},
+	{
+		form: "Add partitions", page: "/topic?name=@-new", fields: "total=9",
+		line: "topic add-partitions @-new --to 9", want: "with a key",
+	},
+	{
+		form: "Add partitions", page: "/topic?name=@-new", fields: "total=2",
+		line: "topic add-partitions @-new --to 2", want: "9", refused: true,
+	},
+	{form: "Start backup", page: "/backups/create", line: "backup create"},
+	{
+		form: "Start restore", page: "/backups/restore?topic=@&as=@-back",
+		line: "backup restore --topic @ --as @-back",
+	},
+	{
+		form: "Start restore", page: "/backups/restore?topic=@&as=@-new",
+		line: "backup restore --topic @ --as @-new", want: "@-new", refused: true,
+	},
+	{
+		form: "Change retention", page: "/topic?name=@-back", fields: "retention=1 day",
+		line: "topic alter @-back -c retention.ms=1d", want: "5 records", word: "@-back",
+	},
+	{
+		form: "Change setting", page: "/topic/settings?name=@-twin", fields: "setting=cleanup.policy&value=compact",
+		line: "topic alter @-twin -c cleanup.policy=compact",
+	},
+	{
+		form: "Delete records", page: "/topic?name=@-twin", fields: "partition=0&before=0",
+		line: "topic trim @-twin --before-offset 0:0", want: "is compacted", refused: true,
+	},
+	{
+		form: "Delete records", page: "/topic?name=@", fields: "partition=0&before=9",
+		line: "topic trim @ --before-offset 0:9", want: "ends at 5", refused: true,
+	},
+	{
+		form: "Delete records", page: "/topic?name=@", fields: "partition=0&before=3",
+		line: "topic trim @ --before-offset 0:3", want: `offsets 0 to 2.*3 records.*read by @ \(2\), @-jobs \(1\)`,
+		word: "@",
+	},
+	{form: "Apply reset", page: "/group/reset?name=@&to=oldest", line: "group reset @ --to start --yes"},
+	{form: "Skip this record", page: "/group/skip?name=@&topic=@&partition=0", line: "group reset @ --to +1 --yes"},
+	{
+		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=1,1",
+		line: "partition reassign --yes --file <1,1", want: "broker 1 twice", refused: true,
+	},
+	{
+		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=9",
+		line: "partition reassign --yes --file <9", want: "Unknown broker id 9", refused: true,
+	},
+	{
+		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=3",
+		line: "partition reassign @:0 --to 3 -r 1 --yes", want: "from 3 replicas to 1", word: "@",
+	},
+	{
+		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=3,1,2",
+		before: "partition reassign @ --to 3 -r 1 --yes --wait", line: "partition reassign @ -r 3 --yes",
+		want: "keeps min.insync",
+	},
+	{
+		form: "Cancel move", page: "/moves", fields: "topic=@&partition=7",
+		line: "partition reassign --cancel @:7 --yes", want: "no partition 7", refused: true,
+	},
+	{
+		form: "Cancel move", page: "/moves", fields: "topic=@-new&partition=0",
+		line: "partition reassign --cancel @-new:0 --yes",
+	},
+	{
+		form: "Start rebalance", page: "/moves/rebalance", fields: "copies=0&throttle=1B",
+		line: "partition rebalance --throttle 1B --yes", want: "not a rate", refused: true,
+	},
+	{
+		form: "Delete topic", page: "/topic?name=@", before: "partition reassign @ -r 3 --yes --wait",
+		line: "topic delete @", want: `2 records.*read by @ \(1\), @-jobs \(2\)`, word: "@",
+	},
+	{
+		form: "Delete group", page: "/group?name=@-idle", line: "group delete @-idle",
+		want: "offsets of 1 partition", word: "@-idle",
+	},
+	{
+		form: "Abort transaction", page: "/transaction?name=@", line: "txn abort --txn-id @ --fence",
+		want: "is refused from now", word: "@",
+	},
+	{form: "Pause mirror", page: "/mirrors/pause?mirror=@", line: "mirror pause @"},
+	{form: "Resume mirror", page: "/mirrors/resume?mirror=@", line: "mirror resume @"},
+	{
+		form: "Delete topic", page: "/topic?name=@-copy", line: "topic delete @-copy", want: "will copy @-copy anew",
+		word: "@-copy",
+	},
+	{form: "Add user", page: "/users", fields: "user=User:@", line: "user create User:@ --generate"},
+	{
+		form: "Add user", page: "/users", fields: "user=@", line: "user create @ --generate", want: "exists",
+		refused: true,
+	},
+	{form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate"},
+	{
+		form: "Revoke user", page: "/users", fields: "user=*", line: "user revoke *", want: "not one user",
+		refused: true,
+	},
+	{
+		form: "Revoke user", page: "/users", fields: "user=User:@", line: "user revoke User:@",
+		want: "^@ loses its connections", word: "@",
+	},
+	{form: "Delete user", page: "/users", fields: "user=@", line: "user delete @", want: "no longer", word: "@"},
+	{
+		form: "Delete user", page: "/users", fields: "user=@", line: "user delete @", want: "no user @",
+		refused: true,
+	},
+	{
+		form: "Add ACL", page: "/acls",
+		fields: "principal=Group:@&permission=DENY&operation=READ&type=TOPIC&resource=t",
+		line:   "acl create --deny Group:@ --op read --topic t", want: "not even a Deny",
+	},
+	{
+		form: "Remove ACL", page: "/acls",
+		fields: "principal=Group:@&permission=DENY&operation=READ&type=TOPIC&resource=t",
+		line:   "acl delete --deny Group:@", want: "widens access", word: "delete",
+	},
+	{
+		form: "Remove ACL", page: "/acls",
+		fields: "principal=Group:@&permission=DENY&operation=READ&type=TOPIC&resource=t",
+		line:   "acl delete --deny Group:@", want: "no ACL", refused: true,
+	},
+	{
+		form: "Set quota", page: "/quotas", fields: "type=user&entity=Group:@&quota=producer_byte_rate&value=9999",
+		line: "quota set --user Group:@ producer_byte_rate=9999", want: "a group cannot",
+	},
+	{
+		form: "Set quota", page: "/quotas", fields: "type=user&entity=@&quota=producer_byte_rate",
+		line: "quota delete --user @", want: "no such quota", refused: true,
+	},
+	{
+		form: "Register a schema", page: "/schemas", fields: `subject=@&schema="int"`,
+		line: `schema register @ <"int"`,
+	},
+	{
+		form: "New version", page: "/schemas/subject?name=@", fields: `schema="long"`,
+		line: `schema register @ <"long"`,
+	},
+	{
+		form: "Set compatibility", page: "/schemas/subject?name=@", fields: "level=FULL&policy=STRICT",
+		line: "schema config @ --compatibility FULL",
+	},
+	{
+		form: "Set mode", page: "/schemas/subject?name=@", fields: "mode=IMPORT", line: "schema mode @ --set IMPORT",
+		want: "(?i)import", refused: true,
+	},
+	{
+		form: "Delete version 2", page: "/schemas/subject?name=@", line: "schema delete @ --version 2",
+		want: "loses version 2", word: "@",
+	},
+	{
+		form: "Delete subject", page: "/schemas/subject?name=@", line: "schema delete @", want: "stay readable",
+		word: "@",
+	},
+	{
+		form: "Delete subject permanently", page: "/schemas/subject?name=@", line: "schema delete @ --permanent",
+		want: "never be decoded", word: "@",
+	},
+	{form: "Drain", page: "/broker?id=3", line: "broker drain 3"},
+	{form: "Undrain", page: "/broker?id=3", line: "broker drain 3 --undo"},
+}

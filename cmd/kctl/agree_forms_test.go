@@ -1,0 +1,188 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"html"
+	"io"
+	"maps"
+	"net/http"
+	"net/http/cookiejar"
+	"net/url"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// captures returns the first group of each match.
+func captures(pattern, text string) (all []string) {
+	for _, m := range regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1) {
+		all = append(all, m[1])
+	}
+	return all
+}
+
+// consoleForms reads the titles of all forms from the console's source, because a page shows some
+// of them only in a certain state of the cluster.
+func consoleForms(t *testing.T) (titles []string) {
+	const titled = `(?:page\.Form\{\s*(?:Title: )?|\bf\.Title(?:, [\w.]+)* = )([^,}\n]*)`
+	files, _ := filepath.Glob("../../console/*.go") // the pattern is valid
+	for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+		for _, title := range captures(titled, fileText(t, file)) {
+			computed, known := computedTitles[filepath.Base(file)+": "+title]
+			if !known {
+				computed = []string{strings.Trim(title, `"`)}
+			}
+			titles = append(titles, computed...)
+		}
+	}
+	return titles
+}
+
+// told is what a surface says about a change.
+type told struct {
+	refusal          string
+	losses, warnings []string
+}
+
+// surfaces is a cluster of three brokers, with a browser that is logged in.
+type surfaces struct {
+	witness
+	url     string
+	browser *http.Client
+}
+
+// The two names are equally long, so that sizes are equal too.
+const ofKctl, ofConsole = "by-cli", "by-web"
+
+func startSurfaces(t *testing.T) surfaces {
+	settings := inDirectory(t.TempDir())
+	settings["authorizer.class.name"], settings["super.users"] = "karst", "User:ANONYMOUS;User:ops"
+	c := karsttest.StartCluster(t, 3, withConsole(withStore(settings)...)...)
+	jar, _ := cookiejar.New(nil) // it does not fail
+	s := surfaces{newWitness(t, c.Bootstrap()[0]), "http://" + c.Broker(1).Broker().HTTPAddr(), &http.Client{Jar: jar}}
+	source := witnessOfOne(t, karsttest.Topic(ofKctl+"-copy", 1), karsttest.Topic(ofConsole+"-copy", 1))
+	s.says("user create ops --password-file "+s.file("secret"), 0)
+	s.submit("/topics", "Log in", "user=ops&password=secret")
+	s.says("topic create other -p 1 -c karst.backup=false", 0)
+	for _, name := range []string{ofKctl, ofConsole} {
+		s.says("topic create "+name+" --assignments 0:3,1,2", 0)
+		s.fillAged(name, 2, 2, 2, 2, 2)
+		s.commit(name, name, 1)
+		s.commit(name+"-idle", "other", 0)
+		s.shareFrom(name+"-jobs", name, 2)
+		s.check(s.transactional(name).ProduceSync(t.Context(), &kgo.Record{Topic: "other"}).FirstErr())
+		s.awaitStatus(fmt.Sprintf("mirror create %s --topics %[1]s-copy --from %s", name, source.addr), 0)
+	}
+	return s
+}
+
+func (s surfaces) read(resp *http.Response, err error) (status int, page string) {
+	s.check(err)
+	defer func() { _ = resp.Body.Close() }()
+	body, err := io.ReadAll(resp.Body)
+	s.check(err)
+	return resp.StatusCode, string(body)
+}
+
+// send fills in a form of a page as a browser does: with the hidden values, and the typed ones.
+func (s surfaces) send(path, page, title, fields string) (status int, _ string) {
+	values, err := url.ParseQuery(fields + "&do=" + title + "&token=" + captures(`"token" value="(\w+)"`, page)[0])
+	s.check(err)
+	for _, form := range captures(`(?s)<form [^>]*aria-label="`+title+`">(.*?)</form>`, page) {
+		for _, m := range regexp.MustCompile(`"hidden" name="(\w+)" value="([^"]*)"`).FindAllStringSubmatch(form, -1) {
+			values.Add(m[1], html.UnescapeString(m[2]))
+		}
+	}
+	return s.read(s.browser.PostForm(s.url+path, values))
+}
+
+func (s surfaces) submit(path, title, fields string) (status int, _ string) {
+	_, page := s.read(s.browser.Get(s.url + path))
+	return s.send(path, page, title, fields)
+}
+
+func (s surfaces) inConsole(c formCase) (got told) {
+	own := strings.NewReplacer("@", ofConsole).Replace
+	s.until(c.page+" offers "+c.form, func() bool {
+		_, page := s.read(s.browser.Get(s.url + own(c.page)))
+		return c.refused || strings.Contains(page, `name="do" value="`+c.form+`"`)
+	})
+	status, page := s.submit(own(c.page), c.form, own(c.fields))
+	find := func(pattern string) []string { return captures(pattern, nameless(html.UnescapeString(page))) }
+	if status == http.StatusPreconditionRequired {
+		got.losses = find(`<p class="wide">(.*?)\.</p>`)
+		status, page = s.send(own(c.page), page, c.form, "confirm="+captures(`Type (\S+) to confirm`, page)[0])
+	}
+	if status >= http.StatusBadRequest {
+		got.refusal = append(find(`(?s)<p class="note bad".*?<span>(.*?)</span>`), http.StatusText(status))[0]
+	}
+	for _, notes := range find(`[> ]Note: (.*?)\.</span>`) {
+		got.warnings = strings.Split(notes, ". Note: ")
+	}
+	return got
+}
+
+func (s surfaces) inKctl(c formCase) (got told) {
+	own := strings.NewReplacer("@", ofKctl).Replace
+	line, text, hasFile := strings.Cut(own(c.line), "<")
+	if strings.HasPrefix(line, "partition") {
+		text = own(`{"partitions":[{"topic":"@","partition":0,"replicas":[` + text + `]}]}`)
+	}
+	if hasFile {
+		line += s.file(text)
+	}
+	session, _, errOut := clitest.Session(own(c.word)+"\n", nil)
+	session.InTTY = true
+	if err := run(s.Context(), session, s.argv(line)); err != nil {
+		got.refusal = nameless(err.Error())
+	}
+	said := nameless(errOut.String())
+	got.losses, got.warnings = captures(`(?m)^  (.*[^:\n])$`, said), captures(`warning: (.*)`, said)
+	if c.word != "" && strings.Contains(line, "--yes") { // the loss is then a warning
+		got.losses, got.warnings = got.warnings, nil
+	}
+	return got
+}
+
+// nameless takes out what differs between the things of the two surfaces.
+func nameless(text string) string {
+	return regexp.MustCompile(ofKctl+"|"+ofConsole+`|producer \d+`).ReplaceAllString(text, "@")
+}
+
+func TestEveryFormSaysWhatKctlSays(t *testing.T) {
+	forms, covered := consoleForms(t), slices.Collect(maps.Keys(uncompared))
+	for _, c := range formCases {
+		covered = append(covered, c.form)
+	}
+	for _, title := range slices.Concat(forms, covered) {
+		if !slices.Contains(forms, title) || !slices.Contains(covered, title) {
+			t.Errorf("the form %q must be both in the console and in formCases", title)
+		}
+	}
+	testkit.SlowParallel(t)
+	s := startSurfaces(t)
+	for _, c := range formCases {
+		if c.before != "" {
+			s.says(strings.ReplaceAll(c.before, "@", ofKctl), 0)
+			s.says(strings.ReplaceAll(c.before, "@", ofConsole), 0)
+		}
+		web, cli := s.inConsole(c), s.inKctl(c)
+		// kctl puts the subject and Kafka's name of the error before a broker's message.
+		alike := strings.HasSuffix(cli.refusal, web.refusal) && slices.Equal(web.losses, cli.losses) &&
+			slices.Equal(web.warnings, cli.warnings)
+		all := web.refusal + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
+		if !alike || (web.refusal != "") != c.refused || (cli.refusal != "") != c.refused ||
+			(web.losses != nil) != (c.word != "") || !regexp.MustCompile(cmp.Or(c.want, "^$")).MatchString(all) {
+			t.Errorf("%+v:\nconsole %q\nkctl    %q", c, web, cli)
+		}
+	}
+}
