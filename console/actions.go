@@ -96,7 +96,7 @@ func (v *visit) ask(f *page.Form, losses []string, word string) error {
 	}
 	mistyped := f.Danger && v.input("confirm") != ""
 	*f = page.Form{
-		Title: f.Title, Losses: losses, Danger: true,
+		Title: f.Title, Losses: losses, Danger: true, Main: true, // so that no other button looks like an answer
 		Help:   "This cannot be undone. This is the cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
 		Fields: append(fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"}),
 	}
