@@ -39,7 +39,8 @@ func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 			}
 		}
 		ch := Change{
-			Losses: Loses("all"), Ordered: has("ordered"), Counted: has("counted"), Running: func() bool { return has("running") },
+			Losses: Loses("all"), Ordered: has("ordered"), Counted: has("counted"),
+			Running:  func() bool { return has("running") },
 			Rehearse: step("rehearse"), Apply: step("apply"), Confirm: step("confirm"),
 		}
 		if has("harmless") {

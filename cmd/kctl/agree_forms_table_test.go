@@ -14,6 +14,7 @@ type formCase struct {
 // uncompared has the forms whose change no command of kctl plans, each with the reason.
 var uncompared = map[string]string{
 	"Log in":          "it changes nothing in the cluster",
+	"Run the checks":  "likewise",
 	"Produce":         "kctl produce streams records without a plan",
 	"Resend":          "kctl has no such command",
 	"Set throttle":    "kctl's throttle belongs to a move, and ends with it",
@@ -25,6 +26,7 @@ var uncompared = map[string]string{
 var computedTitles = map[string][]string{
 	"actions.go: f.Title":                nil, // the question about another form
 	"visit.go: title":                    nil, // it chooses what a page shows
+	"login.go: loginTitle":               {"Log in"},
 	"settings.go: changeSetting":         {"Change setting"},
 	`mirror_forms.go: c.tab + " mirror"`: {"Pause mirror", "Resume mirror"},
 	"schemas_forms.go: title":            {"Delete version 2", "Delete subject", "Delete subject permanently"},
@@ -81,23 +83,26 @@ var formCases = []formCase{
 		line: "topic trim @ --before-offset 0:3", want: `offsets 0 to 2.*3 records.*read by @ \(2\), @-jobs \(1\)`,
 		word: "@",
 	},
-	{form: "Apply reset", page: "/group/reset?name=@&to=oldest", line: "group reset @ --to start --yes"},
-	{form: "Skip this record", page: "/group/skip?name=@&topic=@&partition=0", line: "group reset @ --to +1 --yes"},
+	{form: "Apply reset", page: "/group/reset?name=@&topic=@&to=oldest", line: "group reset @ --topic @ --to start --yes"},
 	{
-		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=1,1",
+		form: "Skip this record", page: "/group/skip?name=@&topic=@&partition=0",
+		line: "group reset @ --topic @ --to +1 --yes",
+	},
+	{
+		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=1,1",
 		line: "partition reassign --yes --file <1,1", want: "broker 1 twice", refused: true,
 	},
 	{
-		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=9",
+		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=9",
 		line: "partition reassign --yes --file <9", want: "Unknown broker id 9", refused: true,
 	},
 	{
-		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=3",
-		line: "partition reassign @:0 --to 3 -r 1 --yes", want: "from 3 replicas to 1", word: "@",
+		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3",
+		line: "partition reassign @-moved:0 --to 3 -r 1 --yes", want: "from 3 replicas to 1", word: "@-moved",
 	},
 	{
-		form: "Move partition", page: "/moves", fields: "topic=@&partition=0&brokers=3,1,2",
-		before: "partition reassign @ --to 3 -r 1 --yes --wait", line: "partition reassign @ -r 3 --yes",
+		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3,1,2",
+		before: "partition reassign @-moved --to 3 -r 1 --yes --wait", line: "partition reassign @-moved -r 3 --yes",
 		want: "keeps min.insync",
 	},
 	{
@@ -113,7 +118,7 @@ var formCases = []formCase{
 		line: "partition rebalance --throttle 1B --yes", want: "not a rate", refused: true,
 	},
 	{
-		form: "Delete topic", page: "/topic?name=@", before: "partition reassign @ -r 3 --yes --wait",
+		form: "Delete topic", page: "/topic?name=@",
 		line: "topic delete @", want: `2 records.*read by @ \(1\), @-jobs \(2\)`, word: "@",
 	},
 	{

@@ -33,7 +33,7 @@ func captures(pattern, text string) (all []string) {
 // consoleForms reads the titles of all forms from the console's source, because a page shows some
 // of them only in a certain state of the cluster.
 func consoleForms(t *testing.T) (titles []string) {
-	const titled = `(?:page\.Form\{\s*(?:Title: )?|\bf\.Title(?:, [\w.]+)* = )([^,}\n]*)`
+	const titled = `(?:page\.Form\{+\s*(?:Title: )?|\bf\.Title(?:, [\w.]+)* = )([^,}\n]*)`
 	files, _ := filepath.Glob("../../console/*.go") // the pattern is valid
 	for _, file := range slices.DeleteFunc(files, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 		for _, title := range captures(titled, fileText(t, file)) {
@@ -74,13 +74,13 @@ func startSurfaces(t *testing.T) surfaces {
 	s.submit("/topics", "Log in", "user=ops&password=secret")
 	s.says("topic create other -p 1 -c karst.backup=false", 0)
 	for _, name := range []string{ofKctl, ofConsole} {
-		s.says("topic create "+name+" --assignments 0:3,1,2", 0)
+		s.says("topic create "+name+" "+name+"-moved --assignments 0:3,1,2", 0)
 		s.fillAged(name, 2, 2, 2, 2, 2)
 		s.commit(name, name, 1)
 		s.commit(name+"-idle", "other", 0)
 		s.shareFrom(name+"-jobs", name, 2)
 		s.check(s.transactional(name).ProduceSync(t.Context(), &kgo.Record{Topic: "other"}).FirstErr())
-		s.awaitStatus(fmt.Sprintf("mirror create %s --topics %[1]s-copy --from %s", name, source.addr), 0)
+		s.awaitStatus(fmt.Sprintf("mirror create %s --topics %[1]s-copy --from %s", name, source.addr), 0, name)
 	}
 	return s
 }
@@ -135,7 +135,7 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	own := strings.NewReplacer("@", ofKctl).Replace
 	line, text, hasFile := strings.Cut(own(c.line), "<")
 	if strings.HasPrefix(line, "partition") {
-		text = own(`{"partitions":[{"topic":"@","partition":0,"replicas":[` + text + `]}]}`)
+		text = own(`{"partitions":[{"topic":"@-moved","partition":0,"replicas":[` + text + `]}]}`)
 	}
 	if hasFile {
 		line += s.file(text)

@@ -17,7 +17,7 @@ func (s *site) mirrors() mirrorops.Client {
 	software := []kgo.Opt{kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1")}
 	cl := s.client(software...)
 	return mirrorops.Client{Client: ops.Client{
-		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now,
+		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now, Warn: s.Logf,
 		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.client(append(opts, software...)...), nil },
 	}}
 }

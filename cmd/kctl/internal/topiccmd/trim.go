@@ -28,7 +28,10 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			Key: "offsets", Right: true, Doc: "how many offsets go; records, unless compaction or transactions left gaps",
 			Value: func(t trimRow) any { return t.NewStart - t.Start },
 		},
-		{Key: "status", Doc: "done; planned with --dry-run; unchanged; failed", Value: func(t trimRow) any { return t.Status }},
+		{
+			Key: "status", Doc: "done; planned with --dry-run; unchanged; failed",
+			Value: func(t trimRow) any { return t.Status },
+		},
 	}
 	return cmdline.Asks.Command(&cli.Command{
 		Name:      "trim",
