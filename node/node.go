@@ -93,6 +93,7 @@ type Node struct {
 	quorum      *quorum.Quorum
 	agreement   *agreement.Service
 	dirs        *storage.Dirs
+	logFiles    uint64 // descriptors that are set aside for the logs
 	departures  *replica.Departures
 	set         *replica.Set
 	cluster     *cluster.Cluster
@@ -350,7 +351,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
 	}
-	n.server.SetConnectionLimits(connectionLimits(c.Network))
+	n.server.SetConnectionLimits(connectionLimits(c.Network, n.logFiles))
 	for _, l := range o.Listeners {
 		n.logins.WarnIfOpen(l.Name, n.server.Addr(l.Name))
 	}

@@ -48,7 +48,7 @@ type DirsOptions struct {
 	BootID     func() string // changes with every start of the machine; nil reads the kernel's
 	Rand       io.Reader     // for ids; nil is crypto/rand
 
-	MaxOpenFiles    int // cap on open files and maps of all logs; 0 is half of the descriptor limit, at most 10,000
+	MaxOpenFiles    int // cap on open files of all logs; 0 is half of the descriptor limit
 	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
 	// ManyLogs is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
 	// sync also waits for the data of other programs.

@@ -11,10 +11,9 @@ import (
 
 // openFilesCap returns the default limit for the logs' open files. It leaves half of the process's
 // descriptors to connections, the metadata log and files that are open for a moment. The Go runtime
-// has already raised the descriptor limit. Index mappings count as open files, and 10,000 stays
-// well below vm.max_map_count.
+// has already raised the descriptor limit.
 func openFilesCap() int {
-	return int(min(vfs.DescriptorLimit()/2, 10_000))
+	return int(min(vfs.DescriptorLimit()/2, 1<<29))
 }
 
 // diskFault reports whether err comes from a broken, vanished or read-only disk. A missing file, a full disk or a lack of

@@ -19,6 +19,9 @@ type FileCache struct {
 
 	lastTailRead atomic.Int64 // wall clock, ms, of the last read at the end of a log; see Replay
 
+	// indexes holds the index mappings. It is this cache, unless that allows over maxIndexMappings.
+	indexes *FileCache
+
 	max   int
 	used  atomic.Int64 // number of entries that are in use and cannot be closed
 	maps  mappings     // mappings of .log files, which have a limit of their own
@@ -31,16 +34,28 @@ type FileCache struct {
 	}
 }
 
-// NewFileCache returns a cache that holds maxOpen files and mappings at most.
+// maxIndexMappings stays well below vm.max_map_count, which does not rise with the limit on
+// descriptors.
+const maxIndexMappings = 10_000
+
+// NewFileCache returns a cache that holds maxOpen files at most.
 func NewFileCache(maxOpen int) *FileCache {
-	return &FileCache{max: max(maxOpen, 8)}
+	c := &FileCache{max: max(maxOpen, 8)}
+	c.indexes = c
+	if maxOpen > maxIndexMappings {
+		c.indexes = NewFileCache(maxIndexMappings)
+	}
+	return c
 }
 
 // Open is the number of files and mappings that are open now.
-func (c *FileCache) Open() int {
+func (c *FileCache) Open() (n int) {
+	if c.indexes != c {
+		n = c.indexes.Open()
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return len(c.mu.ring)
+	return n + len(c.mu.ring)
 }
 
 // nearLimit reports whether three quarters of the allowed files are in use. Readers should then
