@@ -21,8 +21,9 @@ import (
 // finds the replicas which missed tombstones or markers under an earlier release.
 //
 // The follower opens its table first, and asks the leader for a checksum over the same offsets; see
-// Tables.Answer. If the keys do not fit into memory, they are split into parts, and the log is read
-// once for each part. As in compare.go, a difference is only reported.
+// Tables.Answer. If the keys do not fit into memory, only one part of them is compared, and
+// another the next time, because each part costs a read of the whole log. As in compare.go, a
+// difference is only reported.
 
 // TableOptions configure the comparison of compacted logs. The zero value disables it.
 type TableOptions struct {
@@ -37,6 +38,9 @@ const (
 	tableKeyBytes = 32 << 20 // 1.25 million keys
 	// tableCheckInterval is how often a follower checks whether any comparison is due.
 	tableCheckInterval = time.Minute
+	// maxPartTries limits the parts that one comparison tries. The first one fits, unless the leader
+	// has far more keys, or runs an earlier release, which refuses any part above the average size.
+	maxPartTries = 6
 )
 
 // Tables compares the compacted logs that this broker follows with those of their leaders, and
@@ -45,8 +49,7 @@ const (
 type Tables struct {
 	set *Set
 	o   TableOptions
-	// last is the latest completed comparison of each partition. Only runComparisons uses this
-	// map.
+	// last is the latest comparison of each partition. Only runComparisons uses this map.
 	last map[*Partition]comparison
 	jobs tableJobs
 }
@@ -54,7 +57,11 @@ type Tables struct {
 type comparison struct {
 	epoch      metadata.LeaderEpoch
 	at         time.Time
-	difference *Difference // nil if the replicas are equal
+	pause      time.Duration       // until the next one
+	failures   int                 // in a row
+	turn       uint32              // chooses the next part
+	part       commitlog.TablePart // the keys that were last compared
+	difference *Difference         // nil if they were equal
 }
 
 // NewTables returns a Tables for the replicas of s. It starts no goroutine; call Run.
@@ -102,22 +109,34 @@ func (t *Tables) compareIfDue(ctx context.Context, p *Partition) (comparison, bo
 	case r.leads || !p.isCompacted(): // if this broker now leads, its followers report any difference
 		p.differs.CompareAndSwap(last.difference, nil)
 		return comparison{}, false
-	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < t.o.Interval,
+	case known && last.epoch == r.meta.LeaderEpoch && t.set.env.mono().Sub(last.at) < last.pause,
 		!slices.Contains(r.meta.ISR, t.set.self) || !t.set.fetchers.leaderCanCompare(p):
 		return last, known
 	}
-	d, err := t.compareParts(ctx, p, &r.meta)
-	if err != nil {
-		t.set.logger.Debug("compacted log is not compared yet", "topic", p.Topic(), "partition", p.Index(), "err", err)
-		return last, known
+	if !known { // a broker that restarts often must not always begin with the same part
+		last.turn = uint32(t.set.env.mono().UnixNano() / int64(t.o.Interval))
 	}
+	part, d, err := t.compareFittingPart(ctx, p, &r.meta, last)
+	next := last
+	next.epoch, next.at, next.pause = r.meta.LeaderEpoch, t.set.env.mono(), t.o.Interval
+	next.turn++
+	if errors.Is(err, errTooManyKeys) {
+		t.set.logger.Warn("compacted log is not compared", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		return next, true
+	} else if err != nil { // a failed attempt may have read the whole log too
+		t.set.logger.Debug("compacted log is not compared yet", "topic", p.Topic(), "partition", p.Index(), "err", err)
+		next.pause = tick.Backoff{First: min(tableCheckInterval, t.o.Interval), Max: t.o.Interval}.Pause(last.failures)
+		next.failures, next.turn = last.failures+1, last.turn
+		return next, true
+	}
+	next.failures, next.part, next.difference = 0, part, d
 	if d == nil {
 		p.differs.CompareAndSwap(last.difference, nil)
 	} else if p.differs.Swap(d) == nil {
 		t.set.logger.Error("replica differs from its leader", "topic", p.Topic(), "partition", p.Index(),
 			"offset", d.From, "end", d.To, "broker", d.Leader, "reason", d.Reason)
 	}
-	return comparison{r.meta.LeaderEpoch, t.set.env.mono(), d}, true
+	return next, true
 }
 
 // isCompacted reports whether a log has records and is compacted, or was under an earlier policy.
@@ -135,24 +154,42 @@ func (a *fetchers) leaderCanCompare(p *Partition) bool {
 	return d != nil && d.reportsRemovals.Load()
 }
 
-// compareParts compares the last value of each key with the leader's, for one part of the keys at a
-// time, and returns the first difference or nil. A difference counts only if a second comparison
-// finds it too.
-func (t *Tables) compareParts(ctx context.Context, p *Partition, m *metadata.Partition) (*Difference, error) {
-	for parts := []commitlog.TablePart{{Parts: 1}}; len(parts) > 0; parts = parts[1:] {
-		d, err := t.comparePart(ctx, p, m, parts[0])
+// compareFittingPart compares the last values of all keys with the leader's, or of one part if they
+// do not fit into memory. A part that has differed is compared again, since no other can show that
+// it is mended. A difference counts only if a second comparison finds it too.
+func (t *Tables) compareFittingPart(ctx context.Context, p *Partition, m *metadata.Partition, last comparison,
+) (commitlog.TablePart, *Difference, error) {
+	part := commitlog.TablePart{Parts: 1}
+	if last.difference != nil {
+		part = last.part
+	}
+	var parts uint32
+	for try := uint32(0); ; try++ {
+		d, err := t.comparePart(ctx, p, m, part)
 		if d != nil {
 			tick.Sleep(ctx.Done(), comparePause)
-			d, err = t.comparePart(ctx, p, m, parts[0])
+			d, err = t.comparePart(ctx, p, m, part)
 		}
-		if errors.Is(err, errTooManyKeys) {
-			a, b := parts[0].Halves()
-			parts = append(parts, a, b)
-		} else if d != nil || err != nil {
-			return d, err
+		if !errors.Is(err, errTooManyKeys) || try == maxPartTries {
+			return part, d, err
 		}
+		if try == 0 {
+			if parts, err = t.countParts(ctx, p); err != nil {
+				return part, nil, err
+			}
+		}
+		part.Parts = max(2, parts) << (try / 2 * 2) // after two misses, take a quarter of the size
+		part.Part = (last.turn + try) % part.Parts
 	}
-	return nil, nil
+}
+
+func (t *Tables) countParts(ctx context.Context, p *Partition) (uint32, error) {
+	table, err := commitlog.OpenTable(p.log)
+	if err != nil {
+		return 0, err
+	}
+	defer table.Close()
+	return table.Parts(t.o.keyBytes, t.throttle(ctx))
 }
 
 var (
@@ -193,7 +230,7 @@ func (t *Tables) comparePart(ctx context.Context, p *Partition, m *metadata.Part
 	case theirs.Outcome != TableSummed || part.To < mine.Compacted:
 		return nil, errNotComparable
 	}
-	sum, err := t.checksumPart(ctx, mine, part)
+	sum, err := mine.Sum(ctx, part, t.o.keyBytes, t.throttle(ctx))
 	switch {
 	case err != nil || sum == theirs.Sum:
 		return nil, err
@@ -246,10 +283,9 @@ func (t *Tables) askLeaderChecksum(ctx context.Context, leader metadata.BrokerID
 	}
 }
 
-// checksumPart computes the checksum of one part of a compacted log's keys and their last values.
-// It reads the log no faster than the scrubber does.
-func (t *Tables) checksumPart(ctx context.Context, table *commitlog.Table, part commitlog.TablePart) (commitlog.TableSum, error) {
+// throttle keeps one read of a log as slow as the scrubber, and ends it with ctx.
+func (t *Tables) throttle(ctx context.Context) func(bytes int64) error {
 	pacer := pace.Pacer{Slack: tick.Base}
 	pacer.SetRate(float64(t.o.BytesPerSecond))
-	return table.Sum(ctx, part, t.o.keyBytes, func(bytes int64) error { return pacer.Wait(ctx, bytes) })
+	return func(bytes int64) error { return cmp.Or(ctx.Err(), pacer.Wait(ctx, bytes)) }
 }

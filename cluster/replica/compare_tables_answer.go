@@ -111,7 +111,7 @@ func (t *Tables) computeAnswer(ctx context.Context, q TableRequest) TableAnswer 
 	if q.To < table.Compacted || q.To > table.Stable {
 		return a
 	}
-	if a.Sum, err = t.checksumPart(ctx, table, q.TablePart); err != nil {
+	if a.Sum, err = table.Sum(ctx, q.TablePart, t.o.keyBytes, t.throttle(ctx)); err != nil {
 		return TableAnswer{Outcome: TableRefused}
 	}
 	a.Outcome = TableSummed

@@ -7,10 +7,12 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
@@ -75,7 +77,7 @@ func TestReplacedLogOutlivesImagesFromBeforeItsReplacement(t *testing.T) {
 }
 
 func TestTablesAreComparedInParts(t *testing.T) {
-	const keys = 300
+	const keys = tableKeys
 	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})
 	abort.SetBaseOffset(keys + 1)
 	abort.SetLeaderEpoch(0)
@@ -94,39 +96,109 @@ func TestTablesAreComparedInParts(t *testing.T) {
 		"leader missed a marker":   {open, nil, "its replica is the wrong one"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			id := newID()
-			replica := func(tail []byte, replicas ...metadata.BrokerID) (*site, *Partition) {
-				s := newSite(t, vfs.NewMem(1))
-				s.register()
-				s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}},
-					metadata.CreateTopic{ID: id, Name: "t", Partitions: [][]metadata.BrokerID{replicas}})
-				var log []byte
-				for i := range int64(keys) {
-					log = append(log, keyed(t, i, fmt.Sprint(i), "v", 0)...)
+			x := newTablePair(t, c.leader, c.follower)
+			var found *Difference
+			for week := range 10 { // there are five parts
+				reads := x.compareFor(time.Hour)
+				d := x.p.Difference()
+				if reads == 0 || reads > 3 || found != nil && d == nil {
+					t.Errorf("%s, week %d: %d reads, %+v after %+v", name, week, reads, d, found)
 				}
-				p := s.get("t", 0)
-				end, err := p.log.AppendAsFollower(0, slices.Concat(log, tail, keyed(t, keys+2, "last", "v", 0)))
-				if err != nil {
-					t.Fatal(err)
+				if week >= 4 && ((d == nil) != (c.want == "") || d != nil && !strings.Contains(d.Reason, c.want)) {
+					t.Errorf("%s, week %d: %+v", name, week, d)
 				}
-				p.log.SetHighWatermark(end)
-				return s, p
-			}
-			leading, _ := replica(c.leader, 1)
-			following, p := replica(c.follower, 2, 1)
-			var leader *Tables
-			parts := uint32(0)
-			o := TableOptions{BytesPerSecond: 1 << 20, keyBytes: 100 * 24}
-			o.Ask = func(_ context.Context, _ metadata.BrokerID, q TableRequest) (TableAnswer, error) {
-				parts = max(parts, q.Parts)
-				return leader.Answer(q), nil
-			}
-			leader = NewTables(leading.Set, o)
-			defer testkit.Run(t, leader.Run)()
-			d, err := NewTables(following.Set, o).compareParts(t.Context(), p, &p.role.Load().meta)
-			if err != nil || (d == nil) != (c.want == "") || d != nil && !strings.Contains(d.Reason, c.want) || d == nil && parts < 4 {
-				t.Errorf("%s: %+v, %v, in %d parts", name, d, err, parts)
+				found = d
+				time.Sleep(x.tables.o.Interval)
 			}
 		})
 	}
+}
+
+func TestLeaderThatGivesNoChecksumIsNotMadeToReadAgainAndAgain(t *testing.T) {
+	for name, c := range map[string]struct {
+		change   func(TableRequest, *TableAnswer)
+		reads    int
+		compared bool
+	}{
+		"no part fits":          {func(_ TableRequest, a *TableAnswer) { a.Sum.TooLarge = true }, 1 + maxPartTries, false},
+		"the log is unreadable": {func(_ TableRequest, a *TableAnswer) { a.Outcome = TableRefused }, 11, false},
+		"an earlier release": {func(q TableRequest, a *TableAnswer) {
+			a.Sum.TooLarge = a.Sum.TooLarge || a.Sum.Keys > max(57, q.To/int64(q.Parts))
+		}, 4, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			x := newTablePair(t, nil, nil)
+			x.change = c.change
+			for range 5 {
+				reads := x.compareFor(24 * time.Hour)
+				if last := x.tables.last[x.p]; reads == 0 || reads > c.reads || (last.part.Parts > 0) != c.compared || last.difference != nil {
+					t.Errorf("%s: %d reads, %+v", name, reads, last)
+				}
+				time.Sleep(x.tables.o.Interval)
+			}
+		})
+	}
+}
+
+const tableKeys = 300
+
+// tableReplica has a compacted log with tableKeys keys, then tail, then one more key.
+func tableReplica(t *testing.T, id uuid.UUID, tail []byte, replicas ...metadata.BrokerID) (*site, *Partition) {
+	s := newSite(t, vfs.NewMem(1))
+	s.register()
+	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}}, metadata.CreateTopic{
+		ID: id, Name: "t", Partitions: [][]metadata.BrokerID{replicas}, Configs: map[string]string{"cleanup.policy": "compact"},
+	})
+	var log []byte
+	for i := range int64(tableKeys) {
+		log = append(log, keyed(t, i, fmt.Sprint(i), "v", 0)...)
+	}
+	p := s.get("t", 0)
+	end, err := p.log.AppendAsFollower(0, slices.Concat(log, tail, keyed(t, tableKeys+2, "last", "v", 0)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p.log.SetHighWatermark(end)
+	return s, p
+}
+
+// tablePair is a follower that compares its table with a leader's.
+type tablePair struct {
+	t      *testing.T
+	p      *Partition
+	tables *Tables
+	change func(TableRequest, *TableAnswer) // alters the leader's answers
+	reads  int
+}
+
+func newTablePair(t *testing.T, leaderTail, followerTail []byte) *tablePair {
+	id := newID()
+	leading, _ := tableReplica(t, id, leaderTail, 1)
+	following, p := tableReplica(t, id, followerTail, 2, 1)
+	following.fetchers.mu.of[p] = &followedPartition{}
+	following.fetchers.mu.of[p].reportsRemovals.Store(true)
+	t.Cleanup(func() { delete(following.fetchers.mu.of, p) })
+	x := &tablePair{t: t, p: p, change: func(TableRequest, *TableAnswer) {}}
+	var leader *Tables
+	o := TableOptions{BytesPerSecond: 1 << 20, keyBytes: 100 * 24}
+	o.Ask = func(_ context.Context, _ metadata.BrokerID, q TableRequest) (TableAnswer, error) {
+		a := leader.Answer(q)
+		if a.Outcome != TablePending {
+			x.reads++
+			x.change(q, &a)
+		}
+		return a, nil
+	}
+	leader, x.tables = NewTables(leading.Set, o), NewTables(following.Set, o)
+	t.Cleanup(testkit.Run(t, func(ctx context.Context) error { leader.serve(ctx); return nil }))
+	return x
+}
+
+// compareFor runs the follower's comparisons, and returns how often the leader has read its log.
+func (x *tablePair) compareFor(d time.Duration) int {
+	ctx, cancel := context.WithTimeout(x.t.Context(), d)
+	defer cancel()
+	x.reads = 0
+	x.tables.runComparisons(ctx)
+	return x.reads
 }

@@ -16,7 +16,7 @@ import (
 //
 // A Table is a snapshot of one moment. It holds its segments' files open, so compaction and
 // retention go on while it is read. Its checksum does not depend on the order of the keys. If the
-// keys do not fit into memory, the caller divides them by their hash (TablePart) and sums each
+// keys do not fit into memory, the caller divides them by their hash (TablePart) and sums one
 // part.
 type Table struct {
 	Progress
@@ -91,13 +91,20 @@ type TablePart struct {
 	Part, Parts uint32
 }
 
-// Halves splits p into two parts, each with about half of p's keys.
-func (p TablePart) Halves() (a, b TablePart) {
-	a = p
-	a.Parts *= 2
-	b = a
-	b.Part += p.Parts
-	return a, b
+// Parts reads the log once, and returns into how many parts its keys must be divided for each to
+// fit into maxBytes with room to spare. It takes every record for a key. Errors are as in Sum.
+func (t *Table) Parts(maxBytes int64, throttle func(bytes int64) error) (uint32, error) {
+	var records int64
+	for i := segmentOf(t.segs, t.Start); i < len(t.segs); i++ {
+		err := t.batches(i, t.Stable, func(b batch.Batch) error {
+			records += int64(b.RecordCount())
+			return throttle(int64(len(b)))
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return uint32(1 + records/max(1, maxBytes/keySlotBytes*3/4)), nil
 }
 
 // TableSum is a checksum of a table's keys, and of each key's last offset and value. It leaves out
@@ -117,7 +124,8 @@ type TableSum struct {
 func (t *Table) Sum(ctx context.Context, p TablePart, maxBytes int64, throttle func(bytes int64) error,
 ) (TableSum, error) {
 	const minRecordBytes = 7
-	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes)/int64(p.Parts), maxBytes, 0)
+	// A part may have more than its share of the keys, so the map is sized as for all of them.
+	keys := newKeyMap(min(p.To-p.From, totalSize(t.segs)/minRecordBytes), maxBytes, 0)
 	txns := newTxnTracker(t.aborted)
 	for i := segmentOf(t.segs, p.From); i < len(t.segs) && t.segs[i].base < p.To; i++ {
 		err := t.batches(i, p.To, func(b batch.Batch) error {

@@ -82,18 +82,18 @@ func TestLargeTableIsSummedInParts(t *testing.T) {
 		putAll(t, l, kv(fmt.Sprint(i), "v"))
 	}
 	table := openTable(t, l)
-	parts := []TablePart{{To: l.End(), Parts: 1}}
-	want := sumTable(t, table, parts[0], 1<<20)
+	const maxBytes = 200 * keySlotBytes
+	all := TablePart{To: l.End(), Parts: 1}
+	parts, err := table.Parts(maxBytes, func(int64) error { return nil })
+	if err != nil || parts != 4 || !sumTable(t, table, all, maxBytes).TooLarge {
+		t.Fatalf("%d parts, %v", parts, err)
+	}
 	var total TableSum
-	for i := 0; i < len(parts); i++ {
-		sum := sumTable(t, table, parts[i], 100*keySlotBytes)
-		if sum.TooLarge {
-			a, b := parts[i].Halves()
-			parts = append(parts, a, b)
-		}
+	for i := range parts {
+		sum := sumTable(t, table, TablePart{To: l.End(), Part: i, Parts: parts}, maxBytes)
 		total.Hash, total.Keys = total.Hash+sum.Hash, total.Keys+sum.Keys
 	}
-	if total != want || len(parts) < 8 || want.Keys != 500 {
-		t.Errorf("%d parts add up to %+v, want %+v", len(parts), total, want)
+	if want := sumTable(t, table, all, 1<<20); total != want || want.Keys != 500 {
+		t.Errorf("the parts add up to %+v, want %+v", total, want)
 	}
 }
