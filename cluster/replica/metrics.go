@@ -16,7 +16,8 @@ const maxDetailed = 2000
 // collector exports the metrics of a Set. It reads the topics' counters and the partitions' offsets
 // at scrape time, so nothing is stored twice, and a produce only pays for atomic additions.
 type collector struct {
-	set *Set
+	set  *Set
+	held heldPartitions
 
 	bytesIn, bytesOut, recordsIn, size *prometheus.Desc // by topic
 	start, end, stableLag              *prometheus.Desc // by topic and partition
@@ -109,6 +110,7 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 	var parked, under, underMin, differing, ahead, unconfirmed int
 	lags, damaged := map[metadata.BrokerID]lag{}, map[string]int{}
 	detailed := c.set.Image().PartitionCount() <= maxDetailed
+	var held []partitionOffset
 	for t := range c.set.byID.all() {
 		var size int64
 		for _, slot := range *t.slots.Load() {
@@ -137,6 +139,8 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 			size += p.log.Size()
 			if detailed && r.err == nil {
 				c.collectPartition(out, p)
+			} else if stable := p.log.StableOffset(); r.err == nil && stable < p.log.HighWatermark() {
+				held = append(held, partitionOffset{p, stable})
 			}
 		}
 		counter := func(d *prometheus.Desc, v int64) {
@@ -147,6 +151,9 @@ func (c *collector) Collect(out chan<- prometheus.Metric) {
 		counter(c.recordsIn, t.recordsIn.Load())
 		counter(c.replicated, t.replicated.Load())
 		out <- prometheus.MustNewConstMetric(c.size, prometheus.GaugeValue, float64(size), t.name)
+	}
+	for _, x := range c.held.longest(held, c.set.env.mono()) {
+		c.collectPartition(out, x.p)
 	}
 	out <- prometheus.MustNewConstMetric(c.parked, prometheus.GaugeValue, float64(parked))
 	out <- prometheus.MustNewConstMetric(c.under, prometheus.GaugeValue, float64(under))
