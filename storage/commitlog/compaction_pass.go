@@ -247,7 +247,13 @@ func (s *segment) indexSize() int {
 	if d := s.disk.Load(); d != nil {
 		return max(d.nOffsets*files.OffsetEntrySize, d.nTimes*files.TimeEntrySize)
 	}
-	return 0
+	size := 0
+	for _, suffix := range []string{files.SuffixIndex, files.SuffixTime} {
+		if info, err := s.dir.fs.Stat(s.stem + suffix); err == nil {
+			size = max(size, int(info.Size()))
+		}
+	}
+	return size
 }
 
 // compactGroup writes the retained batches of g to new files and swaps them in.

@@ -1,7 +1,6 @@
 package commitlog
 
 import (
-	"encoding/binary"
 	"fmt"
 	"io/fs"
 	"os"
@@ -185,8 +184,8 @@ func (s *segment) findEnd(want int64) (tail, error) {
 	}
 	defer func() { _ = f.Close() }()
 	size := s.size.Load()
-	if pos := s.lastIndexedPos(); pos > 0 && pos < size {
-		if t, err := s.extendIndex(newMemIndex(), f, pos, s.base, size); err == nil && t.next == want {
+	if _, last, ok := s.peekOffsets(noLimit); ok {
+		if t, err := s.extendIndex(newMemIndex(), f, int64(last.Pos), s.base, size); err == nil && t.next == want {
 			return t, nil
 		}
 	}
@@ -196,22 +195,4 @@ func (s *segment) findEnd(want int64) (tail, error) {
 		err = nil
 	}
 	return t, err
-}
-
-// lastIndexedPos is the position in the last entry of a segment's index file, or 0 if that cannot be read.
-func (s *segment) lastIndexedPos() int64 {
-	f, err := s.dir.fs.OpenFile(s.stem+files.SuffixIndex, os.O_RDONLY, 0)
-	if err != nil {
-		return 0
-	}
-	defer func() { _ = f.Close() }()
-	var pos [4]byte
-	size, err := f.Size()
-	if err != nil || size < files.OffsetEntrySize {
-		return 0
-	}
-	if n, _ := f.ReadAt(pos[:], size-4); n < len(pos) {
-		return 0
-	}
-	return int64(binary.BigEndian.Uint32(pos[:]))
 }

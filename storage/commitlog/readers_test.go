@@ -198,8 +198,8 @@ func TestMappedIndexOutlivesACut(t *testing.T) {
 		if e, ok := files.SearchOffsets(offsets.Bytes(), d.nOffsets, files.MaxRelOffset); !ok || int64(e.Rel) < 5 {
 			t.Errorf("last offset entry: %+v, %v", e, ok)
 		}
-		if e, ok := files.SearchTimes(times.Bytes(), d.nTimes, d.max.Timestamp+1); !ok || e != d.max {
-			t.Errorf("last time entry: %+v, %v, want %+v", e, ok, d.max)
+		if e, ok := files.SearchTimes(times.Bytes(), d.nTimes, s.closedMax.Load().Timestamp+1); !ok || e != *s.closedMax.Load() {
+			t.Errorf("last time entry: %+v, %v, want %+v", e, ok, *s.closedMax.Load())
 		}
 	})
 	if err != nil {

@@ -31,6 +31,8 @@ type segment struct {
 	mem  atomic.Pointer[memIndex]
 	disk atomic.Pointer[diskIndex]
 	mu   sync.Mutex // held while the on-disk index is loaded, and while index files are written
+	// closedMax is the largest timestamp of a closed segment, once it is known. mem takes precedence.
+	closedMax atomic.Pointer[files.TimeEntry]
 
 	unsynced      atomic.Bool  // the .log file has unsynced bytes
 	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
@@ -61,7 +63,6 @@ type segment struct {
 type diskIndex struct {
 	offsets, times   *resource[vfs.Mapping]
 	nOffsets, nTimes int
-	max              files.TimeEntry // largest timestamp, -1 for none
 }
 
 func newSegment(dir *partitionDir, base int64) *segment {
@@ -159,6 +160,12 @@ func (s *segment) findIn(f vfs.File, offset, limit int64) (locatedBatch, bool, e
 	if err != nil {
 		return locatedBatch{}, false, err
 	}
+	return s.findFrom(f, e, indexed, offset, limit)
+}
+
+// findFrom scans for offset from the index entry e on, or from the file's start if indexed is false.
+func (s *segment) findFrom(f vfs.File, e files.OffsetEntry, indexed bool, offset, limit int64,
+) (locatedBatch, bool, error) {
 	sc := newScan(f, s.path, int64(e.Pos), limit, s.base, lookupChunk)
 	defer sc.close()
 	sc.sparse = true
@@ -247,24 +254,6 @@ func readMapped(file *resource[vfs.Mapping], entries int, read func([]byte)) err
 	}
 	defer file.release()
 	return vfs.Guard(func() { read(m.Bytes()) })
-}
-
-// maxTime is the segment's largest timestamp and the last offset of the first batch that has it; -1 for an empty segment.
-func (s *segment) maxTime() (timestamp, offset int64, err error) {
-	var t files.TimeEntry
-	if x := s.mem.Load(); x != nil {
-		t = x.maxTime()
-	} else if d, err := s.diskIndex(); err != nil {
-		return -1, -1, err
-	} else if d == nil {
-		return s.maxTime()
-	} else {
-		t = d.max
-	}
-	if t.Timestamp < 0 {
-		return -1, -1, nil
-	}
-	return t.Timestamp, s.base + int64(t.Rel), nil
 }
 
 // modified returns the modification time of the .log file, in ms.

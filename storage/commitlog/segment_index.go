@@ -207,6 +207,7 @@ func (s *segment) extendIndex(x *memIndex, f vfs.File, pos, next, size int64) (t
 	sc := newScan(f, s.path, pos, size, next, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
+	sc.stride = pos // the batch of an index entry is often the last one, so read only its header
 	interval := int(s.dir.log.config.Load().IndexIntervalBytes)
 	t := tail{pos: pos, next: next, epoch: -1}
 	for {
@@ -247,10 +248,11 @@ func (s *segment) closeIndexLocked(x *memIndex) (*diskIndex, error) {
 
 // useDiskIndexLocked makes searches go to the index files, which hold exactly x.
 func (s *segment) useDiskIndexLocked(x *memIndex) *diskIndex {
-	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view()), max: x.maxTime()}
+	d := &diskIndex{nOffsets: len(x.offsets.view()), nTimes: len(x.times.view())}
 	d.offsets = s.indexMapping(files.SuffixIndex, d.nOffsets*files.OffsetEntrySize)
 	d.times = s.indexMapping(files.SuffixTime, d.nTimes*files.TimeEntrySize)
 	s.storeIndexChecksum(x)
+	s.closedMax.Store(new(x.maxTime()))
 	s.disk.Store(d)
 	s.mem.Store(nil)
 	return d
@@ -274,7 +276,7 @@ func (s *segment) ensureIndexFile(suffix string, p []byte) (changed bool, err er
 }
 
 func (s *segment) indexMapping(suffix string, size int) *resource[vfs.Mapping] {
-	return newResource(s.dir.cache, func() (vfs.Mapping, error) {
+	return newResource(s.dir.cache.indexes, func() (vfs.Mapping, error) {
 		f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDONLY, 0)
 		if err != nil {
 			return nil, err

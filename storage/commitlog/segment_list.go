@@ -62,7 +62,7 @@ func segmentOf(segs []*segment, offset int64) int {
 // nobody writes to.
 func findAt(segs []*segment, offset int64) (locatedBatch, bool, error) {
 	for i := segmentOf(segs, offset); i < len(segs); i++ {
-		b, ok, err := segs[i].find(offset, segs[i].size.Load())
+		b, ok, err := segs[i].findOnce(offset)
 		if ok || err != nil {
 			return b, ok, err
 		}

@@ -17,6 +17,9 @@ import (
 // nanoseconds of the time index's modification time. That needs no space and no sync, goes with the
 // file, and leaves the files as Kafka writes them. If either file changes in any way, or is copied
 // without its times, or if the file system rounds them, the segment is walked again.
+//
+// The offset index's modification time holds a second seal, of only the last entry of each file. It
+// vouches for the largest timestamp to a reader that does not load the files.
 
 // minSealBytes is how many bytes a load would have to scan after the time index's last entry before
 // the index gets a checksum (a seal) that saves that scan.
@@ -36,17 +39,28 @@ func indexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos 
 	if last.Pos-from.Pos < minSealBytes {
 		return 0, false
 	}
-	sum := crc32.ChecksumIEEE(files.EncodeTimes(files.EncodeOffsets(nil, offsets), times))
-	return 1 + int(sum%(1e9-1)), true
+	return entriesChecksum(offsets, times), true
+}
+
+func endsChecksum(last files.OffsetEntry, largest files.TimeEntry) int {
+	return entriesChecksum([]files.OffsetEntry{last}, []files.TimeEntry{largest})
+}
+
+func entriesChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) (nanos int) {
+	return 1 + int(crc32.ChecksumIEEE(files.EncodeTimes(files.EncodeOffsets(nil, offsets), times))%(1e9-1))
 }
 
 // storeIndexChecksum records that index files with exactly the entries of x are complete. It stores
-// their checksum in the time index's modification time.
+// both seals.
 func (s *segment) storeIndexChecksum(x *memIndex) {
-	if nanos, needed := indexChecksum(x.offsets.view(), x.times.view()); needed {
-		at := time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos))
+	seal := func(suffix string, nanos int) {
 		// Ignore the error: without the stored checksum, the next load just scans the segment.
-		_ = s.dir.fs.SetModTime(s.stem+files.SuffixTime, at)
+		_ = s.dir.fs.SetModTime(s.stem+suffix, time.Unix(s.dir.log.o.Wall().Unix()-1, int64(nanos)))
+	}
+	offsets := x.offsets.view()
+	if nanos, needed := indexChecksum(offsets, x.times.view()); needed {
+		seal(files.SuffixTime, nanos)
+		seal(files.SuffixIndex, endsChecksum(offsets[len(offsets)-1], x.maxTime()))
 	}
 }
 
@@ -54,9 +68,10 @@ func (s *segment) storeIndexChecksum(x *memIndex) {
 // storeIndexChecksum has stored, and are therefore complete.
 func (s *segment) matchesIndexChecksum(offsets []files.OffsetEntry, times []files.TimeEntry) bool {
 	nanos, needed := indexChecksum(offsets, times)
-	if !needed {
-		return false
-	}
-	info, err := s.dir.fs.Stat(s.stem + files.SuffixTime)
+	return needed && s.hasSeal(files.SuffixTime, nanos)
+}
+
+func (s *segment) hasSeal(suffix string, nanos int) bool {
+	info, err := s.dir.fs.Stat(s.stem + suffix)
 	return err == nil && info.ModTime().Nanosecond() == nanos
 }

@@ -1,0 +1,174 @@
+package commitlog
+
+import (
+	"io"
+	"os"
+	"sort"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// Searches by time, retention, compaction and tiering ask every segment for its largest timestamp,
+// and opening a log looks up the first batch of each leader epoch. Loading the indexes for that
+// would read gigabytes after each start. So these read single entries from the files, check them
+// against their batches, and walk the few batches behind them. If anything is in doubt, the whole
+// index is loaded after all, which also repairs it.
+
+// findOnce is like find, for a segment that will probably not be searched again.
+func (s *segment) findOnce(offset int64) (locatedBatch, bool, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return locatedBatch{}, false, err
+	}
+	defer s.file.release()
+	if s.mem.Load() == nil && s.disk.Load() == nil {
+		if e, _, ok := s.peekOffsets(max(0, offset-s.base)); ok {
+			if b, found, err := s.findFrom(f, e, e.Pos > 0, offset, s.size.Load()); err == nil {
+				return b, found, nil
+			}
+		}
+	}
+	return s.find(offset, s.size.Load())
+}
+
+// maxTime returns the segment's largest timestamp and the last offset of the first batch that has
+// it, or -1 for both if there is none.
+func (s *segment) maxTime() (timestamp, offset int64, err error) {
+	for {
+		if t, ok := s.knownMaxTime(); ok && t.Timestamp < 0 {
+			return -1, -1, nil
+		} else if ok {
+			return t.Timestamp, s.base + int64(t.Rel), nil
+		}
+		ok, err := s.peekMaxTime()
+		if err == nil && !ok {
+			_, err = s.diskIndex()
+		}
+		if err != nil {
+			return -1, -1, err
+		}
+	}
+}
+
+func (s *segment) knownMaxTime() (files.TimeEntry, bool) {
+	if x := s.mem.Load(); x != nil {
+		return x.maxTime(), true
+	}
+	if t := s.closedMax.Load(); t != nil {
+		return *t, true
+	}
+	return files.TimeEntry{}, false
+}
+
+// peekMaxTime tries to make the largest timestamp known without loading the index.
+func (s *segment) peekMaxTime() (bool, error) {
+	f, err := s.file.acquire()
+	if err != nil {
+		return false, err
+	}
+	defer s.file.release()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, ok := s.knownMaxTime(); ok || s.file.retired() { // its files may belong to a replacement
+		return ok, nil
+	}
+	ends, ok := s.readIndexEnds()
+	if !ok || !s.indexMatchesLog(f, []files.OffsetEntry{ends.beforeMax, ends.last}, s.size.Load(), ends.max) {
+		return false, nil
+	}
+	from := ends.beforeMax
+	if ends.last.Pos-from.Pos >= minSealBytes {
+		if !s.hasSeal(files.SuffixIndex, endsChecksum(ends.last, ends.max)) {
+			return false, nil
+		}
+		from = ends.last
+	}
+	t, ok := s.maxTimeBehind(f, from, ends)
+	if ok {
+		s.closedMax.Store(&t)
+	}
+	return ok, nil
+}
+
+// maxTimeBehind raises ends.max by the batches from an index entry on. It gives up where the offset
+// index should long have had another entry.
+func (s *segment) maxTimeBehind(f vfs.File, from files.OffsetEntry, ends indexEnds) (files.TimeEntry, bool) {
+	sc := newScan(f, s.path, int64(from.Pos), s.size.Load(), s.base, lookupChunk)
+	defer sc.close()
+	sc.sparse = true
+	for t := ends.max; ; {
+		h, err := sc.header()
+		if err != nil || sc.pos-int64(ends.last.Pos) > minSealBytes || h.LastOffset()-s.base > files.MaxRelOffset {
+			return t, err == io.EOF
+		}
+		if h.MaxTimestamp() > t.Timestamp {
+			t = files.TimeEntry{Timestamp: h.MaxTimestamp(), Rel: int32(h.LastOffset() - s.base)}
+		}
+		sc.skip(h)
+	}
+}
+
+// indexEnds is what the ends of a segment's index files claim.
+type indexEnds struct {
+	max       files.TimeEntry   // the last time entry; its timestamp is -1 if there is none
+	beforeMax files.OffsetEntry // the last offset entry at or before max; zero for none
+	last      files.OffsetEntry
+}
+
+func (s *segment) readIndexEnds() (ends indexEnds, ok bool) {
+	ends.max.Timestamp = -1
+	ok = s.withIndexFile(files.SuffixTime, func(f vfs.File, size int64) bool {
+		p := make([]byte, min(size, 2*files.TimeEntrySize))
+		n, _ := f.ReadAt(p, size-int64(len(p))) // an error leaves too few entries
+		times, _ := files.DecodeTimes(p[:n], files.MaxRelOffset)
+		if len(times) == 0 {
+			return size == 0
+		}
+		ends.max = times[len(times)-1]
+		return len(times)*files.TimeEntrySize == len(p) && ends.max.Timestamp >= 0
+	})
+	if ok {
+		ends.beforeMax, ends.last, ok = s.peekOffsets(int64(ends.max.Rel))
+	}
+	return ends, ok
+}
+
+// peekOffsets searches the offset index's file for the last entry at or before rel, which must not
+// be negative. That entry is zero if there is none. It also returns the file's last entry.
+func (s *segment) peekOffsets(rel int64) (before, last files.OffsetEntry, ok bool) {
+	ok = s.withIndexFile(files.SuffixIndex, func(f vfs.File, size int64) bool {
+		n, valid := int(size/files.OffsetEntrySize), true
+		fromEnd := func(i int) files.OffsetEntry {
+			if i >= n {
+				return files.OffsetEntry{}
+			}
+			p := make([]byte, files.OffsetEntrySize)
+			got, _ := f.ReadAt(p, int64(n-1-i)*files.OffsetEntrySize)
+			if es, _ := files.DecodeOffsets(p[:got], s.size.Load()); len(es) == 1 {
+				return es[0]
+			}
+			valid = false
+			return files.OffsetEntry{}
+		}
+		reached := func(i int) bool { return int64(fromEnd(i).Rel) <= rel }
+		within := 0 // the entry is usually in the file's last page, so the search widens from there
+		for !reached(within) {
+			within = 2*within + 1
+		}
+		before, last = fromEnd(sort.Search(within, reached)), fromEnd(0)
+		return valid && n > 0
+	})
+	return before, last, ok
+}
+
+// withIndexFile returns the result of read, or false if the file cannot be opened.
+func (s *segment) withIndexFile(suffix string, read func(f vfs.File, size int64) bool) bool {
+	f, err := s.dir.fs.OpenFile(s.stem+suffix, os.O_RDONLY, 0)
+	if err != nil {
+		return false
+	}
+	defer func() { _ = f.Close() }()
+	size, err := f.Size()
+	return err == nil && read(f, size)
+}
