@@ -27,17 +27,34 @@ import (
 // A checkpoint may lag behind its log, which mostly costs time after a crash. But it must never be
 // ahead, because recovery takes a log that ends below its checkpoints for damaged. So they are
 // rewritten at once in two cases: before a log is truncated, and before a new log gets the name of
-// a removed one.
+// a removed one that they list.
 type checkpointer struct {
 	*env
 	dir      *directory
 	progress syncProgress
 	seed     maphash.Seed // seed for the manifest's hash in the field listed
 
+	// manifests counts the times that the manifest was brought up to date, or found to be so.
+	manifests atomic.Uint64
+
 	mu sync.Mutex // guards the fields below; held during I/O, never by an append
-	// Partitions that have left the directory, but that a checkpoint still lists.
-	stale  map[files.TopicPartition]bool
-	listed uint64 // hash of the manifest that this run wrote last; 0 for none
+	// The partitions that have recently left the directory, and the checkpoints that may list them.
+	stale  map[files.TopicPartition]checkpointSet
+	failed checkpointSet // their last write has failed, but may have replaced the file
+	listed uint64        // hash of the manifest that this run wrote last; 0 for none
+}
+
+// checkpointSet has one bit for each kind of checkpoint.
+type checkpointSet uint8
+
+// checkpointsWith returns the checkpoints that have one of the offsets.
+func checkpointsWith(offsets dirstate.Offsets) (set checkpointSet) {
+	for kind, offset := range offsets {
+		if offset >= 0 {
+			set |= 1 << kind
+		}
+	}
+	return set
 }
 
 // unknownOffset stands for a checkpoint whose content on disk is uncertain. It lies above every offset.
@@ -129,7 +146,15 @@ func (c *checkpointer) writeLocked(kind int, always bool) error {
 			s.checkpointed[kind] = unknownOffset
 		}
 	}
-	return err
+	if err != nil {
+		c.failed |= 1 << kind
+		return err
+	}
+	c.failed &^= 1 << kind
+	for tp := range c.stale {
+		c.stale[tp] &^= 1 << kind
+	}
+	return nil
 }
 
 // writeRootFile replaces a file in the root of a log directory. If the disk is full, it deletes the
@@ -158,18 +183,18 @@ func (c *checkpointer) beforeTruncate(s *slot, to int64) error {
 	return nil
 }
 
-// purgeStale rewrites the checkpoints if they still list tp, a partition that was removed. A new
+// purgeStale rewrites the checkpoints that still list tp, a partition that was removed. A new
 // log of that name would otherwise inherit the log start and recovery point of the old one.
 func (c *checkpointer) purgeStale(tp files.TopicPartition) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if !c.stale[tp] {
+	if _, ok := c.stale[tp]; !ok {
 		return nil
 	}
-	return c.purgeLocked()
+	return c.purgeLocked(c.stale[tp])
 }
 
-// purgeAllStale rewrites the checkpoints if they still list any removed partition. That keeps the
+// purgeAllStale rewrites the checkpoints that still list any removed partition. That keeps the
 // set of stale partitions small.
 func (c *checkpointer) purgeAllStale() error {
 	c.mu.Lock()
@@ -177,24 +202,42 @@ func (c *checkpointer) purgeAllStale() error {
 	if len(c.stale) == 0 {
 		return nil
 	}
-	return c.purgeLocked()
+	var all checkpointSet
+	for _, set := range c.stale {
+		all |= set
+	}
+	return c.purgeLocked(all)
 }
 
-func (c *checkpointer) purgeLocked() error {
+// purgeLocked rewrites some checkpoints, and forgets the removed partitions that none lists any
+// more. It always syncs the log directory, so that a power cut cannot give them their names back.
+func (c *checkpointer) purgeLocked(set checkpointSet) (err error) {
+	if set == 0 {
+		err = c.dir.fs.SyncDir(c.dir.path)
+	}
 	for kind := range dirstate.CheckpointKinds {
-		if err := c.writeLocked(kind, true); err != nil {
-			return err
+		if err == nil && set&(1<<kind) != 0 {
+			err = c.writeLocked(kind, true)
 		}
 	}
-	c.stale = map[files.TopicPartition]bool{} // a new map, because a cleared map would keep its memory
+	if err != nil {
+		return err
+	}
+	left := map[files.TopicPartition]checkpointSet{} // a new map, because the old one would keep its memory
+	for tp, set := range c.stale {
+		if set != 0 {
+			left[tp] = set
+		}
+	}
+	c.stale = left
 	return nil
 }
 
-// markStale records that the checkpoints on disk mention a partition that leaves the directory.
-func (c *checkpointer) markStale(tp files.TopicPartition) {
+// markStale records which checkpoints on disk mention a partition that has left the directory.
+func (c *checkpointer) markStale(s *slot) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.stale[tp] = true
+	c.stale[s.tp] |= checkpointsWith(s.checkpointed) | c.failed
 }
 
 // run periodically writes the checkpoints and measures the disk's free space.

@@ -94,7 +94,7 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 			log.Abandon()
 		}
 	}
-	s.dir.checkpoints.markStale(s.tp)
+	s.dir.checkpoints.markStale(s)
 	if s.dir.offline() != nil {
 		return n, nil
 	}
@@ -136,9 +136,12 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		}
 		return dir.fs.SyncDir(dir.path)
 	}
+	if dir.hasLargeManifest() {
+		delay = max(delay, largeUnlinkDelay)
+	}
 	// Do not sync, because a topic may have thousands of partitions. If a power cut undoes the
 	// rename, the log is later set aside as a stray.
-	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay)})
+	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay), unlistedAt: dir.checkpoints.manifests.Load() + 1})
 	return nil
 }
 
@@ -155,6 +158,10 @@ func (d *Dirs) removeInPlace(s *slot, suffix string, cause error) error {
 
 // deletedDir is a directory that will be unlinked.
 type deletedDir struct {
+	// unlistedAt is the value of checkpointer.manifests from which the manifest lacks the log; 0 if
+	// that is unknown.
+	unlistedAt uint64
+
 	path string
 	due  time.Time // by the monotonic clock
 }
@@ -222,9 +229,8 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 	for {
 		due, wait := dir.reaper.take(d.o.Mono())
 		if len(due) > 0 {
-			// The manifest must not list the directories that are unlinked now. The checkpointer retries a
-			// failed write and reports its error.
-			_ = dir.checkpoints.writeManifest()
+			// A full disk must not prevent this. The checkpointer retries a failed write and reports it.
+			_ = dir.checkpoints.beforeUnlink(due)
 		}
 		for i, x := range due {
 			if ctx.Err() != nil {

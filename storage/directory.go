@@ -39,11 +39,11 @@ type directory struct {
 	markOnce   sync.Once            // lets markFailed write its files only once
 	start      dirstate.StartRecord // the content of karst.start for this run of the process
 
-	count       int                     // number of partitions here; guarded by slotTable.mu
-	slots       atomic.Pointer[[]*slot] // this directory's partitions in order, cached; nil after a change
-	total, free atomic.Int64            // bytes at the last measurement; -1 if unknown
-	strayBytes  atomic.Int64            // size of the stray logs at the last measurement
-	ballasted   atomic.Bool             // the spare file that is deleted on a full disk (ballastFile) exists
+	count       int          // number of partitions here; guarded by slotTable.mu
+	slots       slotOrder    // guarded by slotTable.mu
+	total, free atomic.Int64 // bytes at the last measurement; -1 if unknown
+	strayBytes  atomic.Int64 // size of the stray logs at the last measurement
+	ballasted   atomic.Bool  // the spare file that is deleted on a full disk (ballastFile) exists
 	// loggedNoBallast says that a failure to create the spare file (ballastFile) was already logged.
 	// Only measureSpace uses it.
 	loggedNoBallast bool
@@ -80,7 +80,7 @@ func newDirectory(d *Dirs, path string) *directory {
 		key = filepath.Clean(path)
 	}
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
-	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]bool{}}
+	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]checkpointSet{}}
 	dir.checkpoints.seed = maphash.MakeSeed()
 	dir.syncs = syncScheduler{env: &d.env, dir: dir, steps: commitlog.NewSyncSteps(syncStepBytes, max(1, runtime.GOMAXPROCS(0)/2))}
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}

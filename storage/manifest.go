@@ -2,6 +2,7 @@ package storage
 
 import (
 	"hash/maphash"
+	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -13,11 +14,26 @@ import (
 // quadratic time.
 const largeManifest = 1000
 
+// largeUnlinkDelay is the least time for which a deleted log stays in a directory with more logs
+// than that. One write of the manifest, usually the periodic one, then serves many deletions.
+const largeUnlinkDelay = 5 * time.Second
+
+func (dir *directory) hasLargeManifest() bool {
+	dir.table.mu.RLock()
+	defer dir.table.mu.RUnlock()
+	return dir.count > largeManifest
+}
+
 // writeManifest writes the manifest of a directory if it has changed.
 func (c *checkpointer) writeManifest() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer func() { c.dir.reportCheckpoint(dirstate.ManifestFile, err) }()
+	defer func() {
+		if err == nil {
+			c.manifests.Add(1)
+		}
+		c.dir.reportCheckpoint(dirstate.ManifestFile, err)
+	}()
 	if c.listed == c.eachManifestEntry(func(dirstate.ManifestEntry) {}) {
 		return nil
 	}
@@ -32,6 +48,17 @@ func (c *checkpointer) writeManifest() (err error) {
 	}
 	c.listed = hash
 	return nil
+}
+
+// beforeUnlink makes sure that the manifest does not list the directories, and that they keep
+// their new names through a power cut.
+func (c *checkpointer) beforeUnlink(dirs []deletedDir) error {
+	for _, x := range dirs {
+		if x.unlistedAt == 0 || c.manifests.Load() < x.unlistedAt {
+			return c.writeManifest()
+		}
+	}
+	return c.dir.fs.SyncDir(c.dir.path)
 }
 
 // eachManifestEntry visits the entries that the manifest should have, and returns a hash of those
@@ -63,9 +90,7 @@ func (c *checkpointer) eachManifestEntry(visit func(dirstate.ManifestEntry)) uin
 func (d *Dirs) recordOpened(jobs []openJob) {
 	for _, dir := range d.dirs {
 		var err error
-		d.table.mu.RLock()
-		due, large := false, dir.count > largeManifest
-		d.table.mu.RUnlock()
+		due, large := false, dir.hasLargeManifest()
 		for i := range jobs {
 			if j := &jobs[i]; j.log != nil && j.slot.dir == dir && j.slot.stall() == nil && err == nil {
 				due, err = due || !j.created || !large, j.slot.dir.checkpoints.beforeTruncate(j.slot, j.log.End())

@@ -266,7 +266,7 @@ func (mv *mover) complete(ctx context.Context, j moveJob, l *commitlog.Log, m *c
 		return err
 	}
 	mv.table.replaceMoved(s, n)
-	s.dir.checkpoints.markStale(j.tp)
+	s.dir.checkpoints.markStale(s)
 	// Add the log to the new directory's checkpoints before the old directory's checkpoints drop it.
 	for kind := range dirstate.CheckpointKinds {
 		err = errors.Join(err, j.to.checkpoints.write(kind))

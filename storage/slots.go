@@ -27,6 +27,7 @@ type slot struct {
 
 	busy chan struct{}  // guarded by slotTable.mu; not nil while the slot is acquired
 	log  *commitlog.Log // guarded by slotTable.mu
+	left bool           // guarded by slotTable.mu; another slot has replaced this one
 
 	pendingSuffix string // set while a Delete or Stray waits for a disk stall to end; used only while the slot is acquired
 	// replacedAt is the metadata index that Replace was given, or 0 for any other removal. It is used
@@ -83,22 +84,53 @@ func (t *slotTable) slotOf(l *commitlog.Log) *slot {
 	return nil
 }
 
+// slotOrder keeps the slots of a directory in order. Changes are merged in when the list is next
+// wanted, so that creating or deleting a log neither visits nor sorts the others.
+type slotOrder struct {
+	sorted  []*slot // never changed in place
+	added   []*slot
+	removed bool // some slots have left
+}
+
+func (o *slotOrder) outdated() bool { return o.removed || len(o.added) > 0 }
+
+func (o *slotOrder) merge() {
+	byName := func(a, b *slot) int { return a.tp.Compare(b.tp) }
+	slices.SortFunc(o.added, byName)
+	list, rest := make([]*slot, 0, len(o.sorted)+len(o.added)), o.sorted
+	for _, s := range o.added {
+		i, _ := slices.BinarySearchFunc(rest, s, byName)
+		list, rest = append(append(list, rest[:i]...), s), rest[i:]
+	}
+	*o = slotOrder{sorted: slices.DeleteFunc(append(list, rest...), func(s *slot) bool { return s.left })}
+}
+
+// enterLocked makes s, which has a directory, the slot of its partition.
+func (t *slotTable) enterLocked(s *slot) {
+	t.mu.slots[s.tp] = s
+	s.dir.count++
+	s.dir.slots.added = append(s.dir.slots.added, s)
+}
+
+// leaveLocked takes s out of its directory for good.
+func (s *slot) leaveLocked() {
+	s.log, s.left = nil, true
+	s.dir.count--
+	s.dir.slots.removed = true
+}
+
 // slotsOf lists the partitions of a directory in order. The list is cached and must not be changed.
 func (t *slotTable) slotsOf(dir *directory) []*slot {
-	if list := dir.slots.Load(); list != nil {
-		return *list
-	}
 	t.mu.RLock()
-	defer t.mu.RUnlock()
-	list := []*slot{}
-	for _, s := range t.mu.slots {
-		if s.dir == dir {
-			list = append(list, s)
-		}
+	order := dir.slots
+	t.mu.RUnlock()
+	if !order.outdated() {
+		return order.sorted
 	}
-	slices.SortFunc(list, func(a, b *slot) int { return a.tp.Compare(b.tp) })
-	dir.slots.Store(&list) // cannot be out of date: each change of the map clears this cache under the write lock
-	return list
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	dir.slots.merge()
+	return dir.slots.sorted
 }
 
 // logsOf lists the open logs of a directory.
@@ -175,8 +207,7 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	defer t.mu.Unlock()
 	if s.dir == nil {
 		s.dir = dir
-		dir.count++
-		dir.slots.Store(nil)
+		t.enterLocked(s)
 	}
 	s.id = id
 }
@@ -188,9 +219,7 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	n.busy, n.duplicates = s.busy, s.duplicates
-	s.log = nil
-	s.dir.count--
-	s.dir.slots.Store(nil)
+	s.leaveLocked()
 	t.mu.slots[s.tp] = n
 	return n
 }
@@ -199,10 +228,6 @@ func (t *slotTable) replaceSlot(s *slot) *slot {
 func (t *slotTable) replaceMoved(s, n *slot) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s.log = nil
-	s.dir.count--
-	n.dir.count++
-	s.dir.slots.Store(nil)
-	n.dir.slots.Store(nil)
-	t.mu.slots[s.tp] = n
+	s.leaveLocked()
+	t.enterLocked(n)
 }

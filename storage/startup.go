@@ -142,9 +142,8 @@ func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 		base, _ := first.lastSegment()
 		drained := base < 0 && first.id.IsZero()                  // an interrupted moveFiles has emptied this directory
 		if (s.id == first.id || drained) && s.longerThan(first) { // an interrupted move left both
-			st.table.mu.slots[tp] = s
-			first.dir.count--
-			dir.count++
+			first.leaveLocked()
+			st.table.enterLocked(s)
 			first, s = s, first
 			first.duplicates = append(s.duplicates, s)
 		} else {
@@ -154,8 +153,7 @@ func (st *startup) addFoundPartition(s *slot, last *dirstate.State) {
 			"topic", tp.Topic, "partition", tp.Partition, "dir", first.dir.path, "second", s.dir.path)
 		return
 	}
-	dir.count++
-	st.table.mu.slots[tp] = s
+	st.table.enterLocked(s)
 }
 
 // longerThan reports whether the log of s is longer than that of other, judging by file names and
@@ -237,14 +235,13 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 func (st *startup) addMissingPartitions(dir *directory, last *dirstate.State) {
 	for tp, id := range last.Absent {
 		if st.table.mu.slots[tp] == nil {
-			st.table.mu.slots[tp] = &slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)}
-			dir.count++
+			st.table.enterLocked(&slot{tp: tp, dir: dir, id: id, hint: last.Hints(tp), checkpointed: last.Offsets(tp)})
 		}
 	}
 	for tp, offsets := range last.Checkpoints {
 		s := st.table.mu.slots[tp]
 		if s == nil || s.dir != dir {
-			dir.checkpoints.stale[tp] = true
+			dir.checkpoints.stale[tp] = checkpointsWith(offsets)
 		}
 		if s == nil && last.Listed == nil && !dir.clean && offsets[dirstate.HighWatermark] > 0 {
 			st.unaccounted[tp] = true
