@@ -15,6 +15,9 @@ import (
 // against their batches, and walk the few batches behind them. If anything is in doubt, the whole
 // index is loaded after all, which also repairs it.
 
+// maxPeeks is the number of searches from which it pays to load a segment's index.
+const maxPeeks = 32
+
 // findOnce is like find, for a segment that will probably not be searched again.
 func (s *segment) findOnce(offset int64) (locatedBatch, bool, error) {
 	f, err := s.file.acquire()
@@ -22,7 +25,7 @@ func (s *segment) findOnce(offset int64) (locatedBatch, bool, error) {
 		return locatedBatch{}, false, err
 	}
 	defer s.file.release()
-	if s.mem.Load() == nil && s.disk.Load() == nil {
+	if s.mem.Load() == nil && s.disk.Load() == nil && s.peeks.Add(1) <= maxPeeks {
 		if e, _, ok := s.peekOffsets(max(0, offset-s.base)); ok {
 			if b, found, err := s.findFrom(f, e, e.Pos > 0, offset, s.size.Load()); err == nil {
 				return b, found, nil
