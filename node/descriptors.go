@@ -1,30 +1,23 @@
 package node
 
-import (
-	"math"
+import "github.com/karstlog/karst/internal/vfs"
 
-	"github.com/karstlog/karst/internal/vfs"
-)
-
-// assuredLogFiles is the number of descriptors below which max.connections cannot push the logs.
+// assuredLogFiles is the number of descriptors below which connections cannot push the logs.
 const assuredLogFiles = 10_000
 
-// logFileLimit returns how many files the logs may keep open: half of the descriptors, or fewer if
-// the operator has set a max.connections that needs them.
-func logFileLimit(maxConnections int32, descriptors uint64) uint64 {
-	half := min(descriptors/2, 1<<29)
-	if maxConnections == math.MaxInt32 { // the default
-		return half
-	}
-	left := descriptors - min(descriptors, descriptorReserve(descriptors)+uint64(maxConnections))
-	return min(half, max(left, assuredLogFiles))
+// logFileLimit returns how many files the logs may keep open: half of the descriptors, or fewer
+// while connections need them.
+func logFileLimit(connections int, descriptors uint64) int {
+	left := descriptors - min(descriptors, descriptorReserve(descriptors)+uint64(connections))
+	return int(min(descriptors/2, 1<<29, max(left, assuredLogFiles)))
 }
 
 func descriptorReserve(descriptors uint64) uint64 { return max(descriptors/8, 32) }
 
 // connectionLimit returns max.connections, lowered to leave file descriptors for the logs, checkpoints, snapshots and new
 // segments. Without descriptors, syncs and segment rolls fail; a refused client can reconnect.
-func connectionLimit(configured int, descriptors, logs uint64) int {
+func connectionLimit(configured int, descriptors uint64) int {
+	logs := min(descriptors/2, assuredLogFiles)
 	reserve := descriptorReserve(descriptors)
 	if descriptors < logs+reserve {
 		return min(configured, 1)

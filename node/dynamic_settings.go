@@ -53,7 +53,7 @@ func (n *Node) applySettings() {
 		n.log.Error("the new settings conflict; keeping the previous ones", "err", err)
 		return
 	}
-	n.server.SetConnectionLimits(connectionLimits(b.Network, n.logFiles))
+	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
 	n.quotas.SetReplayRate(replayRate(b.Storage))
 	agreed := n.set.Layers(im, "")
@@ -87,10 +87,10 @@ func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
 	return b, err
 }
 
-func connectionLimits(c config.Network, logFiles uint64) protocol.ConnectionLimits {
+func connectionLimits(c config.Network) protocol.ConnectionLimits {
 	limits := protocol.ConnectionLimits{
-		Max:      connectionLimit(int(c.MaxConnections), openFileLimit(), logFiles),
-		MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: resolveIPLimits(c.PerIPOverrides), PerListener: c.PerListener,
+		Max: connectionLimit(int(c.MaxConnections), openFileLimit()), MaxPerIP: int(c.MaxConnectionsPerIP), PerIP: resolveIPLimits(c.PerIPOverrides),
+		PerListener: c.PerListener,
 	}
 	if limits.Max < int(c.MaxConnections) {
 		limits.Descriptors = openFileLimit()

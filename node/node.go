@@ -93,7 +93,6 @@ type Node struct {
 	quorum      *quorum.Quorum
 	agreement   *agreement.Service
 	dirs        *storage.Dirs
-	logFiles    uint64 // descriptors that are set aside for the logs
 	departures  *replica.Departures
 	set         *replica.Set
 	cluster     *cluster.Cluster
@@ -338,6 +337,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 		MaxFrameBytes: int(c.Network.MaxRequestBytes), Memory: n.budget, Lobby: n.lobby, IdleTimeout: c.Network.IdleTimeout,
 		Ledger: n.refusals, Refused: refusals.Count, TopicName: refusals.TopicName,
 		Features: n.handlers.Features, Logger: n.log, Registry: n.registry, Poison: n.o.Poison,
+		OnConnections: func(open int) { n.dirs.LimitOpenFiles(logFileLimit(open, openFileLimit())) },
 	}
 	if n.o.WrapAPI != nil {
 		for i, api := range o.APIs {
@@ -351,7 +351,7 @@ func (n *Node) listen(_ context.Context, parts *stages) error {
 	if n.server, err = protocol.NewServer(o); err != nil {
 		return err
 	}
-	n.server.SetConnectionLimits(connectionLimits(c.Network, n.logFiles))
+	n.server.SetConnectionLimits(connectionLimits(c.Network))
 	for _, l := range o.Listeners {
 		n.logins.WarnIfOpen(l.Name, n.server.Addr(l.Name))
 	}

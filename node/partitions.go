@@ -33,10 +33,9 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 	}
 	settings := n.settingsAtStart()
 	c := settings.Storage
-	n.logFiles = logFileLimit(settings.Network.MaxConnections, openFileLimit())
 	dirs, err := storage.OpenDirs(storage.DirsOptions{
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id),
-		Existing: existing, Incarnation: n.incarnation, Registered: registered, MaxOpenFiles: int(n.logFiles),
+		Existing: existing, Incarnation: n.incarnation, Registered: registered,
 		DataDir: n.o.Config.Data, Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
 		Logger: n.log, Registerer: n.registry, Failures: n.failures,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),

@@ -68,6 +68,7 @@ func (s *Server) admit(ctx context.Context, l *listener, nc net.Conn) *conn {
 		s.setSocketOptions(nc)
 		l.metrics.accepted.Inc()
 		l.metrics.open.Inc()
+		s.reportConnections()
 		return c
 	}
 	name, why := s.describeLimitLocked(reached, l, ip)
@@ -149,10 +150,21 @@ func (s *Server) unregisterConn(c *conn, reason error) {
 	}
 	s.mu.Unlock()
 	c.l.metrics.open.Dec()
+	s.reportConnections()
 	c.countClose(reason)
 	s.metrics.ended.WithLabelValues(closeReasonLabel(reason)).Inc()
 	info := c.info.Load()
 	s.log.Debug("connection ended", "listener", c.l.Name, "remote", info.Remote, "client", info.ClientName, "err", reason)
+}
+
+func (s *Server) reportConnections() {
+	if s.opts.OnConnections == nil {
+		return
+	}
+	s.mu.Lock()
+	open := len(s.mu.conns)
+	s.mu.Unlock()
+	s.opts.OnConnections(open)
 }
 
 // connections returns a snapshot of the open connections.

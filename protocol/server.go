@@ -55,6 +55,9 @@ type ServerOptions struct {
 
 	Quotas Quotas // nil: none
 
+	// OnConnections, if set, gets the number of open connections after each change, without a lock.
+	OnConnections func(open int)
+
 	// Ledger counts writes, and the connections and logins that are refused. Refused gets the errors
 	// of each response that has any, with the names from TopicName. Each may be nil.
 	Ledger    *refusal.Ledger

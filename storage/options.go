@@ -93,6 +93,9 @@ func (d *Dirs) SetLimits(l DirsLimits) {
 	tick.Wake(d.limitsChanged)
 }
 
+// LimitOpenFiles lets the logs keep n files open, but no more than MaxOpenFiles.
+func (d *Dirs) LimitOpenFiles(n int) { d.cache.SetMax(min(n, d.o.MaxOpenFiles)) }
+
 func (d *Dirs) storeLimits(l DirsLimits) {
 	d.limits.Store(&l)
 	d.cache.Evictions.On.Store(l.PageWindow > 0)

@@ -22,7 +22,7 @@ type FileCache struct {
 	// indexes holds the index mappings. It is this cache, unless that allows over maxIndexMappings.
 	indexes *FileCache
 
-	max   int
+	max   atomic.Int64
 	used  atomic.Int64 // number of entries that are in use and cannot be closed
 	maps  mappings     // mappings of .log files, which have a limit of their own
 	paths pathStore
@@ -31,6 +31,7 @@ type FileCache struct {
 		ring    []evictable
 		hand    int
 		pending int // number of entries that are reserved and not added yet
+		hasty   int // number of coming evictions that make only a short search
 	}
 }
 
@@ -40,12 +41,21 @@ const maxIndexMappings = 10_000
 
 // NewFileCache returns a cache that holds maxOpen files at most.
 func NewFileCache(maxOpen int) *FileCache {
-	c := &FileCache{max: max(maxOpen, 8)}
+	c := &FileCache{}
+	c.SetMax(maxOpen)
 	c.indexes = c
 	if maxOpen > maxIndexMappings {
 		c.indexes = NewFileCache(maxIndexMappings)
 	}
 	return c
+}
+
+// SetMax changes the limit. If it falls, the idle files above it are closed at once.
+func (c *FileCache) SetMax(maxOpen int) {
+	if n := int64(max(maxOpen, 8)); c.max.Swap(n) > n {
+		c.makeRoom()
+		c.cancelReservation()
+	}
 }
 
 // Open is the number of files and mappings that are open now.
@@ -60,7 +70,7 @@ func (c *FileCache) Open() (n int) {
 
 // nearLimit reports whether three quarters of the allowed files are in use. Readers should then
 // leave the rest for writes and syncs.
-func (c *FileCache) nearLimit() bool { return c.used.Load() >= int64(c.max-c.max/4) }
+func (c *FileCache) nearLimit() bool { return c.used.Load()*4 >= c.max.Load()*3 }
 
 // evictable is what the cache needs to know of a resource, whatever its type.
 type evictable interface {
@@ -99,20 +109,34 @@ func (c *FileCache) reserve() {
 	c.mu.Unlock()
 }
 
+// shortSearch is how many entries an eviction visits for one without unsynced writes, after a search
+// of the whole ring has found none. Otherwise each append would visit all open files just when the
+// syncs are behind.
+const shortSearch = 64
+
 // takeIdleResource takes an idle resource out of the ring, if possible one without unsynced writes.
 // It returns nil if the cache has room or no resource is idle.
 func (c *FileCache) takeIdleResource() evictable {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if len(c.mu.ring)+c.mu.pending <= c.max {
+	if len(c.mu.ring)+c.mu.pending <= int(c.max.Load()) {
 		return nil
+	}
+	whole := 2 * len(c.mu.ring)
+	search := whole
+	if c.mu.hasty > 0 {
+		c.mu.hasty--
+		search = min(whole, shortSearch)
 	}
 	for step := range 3 * len(c.mu.ring) {
 		if c.mu.hand >= len(c.mu.ring) {
 			c.mu.hand = 0
 		}
 		v := c.mu.ring[c.mu.hand]
-		if v.canEvict(step >= 2*len(c.mu.ring)) {
+		if v.canEvict(step >= search) {
+			if step >= whole {
+				c.mu.hasty = len(c.mu.ring) / shortSearch
+			}
 			c.dropLocked(v)
 			return v
 		}
@@ -123,12 +147,13 @@ func (c *FileCache) takeIdleResource() evictable {
 
 // closeOneIdle closes one idle resource to free a descriptor, even below the limit. It reports whether there was one.
 func (c *FileCache) closeOneIdle() bool {
+	all := int(c.max.Load())
 	c.mu.Lock()
-	c.mu.pending += c.max
+	c.mu.pending += all
 	c.mu.Unlock()
 	v := c.takeIdleResource()
 	c.mu.Lock()
-	c.mu.pending -= c.max
+	c.mu.pending -= all
 	c.mu.Unlock()
 	if v == nil {
 		return false

@@ -1,0 +1,23 @@
+package commitlog
+
+import (
+	"io"
+	"testing"
+)
+
+func TestFullCacheOfUnsyncedFilesIsNotSearchedWholeEachTime(t *testing.T) {
+	const limit = 2000
+	c, visits := NewFileCache(limit), 0
+	for range 2 * limit {
+		r := newResource[io.Closer](c, nil)
+		r.dirty = func() bool { visits++; return true }
+		r.adopt(io.NopCloser(nil))
+	}
+	if c.Open() != limit || visits/limit > 4*shortSearch {
+		t.Errorf("%d files are open, after %d visits for each eviction", c.Open(), visits/limit)
+	}
+	c.SetMax(100)
+	if c.Open() > 100 {
+		t.Errorf("%d files are open under a limit of 100", c.Open())
+	}
+}
