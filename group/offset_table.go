@@ -17,7 +17,7 @@ type offsets struct {
 }
 
 type topicOffsets struct {
-	byPartition SmallMap[int32, packedOffset]
+	byPartition offsetPages
 	usual       *offsetDetails // details of the last commit, shared by offsets that have the same
 }
 
