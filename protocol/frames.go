@@ -92,6 +92,13 @@ func (f *frameReader) next() (frame, error) {
 	if err := f.bufferAtLeast(total); err != nil {
 		return frame{}, err
 	}
+	// A short request that has come alone leaves its chunk. It may wait long for its response, and a
+	// thousand such clients would pin 64 MiB.
+	if f.w == total && total <= shrinkBytes && len(f.buf.bytes) == chunkBytes {
+		if b := f.buffers.tryAllocate(f.buffers.Small, total); b != nil {
+			f.moveToBuffer(b, total)
+		}
+	}
 	view := f.buf.bytes[f.r+4 : f.r+total : f.r+total]
 	f.buf.retain()
 	f.r += total
