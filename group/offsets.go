@@ -63,6 +63,16 @@ func (g *Group) CommittedTopics() iter.Seq[string] {
 	}
 }
 
+// AppendCommitted appends the partitions of a topic in which the group has an offset, in no order.
+func (g *Group) AppendCommitted(to []TopicPartition, topic string) []TopicPartition {
+	if t := g.commit.byTopic.Get(topic); t != nil {
+		for partition := range t.byPartition.All() {
+			to = append(to, TopicPartition{topic, partition})
+		}
+	}
+	return to
+}
+
 // Offsets are all committed offsets, by topic and partition.
 func (g *Group) Offsets() []CommittedOffset {
 	out := make([]CommittedOffset, 0, g.commit.count)

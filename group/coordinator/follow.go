@@ -121,9 +121,15 @@ func (c *Coordinator) dropOffsetsOfTopics(names []string) {
 	if len(names) == 0 {
 		return
 	}
+	inTopics := func(g *group.Group) (gone []group.TopicPartition) {
+		for _, name := range names {
+			gone = g.AppendCommitted(gone, name)
+		}
+		return gone
+	}
 	for _, s := range *c.shards.Load() {
 		if s != nil {
-			s.dropOffsets(func(o *group.CommittedOffset) bool { return slices.Contains(names, o.Topic) })
+			s.dropOffsets(inTopics)
 		}
 	}
 }
@@ -138,20 +144,22 @@ func Current(now *metadata.Topic, o *group.Offset) bool {
 // dropOrphanedOffsets removes offsets of deleted topics after a load. It is for the offsets that
 // Current cannot check: the record of an offset with its own retention time has no topic id.
 func (s *shard) dropOrphanedOffsets() {
-	s.dropOffsets(func(o *group.CommittedOffset) bool {
-		_, exists := s.c.set.Image().Topic(o.Topic)
-		return o.ExpireTime >= 0 && !exists
+	s.dropOffsets(func(g *group.Group) (gone []group.TopicPartition) {
+		for topic := range g.CommittedTopics() {
+			if _, exists := s.c.set.Image().Topic(topic); !exists {
+				gone = g.AppendCommitted(gone, topic)
+			}
+		}
+		return slices.DeleteFunc(gone, func(tp group.TopicPartition) bool {
+			o, _ := g.Offset(tp.Topic, tp.Partition)
+			return o.ExpireTime < 0
+		})
 	})
 }
 
-func (s *shard) dropOffsets(match func(*group.CommittedOffset) bool) {
+func (s *shard) dropOffsets(choose func(*group.Group) []group.TopicPartition) {
 	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
-		var gone []group.TopicPartition
-		for _, o := range e.Offsets() {
-			if match(&o) {
-				gone = append(gone, o.TopicPartition)
-			}
-		}
+		gone := choose(e.Group)
 		if len(gone) == 0 {
 			return group.Decision{}
 		}
