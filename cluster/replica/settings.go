@@ -22,6 +22,8 @@ type Settings struct {
 	leaderThrottled, followerThrottled throttledReplicas
 
 	unsettled bool // the other brokers' defaults are not known yet, so retention is off
+
+	ownMaxBytes bool // max.message.bytes is set on the topic itself
 }
 
 // Layers returns the layers of settings that the image and the brokers' configurations give a topic.
@@ -54,6 +56,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	}
 	settings := newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
 	settings.unsettled, settings.Log.MaxProducers = unsettled, s.maxProducers
+	_, settings.ownMaxBytes = l.Topic["max.message.bytes"]
 	return settings
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -72,8 +73,9 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	}
 	r.Coordinator = New(Options{
 		BrokerID: 1, Set: r.set, Config: c, Subscribe: func() replica.Subscription { return r.feed },
-		Wall:   func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
-		Cutoff: func(term time.Duration) time.Time { return time.UnixMilli(r.wall.Load()).Add(-term) },
+		Failures: failing.NewTracker(),
+		Wall:     func() time.Time { return time.UnixMilli(r.wall.Load() + r.jump.Load()) },
+		Cutoff:   func(term time.Duration) time.Time { return time.UnixMilli(r.wall.Load()).Add(-term) },
 	})
 	r.run()
 	t.Cleanup(func() {

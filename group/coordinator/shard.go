@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"container/heap"
+	"fmt"
 	"math"
 	"sync"
 	"sync/atomic"
@@ -130,7 +131,8 @@ func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done 
 	if e == nil {
 		if len(s.mu.groups) >= maxGroups {
 			s.mu.Unlock()
-			return ErrNotAvailable
+			return fmt.Errorf("%w: its partition of %s has reached the limit of %d groups; delete unused ones",
+				ErrNotAvailable, Topic, maxGroups)
 		}
 		e = s.addLocked(group.New(id, s.c.groups))
 	}

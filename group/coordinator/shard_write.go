@@ -8,6 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // flush appends the queued writes. If another goroutine is already flushing, that one appends them in its next batch.
@@ -31,14 +32,18 @@ func (s *shard) flush() {
 	}
 }
 
-// append writes as many of ws as fit into one batch, at least one, and returns those still to write. The records of one
-// decision are never divided.
+// append writes as many of ws as fit into one batch, and returns those still to write. The records
+// of one decision are not divided, except for leadingTombstones.
 func (s *shard) append(ws []write) []write {
 	if x := ws[0].txn; x != nil && x.mark != nil {
 		s.appendMarker(ws[0])
 		return ws[1:]
 	}
-	b, n, records, err := s.buildBatch(ws)
+	next, ahead := ws, s.leadingTombstones(ws[0].records)
+	if len(ahead) > 0 {
+		next = []write{{of: ws[0].of, records: ahead}} // without an id: they are applied, and answer nobody
+	}
+	b, n, records, err := s.buildBatch(next)
 	if err != nil {
 		return s.refuseWrites(ws[:n], ws[n:], err)
 	}
@@ -50,8 +55,34 @@ func (s *shard) append(ws []write) []write {
 	if err != nil {
 		return s.refuseWrites(ws[:n], ws[n:], err)
 	}
-	s.trackAppended(ws[:n], a)
+	s.trackAppended(next[:n], a)
+	if len(ahead) > 0 {
+		ws[0].records = ws[0].records[len(ahead):]
+		return ws
+	}
 	return ws[n:]
+}
+
+// leadingTombstones returns the tombstones of offsets that go ahead in a batch of their own, if a
+// decision does not fit into a usual one. A group gathers offsets in any number of commits, so no
+// limit would be enough for deleting them. A deletion that is cut short leaves a group with fewer
+// offsets, and is not acknowledged.
+func (s *shard) leadingTombstones(rs []group.Record) []group.Record {
+	room, _ := s.part.GroupBatchBytes()
+	room -= batch.HeaderSize
+	n := 0
+	for ; n < len(rs)-1; n++ {
+		if o, ok := rs[n].(*group.OffsetRecord); !ok || !o.Tombstone() {
+			break
+		}
+		if room -= sizeOf(rs[n : n+1]); room < 0 {
+			return rs[:max(1, n)]
+		}
+	}
+	if n == 0 || sizeOf(rs[n:]) <= room {
+		return nil
+	}
+	return rs[:n]
 }
 
 // trackAppended tracks appended writes until they are committed.
@@ -83,7 +114,10 @@ func (s *shard) trackAppended(ws []write, a replica.Appended) {
 // buildBatch builds a batch from the writes ws. If even the first write does not fit, it alone is
 // refused with a *batch.TooLargeError. A transactional write gets a batch of its own.
 func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err error) {
-	limit := s.part.Rules().MaxBytes
+	usual, limit := s.part.GroupBatchBytes()
+	if size := sizeOf(ws[0].records); size > maxRecordBytes { // compressed it might fit, and never load
+		return nil, 1, 0, &batch.TooLargeError{Size: size, Max: min(limit, maxRecordBytes)}
+	}
 	now := s.c.wall().UnixMilli()
 	// Like Kafka's coordinator, write sequence 0 although the batch has no producer.
 	o := batch.BuilderOptions{
@@ -94,7 +128,7 @@ func (s *shard) buildBatch(ws []write) (b batch.Batch, taken, records int, err e
 		ws = ws[:1]
 	}
 	build := batch.NewBuilder(o)
-	room := limit - batch.HeaderSize
+	room := usual - batch.HeaderSize
 	for _, w := range ws {
 		if room -= sizeOf(w.records); (room < 0 || w.txn != nil) && taken > 0 {
 			break
@@ -150,6 +184,9 @@ func sizeOf(rs []group.Record) int {
 // refuseWrites tells the groups that the log rejected the writes ws. It returns the queued writes
 // rest without those that depend on a rejected write.
 func (s *shard) refuseWrites(ws, rest []write, err error) []write {
+	if errors.As(err, new(*batch.TooLargeError)) || errors.As(err, new(*commitlog.SegmentTooSmallError)) {
+		s.c.failures.Report(s.part.GroupWrite(ws[0].of.ID()), err) // other causes are the partition's
+	}
 	err = toCoordinatorError(err)
 	now := s.c.now()
 	var out outbox

@@ -11,6 +11,7 @@ const (
 	Transactions Part = "transaction-coordinator"
 	Markers      Part = "transaction-markers"
 	Registry     Part = "schema-registry"
+	GroupWrites  Part = "group-writes"
 	DeadLetters  Part = "dead-letters"
 	Reads        Part = "reads"
 	LostRecords  Part = "lost-records"
@@ -48,7 +49,7 @@ func Parts() []Part {
 	return []Part{
 		Groups, ShareGroups, Transactions, Markers, Registry, DeadLetters, Reads, Replication, Moves, Syncs, History,
 		Checkpoints, Compaction, Retention, Scrubber, Uploads, ArchiveReads, LostRecords, Backups, Sweep, Mirrors, Audit,
-		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications, TxnIDs, Producers,
+		Certificates, Keys, Controller, Setup, Memory, RegistrySpace, Signs, Notifications, GroupWrites, TxnIDs, Producers,
 	}
 }
 

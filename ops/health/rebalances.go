@@ -30,7 +30,7 @@ func departedMember(r private.Rebalance) string {
 	return memberSuffix().ReplaceAllString(cmp.Or(r.Late, r.Member), "")
 }
 
-// departure is a way in which a group loses members.
+// departure is a way in which a group loses members, or their assignments.
 type departure struct {
 	is                func(private.Rebalance) bool
 	one, many, advice string
@@ -52,6 +52,10 @@ func rebalancing(p private.GroupProgress) (all []Sentence) {
 		{
 			caused(group.CauseLeft), "keeps leaving", "keep leaving",
 			"the members' logs say why: a restart, or more than max.poll.interval.ms between polls", 10 * time.Minute,
+		},
+		{
+			caused(group.CauseUnwritten), "sends an assignment that cannot be stored", "send assignments that cannot be stored",
+			"`kctl doctor` says why the coordinator cannot write", 0,
 		},
 	} {
 		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r private.Rebalance) bool { return !d.is(r) })

@@ -41,6 +41,23 @@ func groupsDoNotLoad(s *site) {
 	}
 }
 
+func commitIsTooLarge(s *site) {
+	s.start(1)
+	s.createTopic("t")
+	var offsets kadm.Offsets
+	offsets.Add(kadm.Offset{Topic: "t", LeaderEpoch: -1, Metadata: strings.Repeat("x", 2000)})
+	commit := func() error { return kadm.NewClient(s.client()).CommitAllOffsets(s.patience(), "sink", offsets) }
+	s.must(commit())
+	s.MustKctl("config", "set", "topic", "__consumer_offsets", "max.message.bytes=1000")
+	if commit() == nil {
+		s.Fatal("the topic's own limit does not hold")
+	}
+	s.fails(`group "sink" in __consumer_offsets`, working)
+	s.MustKctl("config", "set", "topic", "__consumer_offsets", "max.message.bytes=10000")
+	s.recovers()
+	s.must(commit())
+}
+
 func (s *site) worker(topic string) *kgo.Client {
 	s.MustKctl("config", "set", "group", "workers", "share.auto.offset.reset=earliest")
 	return s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))

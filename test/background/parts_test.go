@@ -18,6 +18,7 @@ var cases = map[failing.Part][]func(*site){
 	failing.Transactions: {markerIsNotWritten},
 	failing.Markers:      {markerIsNotWritten},
 	failing.Registry:     {schemasDoNotLoad},
+	failing.GroupWrites:  {commitIsTooLarge},
 	failing.DeadLetters:  {deadLetterIsNotWritten},
 	failing.Reads:        {segmentCannotBeOpened},
 	failing.Replication:  {followerCannotWrite},

@@ -74,8 +74,10 @@ func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
 			GroupAssignment: []kmsg.SyncGroupRequestGroupAssignment{{MemberID: member, MemberAssignment: make([]byte, 2<<20)}},
 		}).(*kmsg.SyncGroupResponse).ErrorCode
 	}
-	r.forAMinute(func() { assign() })
 	const raise = "config set topic __consumer_offsets max.message.bytes="
+	testkit.Eventually(t, "the default takes the group", func() bool { return assign() == 0 })
+	r.mustKctl(raise + "1000000")
+	r.forAMinute(func() { assign() })
 	r.must(has(r.doctor(), "group sink", "SyncGroup", "exceeds the limit", raise))
 	r.mustKctl(raise + "5000000")
 	testkit.Eventually(t, "the group gets its partitions", func() bool { return assign() == 0 })

@@ -100,6 +100,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		return nil, 0, 0, fmt.Errorf("load %s-%d: %w", Topic, sh.part.Index(), err)
 	}
 	now, im := sh.store.o.Wall().UnixMilli(), sh.store.o.Set.Image()
+	_, limit := sh.part.GroupBatchBytes()
 	changed, needsSync := map[share.Key]*share.State{}, false
 	for _, op := range ops {
 		old, ok := changed[op.Key]
@@ -108,9 +109,10 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 		}
 		op.Current = op.Kind == share.OpClaim && hasCurrentEpoch(im, &op)
 		next, err := op.Apply(old, now)
-		if size := recordSize(op.Key, next); next != old && size > sh.batchSizeLimit() {
+		if size := recordSize(op.Key, next); next != old && size > limit-batch.HeaderSize {
 			next, err = old, fmt.Errorf("%w: the record is too large: its %d bytes exceed max.message.bytes of %s",
 				ErrNotAvailable, size, Topic)
+			sh.store.o.Failures.Report(sh.part.GroupWrite(op.Key.Group), err)
 		}
 		if next != old {
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
@@ -176,14 +178,13 @@ func recordSize(k share.Key, s *share.State) int {
 	return size
 }
 
-func (sh *shard) batchSizeLimit() int { return sh.part.Rules().MaxBytes - batch.HeaderSize }
-
 // append writes records in as few batches as possible, and applies those that the log took.
 func (sh *shard) append(records []share.StateRecord) error {
 	now := sh.store.o.Wall()
+	usual, _ := sh.part.GroupBatchBytes()
 	for len(records) > 0 {
 		build, n := batch.NewBuilder(batch.BuilderOptions{Codec: batch.Codec(sh.store.o.Config.Codec)}), 0
-		for room := sh.batchSizeLimit(); n < len(records); n++ {
+		for room := usual - batch.HeaderSize; n < len(records); n++ {
 			r := records[n]
 			if room -= recordSize(r.Key, r.State); room < 0 && n > 0 {
 				break

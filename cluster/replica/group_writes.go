@@ -1,0 +1,46 @@
+package replica
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/karstlog/karst/internal/failing"
+)
+
+const (
+	// groupBatchBytes fits into a segment of the default size, and every release replicates and
+	// loads it.
+	groupBatchBytes = 64 << 20
+	// usualGroupBatchBytes is as much as a coordinator puts into a batch by choice.
+	usualGroupBatchBytes = 1 << 20
+)
+
+// GroupBatchBytes returns the size up to which a coordinator of groups fills a batch, and the limit
+// for a change that it cannot divide. The broker's message.max.bytes is meant for producers, so only
+// the topic's own max.message.bytes lowers the limit.
+func (p *Partition) GroupBatchBytes() (usual, limit int) {
+	s := p.Settings()
+	limit = s.Rules.MaxBytes
+	if !s.ownMaxBytes {
+		limit = max(limit, groupBatchBytes)
+	}
+	return min(limit, usualGroupBatchBytes, int(s.Log.SegmentBytes)), limit
+}
+
+// GroupWrite is the work under which a coordinator reports that a group's change is too large for
+// this partition. The group's smaller writes go on and prove nothing, so the failure
+// ends when the settings change, or when the group has stopped trying.
+func (p *Partition) GroupWrite(group string) failing.Work {
+	return failing.Work{
+		Part: failing.GroupWrites, Topic: p.Topic(), Partition: p.Index(), Group: group, Expiry: time.Minute,
+		Name: fmt.Sprintf("group %.200q in %s", group, p.Topic()), Owner: sameSettings{p, p.Settings()},
+	}
+}
+
+type sameSettings struct {
+	of       *Partition
+	settings *Settings
+}
+
+// Ended implements failing.Owner.
+func (s sameSettings) Ended() bool { return s.of.Settings() != s.settings }
