@@ -77,7 +77,7 @@ func (c Client) bundleSettings(ctx context.Context, s *health.Snapshot) (map[str
 					kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: t.Name})
 			}
 		}
-		return req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		return req.RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
 	})
 	all := map[string]map[string]string{}
 	for i, a := range answers {
@@ -138,7 +138,7 @@ func (c Client) bundleGroups(ctx context.Context) (map[string]bundledGroup, erro
 	defer cancel()
 	admin, all := kadm.NewClient(c.Kafka), map[string]bundledGroup{}
 	listed, err := admin.ListGroups(ctx)
-	offsets := admin.FetchManyOffsets(ctx, listed.Groups()...)
+	offsets := c.ManyOffsets(ctx, listed.Groups())
 	for id, g := range listed {
 		all[id] = bundledGroup{g.Coordinator, g.State, g.ProtocolType, map[string]int64{}}
 		offsets[id].Fetched.Each(func(o kadm.OffsetResponse) {

@@ -226,7 +226,7 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	if len(req.Resources) == 0 {
 		return
 	}
-	resp, err := req.RequestWith(ctx, c.preferController(s))
+	resp, err := req.RequestWith(ctx, Piecewise(c.preferController(s)))
 	if err != nil {
 		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
 		return

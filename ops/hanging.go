@@ -174,7 +174,7 @@ func (c Client) Producers(ctx context.Context, partitions kadm.TopicsSet) ([]kad
 	if len(partitions) == 0 { // an empty set would ask for all topics
 		return nil, nil
 	}
-	described, err := kadm.NewClient(c.Kafka).DescribeProducers(ctx, partitions)
+	described, err := SetInPieces(ctx, kadm.NewClient(c.Kafka).DescribeProducers, partitions)
 	for _, p := range described.SortedPartitions() {
 		if err == nil && p.Err != nil {
 			err = fmt.Errorf("describe the producers of %s-%d: %w", p.Topic, p.Partition, p.Err)
@@ -204,7 +204,7 @@ func consultCoordinators(ctx context.Context, adm *kadm.Client, open []private.O
 	if len(ids) < len(producers) {
 		ids = append(ids, probeID)
 	}
-	described, err := adm.DescribeTransactions(ctx, ids...)
+	described, err := InPieces(ctx, adm.DescribeTransactions, ids)
 	if err != nil {
 		return fmt.Errorf("describe transactions: %w", err)
 	}

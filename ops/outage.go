@@ -122,7 +122,7 @@ func LeaderSizes(ctx context.Context, c Client,
 	}
 	ids, _ := c.Brokers(ctx) // without them all sizes are unknown
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
-		return (&kmsg.DescribeLogDirsRequest{Topics: asked}).RequestWith(ctx, c.Kafka.Broker(int(id)))
+		return (&kmsg.DescribeLogDirsRequest{Topics: asked}).RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
 	})
 	sizes := map[TopicPartition]int64{}
 	var silent []int32

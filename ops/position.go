@@ -148,7 +148,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	if err != nil {
 		return nil, err
 	}
-	starts, err := c.Admin.ListStartOffsets(ctx, topics...)
+	starts, err := InPieces(ctx, c.Admin.ListStartOffsets, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +156,7 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 	if isolation == kgo.ReadCommitted() {
 		list = c.Admin.ListCommittedOffsets
 	}
-	ends, err := list(ctx, topics...)
+	ends, err := InPieces(ctx, list, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -234,7 +234,7 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	}
 	topics = slices.Compact(topics)
 	listed, err := RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
-		return c.Admin.ListOffsetsAfterMilli(ctx, ms, topics...)
+		return c.OffsetsAfter(ctx, ms, topics)
 	})
 	if err != nil {
 		return nil, err
@@ -256,6 +256,13 @@ func (c Client) offsetsAt(ctx context.Context, text string, logs []PartitionLog)
 	return out, nil
 }
 
+// OffsetsAfter is kadm's ListOffsetsAfterMilli for any number of topics.
+func (c Client) OffsetsAfter(ctx context.Context, ms int64, topics []string) (kadm.ListedOffsets, error) {
+	return InPieces(ctx, func(ctx context.Context, some ...string) (kadm.ListedOffsets, error) {
+		return c.Admin.ListOffsetsAfterMilli(ctx, ms, some...)
+	}, topics)
+}
+
 // OfPartitions returns the logs of the wanted partitions, or all logs if wanted is nil. A partition
 // that no topic has is an error.
 func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
@@ -275,7 +282,7 @@ func OfPartitions(logs []PartitionLog, wanted []int32) ([]PartitionLog, error) {
 // does not answer are missing from the result.
 func (c Client) LatestRecords(ctx context.Context, topics ...string) map[TopicPartition]int64 {
 	out := map[TopicPartition]int64{}
-	listed, err := c.Admin.ListMaxTimestampOffsets(ctx, topics...)
+	listed, err := InPieces(ctx, c.Admin.ListMaxTimestampOffsets, topics)
 	if err != nil {
 		return out
 	}
@@ -289,6 +296,16 @@ func (c Client) LatestRecords(ctx context.Context, topics ...string) map[TopicPa
 
 // EligibleLeaders returns the eligible leader replicas (KIP-966), or nil if they are unavailable.
 func (c Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicPartition][]int32 {
+	out := map[TopicPartition][]int32{}
+	for _, some := range Pieces(topics, NameSize) {
+		if c.addEligibleLeaders(ctx, out, some) != nil {
+			return nil
+		}
+	}
+	return out
+}
+
+func (c Client) addEligibleLeaders(ctx context.Context, out map[TopicPartition][]int32, topics []string) error {
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 	for _, t := range topics {
 		r := kmsg.NewDescribeTopicPartitionsRequestTopic()
@@ -296,11 +313,10 @@ func (c Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicP
 		req.Topics = append(req.Topics, r)
 	}
 	req.ResponsePartitionLimit = 2000
-	out := map[TopicPartition][]int32{}
 	for {
 		resp, err := req.RequestWith(ctx, c.Kafka)
 		if err != nil {
-			return nil
+			return err
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
@@ -310,11 +326,10 @@ func (c Client) EligibleLeaders(ctx context.Context, topics []string) map[TopicP
 			}
 		}
 		if resp.NextCursor == nil {
-			break
+			return nil
 		}
 		req.Cursor = &kmsg.DescribeTopicPartitionsRequestCursor{Topic: resp.NextCursor.Topic, Partition: resp.NextCursor.Partition}
 	}
-	return out
 }
 
 // Shifted adds to an offset, saturating at the largest int64.

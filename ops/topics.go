@@ -67,7 +67,7 @@ func (c Client) Topics(ctx context.Context, names []string, internal bool) ([]km
 
 // Metadata queries any broker, bypassing the client's cache. Without names it requests all topics.
 func (c Client) Metadata(ctx context.Context, names []string) (*kmsg.MetadataResponse, error) {
-	return MetadataRequest(names).RequestWith(ctx, c.Kafka)
+	return MetadataRequest(names).RequestWith(ctx, Piecewise(c.Kafka))
 }
 
 func MetadataRequest(names []string) *kmsg.MetadataRequest {

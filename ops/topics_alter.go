@@ -41,6 +41,36 @@ func (o TopicOutcome) caution() string {
 func (c Client) CreateTopics(ctx context.Context, dry bool,
 	topics ...kmsg.CreateTopicsRequestTopic,
 ) ([]TopicOutcome, error) {
+	type topic = kmsg.CreateTopicsRequestTopic
+	size := func(t topic) int {
+		return TopicSize(t.Topic, int(t.NumPartitions)+len(t.ReplicaAssignment)+len(t.Configs))
+	}
+	return alterInPieces(Pieces(topics, size), func(t topic) string { return t.Topic },
+		func(some []topic) ([]TopicOutcome, error) { return c.createTopics(ctx, dry, some) })
+}
+
+// alterInPieces stops at the first request that fails. If earlier ones have changed something, the
+// failure becomes the outcome of the remaining topics.
+func alterInPieces[T any](pieces [][]T, name func(T) string, send func([]T) ([]TopicOutcome, error),
+) (all []TopicOutcome, _ error) {
+	for i, some := range pieces {
+		outcomes, err := send(some)
+		if err != nil && i == 0 {
+			return nil, err
+		}
+		if err != nil {
+			for _, t := range slices.Concat(pieces[i:]...) {
+				all = append(all, TopicOutcome{Topic: name(t), Err: fault.Item(false, nil, err)})
+			}
+			break
+		}
+		all = append(all, outcomes...)
+	}
+	return all, nil
+}
+
+func (c Client) createTopics(ctx context.Context, dry bool, topics []kmsg.CreateTopicsRequestTopic,
+) ([]TopicOutcome, error) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.TimeoutMillis, req.ValidateOnly, req.Topics = c.timeoutMillis(), dry, topics
 	resp, err := req.RequestWith(ctx, c.Kafka)
@@ -63,6 +93,14 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 func (c Client) AddPartitions(ctx context.Context, dry bool,
 	topics ...kmsg.CreatePartitionsRequestTopic,
 ) ([]TopicOutcome, error) {
+	type topic = kmsg.CreatePartitionsRequestTopic
+	size := func(t topic) int { return TopicSize(t.Topic, int(t.Count)) }
+	return alterInPieces(Pieces(topics, size), func(t topic) string { return t.Topic },
+		func(some []topic) ([]TopicOutcome, error) { return c.addPartitions(ctx, dry, some) })
+}
+
+func (c Client) addPartitions(ctx context.Context, dry bool, topics []kmsg.CreatePartitionsRequestTopic,
+) ([]TopicOutcome, error) {
 	req := kmsg.NewPtrCreatePartitionsRequest()
 	req.TimeoutMillis, req.ValidateOnly, req.Topics = c.timeoutMillis(), dry, topics
 	resp, err := req.RequestWith(ctx, c.Kafka)
@@ -79,6 +117,11 @@ func (c Client) AddPartitions(ctx context.Context, dry bool,
 // DeleteTopics deletes topics, and returns the outcomes as CreateTopics does. Other brokers may
 // still list the topics: see WaitForAbsence.
 func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutcome, error) {
+	return alterInPieces(Pieces(names, NameSize), func(name string) string { return name },
+		func(some []string) ([]TopicOutcome, error) { return c.deleteTopics(ctx, some) })
+}
+
+func (c Client) deleteTopics(ctx context.Context, names []string) ([]TopicOutcome, error) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
 	req.TimeoutMillis, req.TopicNames = c.timeoutMillis(), names
 	for _, name := range names {

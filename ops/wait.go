@@ -143,7 +143,7 @@ func (c Client) leadersHaveLogs(ctx context.Context, b *kgo.Broker, names []stri
 		}
 	}
 	for id, req := range requests {
-		resp, err := req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+		resp, err := req.RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
 		if err != nil {
 			return false, err
 		}
@@ -199,11 +199,7 @@ func (c Client) WaitForAbsence(ctx context.Context, ids map[string][16]byte) err
 }
 
 func MetadataOf(ctx context.Context, b *kgo.Broker, names []string) (*kmsg.MetadataResponse, error) {
-	resp, err := b.RetriableRequest(ctx, MetadataRequest(names))
-	if err != nil {
-		return nil, err
-	}
-	return resp.(*kmsg.MetadataResponse), nil
+	return MetadataRequest(names).RequestWith(ctx, piecewise(b.RetriableRequest))
 }
 
 // WaitForConfigs waits until every broker shows the values; nil stands for a value that is not set on the resource.

@@ -183,7 +183,7 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 		for _, name := range topics {
 			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
 		}
-		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, p.Kafka.Broker(int(b.NodeID))) })
+		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, ops.Piecewise(p.Kafka.Broker(int(b.NodeID)))) })
 	}
 	asking.Wait()
 	views := map[int32]*view{}

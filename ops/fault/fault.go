@@ -3,7 +3,6 @@
 package fault
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -114,7 +113,43 @@ func Item(found bool, own, request error) error {
 	if found {
 		return own
 	}
-	return cmp.Or(request, ErrNoAnswer)
+	if request == nil {
+		return ErrNoAnswer
+	}
+	return requestError{request}
+}
+
+// requestError is the failure of a whole request as the outcome of one of its items.
+type requestError struct{ error }
+
+func (e requestError) Unwrap() error { return e.error }
+
+// foldRequests keeps one error of all that are About items of the same failed request.
+func foldRequests(errs Several) (out Several) {
+	type folded struct {
+		*Error
+		more int
+	}
+	byCause := map[string]*folded{}
+	for _, err := range errs {
+		about, named := err.(*Error)
+		cause, shared := errors.AsType[requestError](err)
+		switch {
+		case !shared || !named:
+			out = append(out, err)
+		case byCause[cause.Error()] != nil:
+			byCause[cause.Error()].more++
+		default:
+			first := new(*about)
+			out, byCause[cause.Error()] = append(out, first), &folded{Error: first}
+		}
+	}
+	for _, f := range byCause {
+		if f.more > 0 {
+			f.Text += fmt.Sprintf(" and %d more", f.more)
+		}
+	}
+	return out
 }
 
 // Several is two or more independent errors. The first decides the kind. It does not unwrap, so
@@ -136,7 +171,7 @@ func (s *Several) First() error { return (*s)[0] }
 func All(errs ...error) error { return Each(errs, func(err error) error { return err }) }
 
 // Each calls do for every element and combines the errors, so that one failure, such as a missing
-// topic, does not hide the others.
+// topic, does not hide the others. The failure of a whole request (see Item) is told once.
 func Each[T any](things []T, do func(T) error) error {
 	var errs Several
 	for _, t := range things {
@@ -144,7 +179,7 @@ func Each[T any](things []T, do func(T) error) error {
 			errs = append(errs, err)
 		}
 	}
-	if len(errs) < 2 {
+	if errs = foldRequests(errs); len(errs) < 2 {
 		return errors.Join(errs...)
 	}
 	return &errs

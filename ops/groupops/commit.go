@@ -43,7 +43,12 @@ func hasMembers(group string, cause error) error {
 func CommitMoves(ctx context.Context, c ops.Client, moves []OffsetMove) error {
 	byGroup := MovesByGroup(moves)
 	return fault.Each(slices.Sorted(maps.Keys(byGroup)), func(group string) error {
-		return commitGroup(ctx, c, group, byGroup[group])
+		var first error // every move needs its status, so a failure does not end the loop
+		size := func(m *OffsetMove) int { return len(group) + len(m.Topic) + len(m.metadata) }
+		for _, some := range ops.Pieces(byGroup[group], size) {
+			first = cmp.Or(first, commitGroup(ctx, c, group, some))
+		}
+		return first
 	})
 }
 

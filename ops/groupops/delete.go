@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -13,7 +14,7 @@ import (
 
 // Delete deletes groups with their offsets, and returns the outcome of each.
 func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error {
-	resp, err := c.Admin.DeleteGroups(ctx, names...)
+	resp, err := ops.InPieces(ctx, c.Admin.DeleteGroups, names)
 	out := map[string]error{}
 	for _, name := range names {
 		r, found := resp[name]
@@ -25,8 +26,19 @@ func Delete(ctx context.Context, c ops.Client, names ...string) map[string]error
 // Deletion deletes groups. accepted gets each that is not refused; with ifExists, also the missing
 // ones.
 func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name string, exists bool)) ops.Change {
+	var listed kadm.ListedGroups // once, because each DescribeGroups lists all groups
 	foresee := func(ctx context.Context, name string) error {
-		groups, err := DescribeGroups(ctx, c, []string{name})
+		if listed == nil && len(names) > 1 {
+			listed, _ = ListGroups(ctx, c) // DescribeGroups tells of a failure
+		}
+		var groups []ConsumerGroup
+		var err error
+		if g, ok := listed[name]; ok {
+			groups, err = describeListed(ctx, c, []kadm.ListedGroup{g})
+		}
+		if groups == nil {
+			groups, err = DescribeGroups(ctx, c, []string{name})
+		}
 		if err == nil && len(groups[0].Members) > 0 {
 			return fault.About("group "+name, kerr.NonEmptyGroup)
 		}

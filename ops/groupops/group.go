@@ -176,19 +176,19 @@ func FullGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGr
 // askCoordinators adds recent rebalances, and the coordinators' own measurements. Only Karst
 // supports the request; with other brokers the history stays empty.
 func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
-	byCoordinator := map[int32][]string{}
-	for _, g := range groups {
-		byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
+	byCoordinator, byID := map[int32][]string{}, map[string]*ConsumerGroup{}
+	for i, g := range groups {
+		byCoordinator[g.Coordinator], byID[g.ID] = append(byCoordinator[g.Coordinator], g.ID), &groups[i]
 	}
 	for id, names := range byCoordinator {
-		a, err := private.DescribeGroups.Call(ctx, c.Kafka.Broker(int(id)), private.GroupsRequest{Groups: names})
-		if err != nil {
-			continue
-		}
-		for _, d := range a.Groups {
-			for i := range groups {
-				if groups[i].ID == d.Group {
-					groups[i].mergeCoordinatorReport(d, c.Now())
+		for _, some := range ops.Pieces(names, ops.NameSize) {
+			a, err := private.DescribeGroups.Call(ctx, c.Kafka.Broker(int(id)), private.GroupsRequest{Groups: some})
+			if err != nil {
+				break
+			}
+			for _, d := range a.Groups {
+				if g := byID[d.Group]; g != nil {
+					g.mergeCoordinatorReport(d, c.Now())
 				}
 			}
 		}

@@ -94,7 +94,7 @@ func fillOffsets(ctx context.Context, c ops.Client, groups []ConsumerGroup) (err
 			names = append(names, g.ID)
 		}
 	}
-	fetched := c.Admin.FetchManyOffsets(ctx, names...)
+	fetched := c.ManyOffsets(ctx, names)
 	for i := range groups {
 		g := &groups[i]
 		f := fetched[g.ID]
@@ -249,9 +249,9 @@ func reachableLogs(ctx context.Context, c ops.Client,
 	}
 	// Partitions of unresponsive brokers are left out.
 	starts, _ := ops.RetryLostBroker(ctx, c, func() (kadm.ListedOffsets, error) {
-		return c.Admin.ListStartOffsets(ctx, names...)
+		return ops.InPieces(ctx, c.Admin.ListStartOffsets, names)
 	})
-	ends, _ := c.Admin.ListEndOffsets(ctx, names...)
+	ends, _ := ops.InPieces(ctx, c.Admin.ListEndOffsets, names)
 	for tp, g := range out {
 		start, ok := starts.Lookup(tp.Topic, tp.Partition)
 		end, ok2 := ends.Lookup(tp.Topic, tp.Partition)

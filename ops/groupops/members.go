@@ -41,7 +41,9 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 		if err != nil {
 			return nil, err
 		}
+		named := map[string]bool{}
 		for _, name := range names {
+			named[name] = true
 			if _, ok := listed[name]; ok {
 				continue
 			}
@@ -49,7 +51,7 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 				return nil, err
 			}
 		}
-		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !slices.Contains(names, g.Group) })
+		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !named[g.Group] })
 		// A group may change its type or expire between the two requests.
 		if groups, err := describeListed(ctx, c, wanted); !errors.Is(err, kerr.GroupIDNotFound) || attempt == 3 {
 			return groups, err
@@ -148,7 +150,7 @@ func idsOf(groups []*ConsumerGroup) (ids []string) {
 }
 
 func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := c.Admin.DescribeGroups(ctx, idsOf(groups)...)
+	described, err := ops.InPieces(ctx, c.Admin.DescribeGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := fault.Item(ok, d.Err, err); err != nil {
@@ -169,7 +171,7 @@ func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 }
 
 func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := c.Admin.DescribeConsumerGroups(ctx, idsOf(groups)...)
+	described, err := ops.InPieces(ctx, c.Admin.DescribeConsumerGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := fault.Item(ok, d.Err, err); err != nil {

@@ -10,7 +10,7 @@ import (
 )
 
 func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) error {
-	described, err := c.Admin.DescribeShareGroups(ctx, idsOf(groups)...)
+	described, err := ops.InPieces(ctx, c.Admin.DescribeShareGroups, idsOf(groups))
 	for _, g := range groups {
 		d, ok := described[g.ID]
 		if err := fault.Item(ok, d.Err, err); err != nil {
@@ -96,7 +96,9 @@ func DeleteOffsets(ctx context.Context, c ops.Client, group string,
 	set kadm.TopicsSet,
 ) (kadm.DeleteOffsetsResponses, error) {
 	if !isShare(ctx, c, group) {
-		return c.Admin.DeleteOffsets(ctx, group, set)
+		return ops.SetInPieces(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
+			return c.Admin.DeleteOffsets(ctx, group, some)
+		}, set)
 	}
 	deleted, err := c.Admin.DeleteShareGroupOffsets(ctx, group, set.Topics()...)
 	resp := kadm.DeleteOffsetsResponses{}

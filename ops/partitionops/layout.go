@@ -101,15 +101,17 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner
 func replicaSizes(ctx context.Context, c ops.Client, of kadm.TopicsSet) map[ReplicaPlace]int64 {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
-	dirs, _ := c.Admin.DescribeAllLogDirs(ctx, of)
 	sizes := map[ReplicaPlace]int64{}
-	dirs.Each(func(d kadm.DescribedLogDir) {
-		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			if !p.IsFuture {
-				sizes[ReplicaPlace{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
-			}
+	for _, some := range ops.SetPieces(of) {
+		dirs, _ := c.Admin.DescribeAllLogDirs(ctx, some)
+		dirs.Each(func(d kadm.DescribedLogDir) {
+			d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+				if !p.IsFuture {
+					sizes[ReplicaPlace{ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, d.Broker}] = p.Size
+				}
+			})
 		})
-	})
+	}
 	return sizes
 }
 

@@ -58,6 +58,14 @@ var errCatchingUp = errors.New("replicas are not in sync yet")
 // NotServing returns the partitions that lack a replica in sync or whose leader does not answer a
 // client, and the reason for one of them. A partition that was deleted is not among them.
 func NotServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
+	for _, some := range ops.Pieces(of, func(tp ops.TopicPartition) int { return len(tp.Topic) }) {
+		more, err := notServing(ctx, c, some)
+		rest, why = append(rest, more...), cmp.Or(why, err)
+	}
+	return rest, why
+}
+
+func notServing(ctx context.Context, c ops.Client, of []ops.TopicPartition) (rest []ops.TopicPartition, why error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	asked := map[string][]kmsg.ListOffsetsRequestTopicPartition{}

@@ -38,23 +38,27 @@ func CancelMoves(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
 func alterReplicas(ctx context.Context, c ops.Client, moves []ReplicaMove, success string,
 	target func(ReplicaMove) []int32,
 ) error {
-	req := kadm.AlterPartitionAssignmentsReq{}
-	for i, m := range moves {
-		req.Assign(m.Topic, m.Partition, target(m))
+	for i := range moves {
 		moves[i].Status = "failed"
 	}
-	resp, err := c.Admin.AlterPartitionAssignments(ctx, req)
-	if err != nil {
-		return err
-	}
 	var errs []error
-	for i, m := range moves {
-		r, ok := resp[m.Topic][m.Partition]
-		err := fault.Item(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
-		if err == nil {
-			moves[i].Status = success
+	for _, some := range ops.Pieces(moves, func(m ReplicaMove) int { return len(m.Topic) }) {
+		req := kadm.AlterPartitionAssignmentsReq{}
+		for _, m := range some {
+			req.Assign(m.Topic, m.Partition, target(m))
 		}
-		errs = append(errs, fault.About(m.String(), err))
+		resp, err := c.Admin.AlterPartitionAssignments(ctx, req)
+		if err != nil {
+			return fault.All(append(errs, err)...)
+		}
+		for i, m := range some {
+			r, ok := resp[m.Topic][m.Partition]
+			err := fault.Item(ok, fault.WithMessage(r.Err, r.ErrMessage), nil)
+			if err == nil {
+				some[i].Status = success
+			}
+			errs = append(errs, fault.About(m.String(), err))
+		}
 	}
 	return fault.All(errs...)
 }

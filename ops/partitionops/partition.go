@@ -133,6 +133,19 @@ func ListReassignments(ctx context.Context,
 func ElectLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow,
 	set kadm.TopicsSet,
 ) (map[ops.TopicPartition]error, error) {
+	all := map[ops.TopicPartition]error{}
+	for _, some := range ops.SetPieces(set) {
+		results, err := electLeaders(ctx, c, how, some)
+		maps.Copy(all, results)
+		if err != nil {
+			return all, err
+		}
+	}
+	return all, nil
+}
+
+func electLeaders(ctx context.Context, c ops.Client, how kadm.ElectLeadersHow, set kadm.TopicsSet,
+) (map[ops.TopicPartition]error, error) {
 	req := kmsg.NewPtrElectLeadersRequest()
 	req.ElectionType = int8(how)
 	for _, t := range set.Sorted() {

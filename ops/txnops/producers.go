@@ -32,7 +32,7 @@ func (p Producer) Start() *int64 {
 // DescribeProducers lists the producers of topics, sorted. If partitions is empty, it covers all
 // partitions.
 func DescribeProducers(ctx context.Context, c ops.Client, topics []string, partitions []int) ([]Producer, error) {
-	found, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
+	found, err := ops.InPieces(ctx, c.Admin.ListTopicsWithInternal, topics)
 	if err != nil {
 		return nil, err
 	}
@@ -50,7 +50,7 @@ func DescribeProducers(ctx context.Context, c ops.Client, topics []string, parti
 	if len(set) == 0 {
 		return nil, fault.About(topics[0], kerr.UnknownTopicOrPartition)
 	}
-	described, err := c.Admin.DescribeProducers(ctx, set)
+	described, err := ops.SetInPieces(ctx, c.Admin.DescribeProducers, set)
 	owners, ownersErr := producerOwners(ctx, c)
 	errs := []error{err, ownersErr}
 	var out []Producer
@@ -76,7 +76,7 @@ func producerOwners(ctx context.Context, c ops.Client) (map[int64]string, error)
 
 // FindHanging finds the producers whose open transaction no coordinator will end.
 func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer, error) {
-	details, err := c.Admin.ListTopicsWithInternal(ctx, topics...)
+	details, err := ops.InPieces(ctx, c.Admin.ListTopicsWithInternal, topics)
 	if err != nil {
 		return nil, err
 	}

@@ -45,10 +45,22 @@ func List(ctx context.Context, c ops.Client, states []string) (listed kadm.Liste
 
 // Describe describes transactional ids, sorted.
 func Describe(ctx context.Context, c ops.Client, ids []string) ([]Transaction, error) {
-	described, requestErr := c.Admin.DescribeTransactions(ctx, ids...)
+	return describe(ctx, c, ids, false)
+}
+
+// DescribeListed is Describe for the result of List. It leaves out ids that have expired since.
+func DescribeListed(ctx context.Context, c ops.Client, ids []string) ([]Transaction, error) {
+	return describe(ctx, c, ids, true)
+}
+
+func describe(ctx context.Context, c ops.Client, ids []string, mayBeGone bool) ([]Transaction, error) {
+	described, requestErr := ops.InPieces(ctx, c.Admin.DescribeTransactions, ids)
 	var out []Transaction
 	err := fault.Each(slices.Compact(slices.Sorted(slices.Values(ids))), func(id string) error {
 		d, ok := described[id]
+		if mayBeGone && errors.Is(d.Err, kerr.TransactionalIDNotFound) {
+			return nil
+		}
 		if err := fault.Item(ok, d.Err, requestErr); err != nil {
 			return fault.About(id, err)
 		}

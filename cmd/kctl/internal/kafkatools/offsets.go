@@ -101,15 +101,15 @@ func sortedOffsets(l kadm.ListedOffsets) []kadm.ListedOffset {
 func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []string) (kadm.ListedOffsets, error) {
 	switch at := cmp.Or(a.value("time"), "latest"); at {
 	case "latest", "-1":
-		return l.Admin.ListEndOffsets(ctx, names...)
+		return ops.InPieces(ctx, l.Admin.ListEndOffsets, names)
 	case "earliest", "-2":
-		return l.Admin.ListStartOffsets(ctx, names...)
+		return ops.InPieces(ctx, l.Admin.ListStartOffsets, names)
 	case "max-timestamp", "-3":
-		return l.Admin.ListMaxTimestampOffsets(ctx, names...)
+		return ops.InPieces(ctx, l.Admin.ListMaxTimestampOffsets, names)
 	case "earliest-local", "-4":
-		return l.Admin.ListLocalLogStartOffsets(ctx, names...)
+		return ops.InPieces(ctx, l.Admin.ListLocalLogStartOffsets, names)
 	case "latest-tiered", "-5":
-		return l.Admin.ListLatestRemoteOffsets(ctx, names...)
+		return ops.InPieces(ctx, l.Admin.ListLatestRemoteOffsets, names)
 	default:
 		ms, err := strconv.ParseInt(at, 10, 64)
 		if err != nil || ms < 0 {
@@ -125,7 +125,7 @@ func listOffsetsAt(ctx context.Context, a *aliasCall, l *admin.Client, names []s
 // exactOffsets returns the offset of each partition's first record at or after a time, or -1 if
 // there is none. kadm would return the end offset in that case.
 func exactOffsets(ctx context.Context, l *admin.Client, ms int64, names []string) (kadm.ListedOffsets, error) {
-	found, err := l.Admin.ListOffsetsAfterMilli(ctx, ms, names...)
+	found, err := l.Ops().OffsetsAfter(ctx, ms, names)
 	if err != nil {
 		return nil, err
 	}

@@ -263,7 +263,7 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 		req.Resources = append(req.Resources,
 			ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: *t.Topic}.Describe(nil).Resources...)
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
+	resp, err := req.RequestWith(ctx, ops.Piecewise(l.Kafka))
 	if err != nil {
 		return nil, nil, err
 	}

@@ -297,8 +297,8 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 	}
 	// The result is only a hint, so errors are ignored. The last stable offsets are fetched after
 	// the end offsets, or new records would seem to be held back by a transaction.
-	ends, _ := l.Admin.ListEndOffsets(ctx, set.Topics()...)
-	stables, _ := l.Admin.ListCommittedOffsets(ctx, set.Topics()...)
+	ends, _ := ops.InPieces(ctx, l.Admin.ListEndOffsets, set.Topics())
+	stables, _ := ops.InPieces(ctx, l.Admin.ListCommittedOffsets, set.Topics())
 	for _, g := range logs {
 		end, _ := ends.Lookup(g.Topic, g.Partition)
 		if stable, ok := stables.Lookup(g.Topic, g.Partition); ok && stable.Err == nil && stable.Offset < end.Offset {

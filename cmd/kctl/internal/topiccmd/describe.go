@@ -193,12 +193,12 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	}
 	_ = ops.UnlessQuorumLost(ctx, l.Ops(), "the offsets are", func(ctx context.Context) (err error) {
 		f.start, err = ops.RetryLostBroker(ctx, l.Ops(), func() (kadm.ListedOffsets, error) {
-			return l.Admin.ListStartOffsets(ctx, names...)
+			return ops.InPieces(ctx, l.Admin.ListStartOffsets, names)
 		})
 		return err
 	})
-	f.stable, _ = l.Admin.ListCommittedOffsets(ctx, names...)
-	f.end, _ = l.Admin.ListEndOffsets(ctx, names...)
+	f.stable, _ = ops.InPieces(ctx, l.Admin.ListCommittedOffsets, names)
+	f.end, _ = ops.InPieces(ctx, l.Admin.ListEndOffsets, names)
 	f.last = l.LatestRecords(ctx, names...)
 	f.elr = l.EligibleLeaders(ctx, names)
 	f.sizes, _ = ops.LeaderSizes(ctx, l.Ops(), topics) // topicRows warns of silent brokers

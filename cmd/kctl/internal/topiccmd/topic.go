@@ -186,7 +186,7 @@ func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.Metadat
 		r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, *t.Topic, []string{"cleanup.policy"}
 		req.Resources = append(req.Resources, r)
 	}
-	resp, err := req.RequestWith(ctx, l.Kafka)
+	resp, err := req.RequestWith(ctx, ops.Piecewise(l.Kafka))
 	if err != nil {
 		return out
 	}

@@ -119,7 +119,7 @@ func txnList(s *ui.Session, c *cli.Context) ([]txnops.Transaction, error) {
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	found, err := txnops.Describe(ctx, l.Ops(), ids)
+	found, err := txnops.DescribeListed(ctx, l.Ops(), ids)
 	if older > 0 {
 		found = slices.DeleteFunc(found, func(t txnops.Transaction) bool { return t.Open == nil || *t.Open < older })
 	}

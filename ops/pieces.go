@@ -1,0 +1,167 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// A broker closes the connection on a request that is too long, so every list that grows with the
+// cluster is sent in pieces. A piece has at most 10,000 items, which is Kafka's limit on the changes
+// in one request, and as records it fits into a batch of Kafka's default size.
+const (
+	pieceBytes = 1_000_000
+	itemBytes  = 100 // what an item counts beside its texts
+)
+
+// Pieces divides a list among requests. size returns the bytes of an item's texts. An empty list is
+// one piece, because it often asks for everything.
+func Pieces[T any](items []T, size func(T) int) (pieces [][]T) {
+	from, bytes := 0, 0
+	for i, item := range items {
+		n := itemBytes + size(item)
+		if bytes+n > pieceBytes && i > from {
+			pieces, from, bytes = append(pieces, items[from:i:i]), i, 0
+		}
+		bytes += n
+	}
+	return append(pieces, items[from:])
+}
+
+// NameSize is the size of a name, for Pieces.
+func NameSize(name string) int { return len(name) }
+
+// InPieces calls a method of kadm for the Pieces of a list of names. As kadm does, it returns the
+// results that it has got also with an error, which is the first.
+func InPieces[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, ...string) (M, error),
+	names []string,
+) (M, error) {
+	spread := func(ctx context.Context, some []string) (M, error) { return ask(ctx, some...) }
+	return askPieces(ctx, spread, Pieces(names, NameSize))
+}
+
+func askPieces[M ~map[string]V, V, P any](ctx context.Context, ask func(context.Context, P) (M, error), pieces []P,
+) (M, error) {
+	all := M{}
+	var first error
+	for i, some := range pieces {
+		if i > 0 && ctx.Err() != nil {
+			return all, cmp.Or(first, ctx.Err())
+		}
+		got, err := ask(ctx, some)
+		maps.Copy(all, got)
+		first = cmp.Or(first, withoutRepeatedParts(err))
+	}
+	return all, first
+}
+
+// withoutRepeatedParts shortens an error that has an equal part for each item of a request. Callers
+// inspect the error for each item too, which would take quadratic time.
+func withoutRepeatedParts(err error) error {
+	if parts, ok := errors.AsType[*kadm.ShardErrors](err); ok {
+		seen := map[string]int{}
+		parts.Errs = slices.DeleteFunc(parts.Errs, func(e kadm.ShardError) bool {
+			key := fmt.Sprint(e.Broker.NodeID, e.Err)
+			seen[key]++
+			return seen[key] > 1
+		})
+	}
+	return err
+}
+
+// ManyOffsets is kadm's FetchManyOffsets for any number of groups.
+func (c Client) ManyOffsets(ctx context.Context, groups []string) kadm.FetchOffsetsResponses {
+	all := kadm.FetchOffsetsResponses{}
+	for _, some := range Pieces(groups, NameSize) {
+		maps.Copy(all, kadm.NewClient(c.Kafka).FetchManyOffsets(ctx, some...))
+	}
+	return all
+}
+
+// Piecewise returns a receiver that sends the list of a reading request in Pieces, and joins the
+// responses. If one piece fails, the request has failed.
+func Piecewise(to kmsg.Requestor) kmsg.Requestor { return piecewise(to.Request) }
+
+type piecewise func(context.Context, kmsg.Request) (kmsg.Response, error)
+
+// Request implements kmsg.Requestor.
+func (send piecewise) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	switch r := req.(type) {
+	case *kmsg.MetadataRequest:
+		return sendPieces(ctx, send,
+			Pieces(r.Topics, func(t kmsg.MetadataRequestTopic) int { return len(*cmp.Or(t.Topic, new(""))) }),
+			func(some []kmsg.MetadataRequestTopic) kmsg.Request { q := *r; q.Topics = some; return &q },
+			func(all, a *kmsg.MetadataResponse) { all.Topics = slices.Concat(all.Topics, a.Topics) })
+	case *kmsg.DescribeConfigsRequest:
+		type item = kmsg.DescribeConfigsRequestResource
+		const keyBytes = 32
+		return sendPieces(ctx, send,
+			Pieces(r.Resources, func(t item) int { return len(t.ResourceName) + keyBytes*len(t.ConfigNames) }),
+			func(some []item) kmsg.Request { q := *r; q.Resources = some; return &q },
+			func(all, a *kmsg.DescribeConfigsResponse) { all.Resources = append(all.Resources, a.Resources...) })
+	case *kmsg.DescribeGroupsRequest:
+		return sendPieces(ctx, send, Pieces(r.Groups, NameSize),
+			func(some []string) kmsg.Request { q := *r; q.Groups = some; return &q },
+			func(all, a *kmsg.DescribeGroupsResponse) { all.Groups = append(all.Groups, a.Groups...) })
+	case *kmsg.ListOffsetsRequest:
+		type item = kmsg.ListOffsetsRequestTopic
+		return sendPieces(ctx, send, Pieces(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
+			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
+			func(all, a *kmsg.ListOffsetsResponse) { all.Topics = append(all.Topics, a.Topics...) })
+	case *kmsg.DescribeLogDirsRequest: // a directory is listed once for each piece
+		type item = kmsg.DescribeLogDirsRequestTopic
+		return sendPieces(ctx, send, Pieces(r.Topics, func(t item) int { return TopicSize(t.Topic, len(t.Partitions)) }),
+			func(some []item) kmsg.Request { q := *r; q.Topics = some; return &q },
+			func(all, a *kmsg.DescribeLogDirsResponse) {
+				all.Dirs, all.ErrorCode = append(all.Dirs, a.Dirs...), cmp.Or(all.ErrorCode, a.ErrorCode)
+			})
+	}
+	return send(ctx, req)
+}
+
+// TopicSize is the size of a topic with so many partitions, for Pieces.
+func TopicSize(name string, partitions int) int { return len(name) + itemBytes*max(0, partitions) }
+
+// SetPieces is Pieces for a set of partitions. A topic is not divided.
+func SetPieces(set kadm.TopicsSet) (pieces []kadm.TopicsSet) {
+	for _, topics := range Pieces(set.Topics(), func(t string) int { return TopicSize(t, len(set[t])) }) {
+		if len(topics) == len(set) {
+			return []kadm.TopicsSet{set}
+		}
+		piece := kadm.TopicsSet{}
+		for _, t := range topics {
+			piece[t] = set[t]
+		}
+		pieces = append(pieces, piece)
+	}
+	return pieces
+}
+
+// SetInPieces is InPieces for a set of partitions, with results by topic.
+func SetInPieces[M ~map[string]V, V any](ctx context.Context, ask func(context.Context, kadm.TopicsSet) (M, error),
+	set kadm.TopicsSet,
+) (M, error) {
+	return askPieces(ctx, ask, SetPieces(set))
+}
+
+func sendPieces[T any, A kmsg.Response](ctx context.Context, send piecewise, pieces [][]T,
+	request func([]T) kmsg.Request, join func(all, next A),
+) (all kmsg.Response, _ error) {
+	for _, some := range pieces {
+		switch resp, err := send(ctx, request(some)); {
+		case err != nil:
+			return nil, err
+		case all == nil:
+			all = resp
+		default:
+			join(all.(A), resp.(A))
+		}
+	}
+	return all, nil
+}
