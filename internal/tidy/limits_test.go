@@ -1,0 +1,56 @@
+package tidy
+
+import (
+	"fmt"
+	"go/ast"
+	"go/constant"
+	"go/token"
+	"go/types"
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// Each line of limits.tsv has the first cell of a row, and the constants that its second cell quotes.
+func TestTheTableOfLimitsHasTheCodesNumbers(t *testing.T) {
+	read := func(path string) string {
+		text, err := os.ReadFile(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
+	}
+	_, table, _ := strings.Cut(read("../../docs/production.md"), "\n## Limits\n")
+	values := declaredValues(t)
+	for line := range strings.Lines(read("testdata/limits.tsv")) {
+		what, names, _ := strings.Cut(line, "\t")
+		_, row, _ := strings.Cut(table, "\n| "+what+" | ")
+		cell, _, _ := strings.Cut(row, " | ")
+		for name := range strings.FieldsSeq(names) {
+			v, err := types.Eval(token.NewFileSet(), nil, token.NoPos, types.ExprString(values[name]))
+			if err != nil {
+				t.Fatalf("%s is no constant of plain numbers: %v", name, err)
+			}
+			n, _ := constant.Float64Val(v.Value)
+			quoted := regexp.MustCompile(fmt.Sprintf(`\b(%.0f|%g KiB|%g MiB|%g GiB)\b`, n, n/(1<<10), n/(1<<20), n/(1<<30)))
+			if !quoted.MatchString(strings.ReplaceAll(cell, ",", "")) {
+				t.Errorf("%s is %.0f, but the limit on %s is %q", name, n, what, cell)
+			}
+		}
+	}
+}
+
+func declaredValues(t *testing.T) map[string]ast.Expr {
+	values := map[string]ast.Expr{}
+	for _, s := range sources(t) {
+		ast.Inspect(s.file, func(n ast.Node) bool {
+			if spec, ok := n.(*ast.ValueSpec); ok && len(spec.Values) > 0 {
+				values[s.pkg+"."+spec.Names[0].Name] = spec.Values[0]
+			}
+			_, local := n.(*ast.FuncDecl)
+			return !local
+		})
+	}
+	return values
+}
