@@ -13,14 +13,15 @@ func TestOffsetPagesBehaveLikeAMap(t *testing.T) {
 		var p offsetPages
 		want := map[int32]packedOffset{}
 		for i := range 2000 {
-			if key := first + r.Int32N(40); i < 1000 && r.IntN(3) > 0 {
+			key := first + r.Int32N(40)
+			if i < 1000 && r.IntN(3) > 0 {
 				want[key] = packedOffset{offset: int64(i), offsetDetails: &offsetDetails{}}
 				p.Set(key, want[key])
 			} else {
 				delete(want, key)
 				p.Delete(key)
 			}
-			key := first + r.Int32N(40)
+			key = first + r.Int32N(40)
 			got, found := p.Lookup(key)
 			if got != want[key] || found != got.isSet() || p.Len() != len(want) || !maps.Equal(maps.Collect(p.All()), want) {
 				t.Fatalf("step %d: %v, want %v", i, p, want)

@@ -92,10 +92,11 @@ func TestLargeGroupsKeepTheWayBackToTheRelease(t *testing.T) {
 	c.MustKctl("group", "delete", deleted, "--yes")
 	testkit.AwaitCostly(t, func() error {
 		c.MustShell("echo t,0,0 | kctl group import rolls-the-segment --yes")
+		c.MustKctl("backup", "create") // compaction waits for the upload
 		removed := c.Broker(1).Metric("karst_storage_cleaner_removed_bytes_total")
 		return testkit.Unless(removed > 2e6, "compaction has removed %v bytes", removed)
 	})
-	c.MustShell("kctl backup create && kctl backup verify --deep")
+	c.MustShell("kctl backup verify --deep")
 	intact := func() error {
 		a, err := askOnce[*kmsg.DescribeGroupsResponse](t, c, &kmsg.DescribeGroupsRequest{Groups: []string{"sink", deleted}})
 		if err != nil {

@@ -62,7 +62,7 @@ func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
 	cl, member := r.client(), ""
 	assign := func() int16 {
 		join := &kmsg.JoinGroupRequest{
-			Group: "sink", SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 1000, ProtocolType: "consumer",
+			Group: "sink", SessionTimeoutMillis: 300_000, RebalanceTimeoutMillis: 60_000, ProtocolType: "consumer",
 			InstanceID: new("only"), MemberID: member, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
 		}
 		joined, err := join.RequestWith(t.Context(), cl)
