@@ -104,7 +104,7 @@ func (c *cleaner) run(ctx context.Context) {
 
 // dirtiest returns the log that needs compaction most, or nil if no log needs it. A log that
 // exceeds max.compaction.lag.ms comes first. Otherwise it is the log with the highest dirty ratio,
-// among those above min.cleanable.dirty.ratio.
+// among those above min.cleanable.dirty.ratio or on a tight disk.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
 	maximum, largest, now := 0.0, 0.0, c.o.Expiry()
@@ -140,6 +140,13 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 		Throttle: c.limiter.Wait,
 	})
 	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)
+	freed, s := stats.Before-stats.After, c.table.slotOf(l)
+	if errors.As(err, new(*files.FullError)) && freed > 0 {
+		return // the next pass has more room for what this one has passed over
+	}
+	if s != nil && s.dir.watch.space.Tight() && freed <= stats.Before/16 && (err != nil || !stats.Full) {
+		c.postpone(l, restAfter(began, c.o.Mono())) // or early passes would read the log all the time
+	}
 	if err == nil && stats.To <= stats.From {
 		err = commitlog.ErrReplaced // no progress: back off
 	}
@@ -150,7 +157,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	c.setFailure(l, nil)
 	c.logger(l).Debug("log compacted", "offset", stats.From, "end", stats.To,
 		"keys", stats.Keys, "before", stats.Before, "after", stats.After, "full", stats.Full)
-	if s := c.table.slotOf(l); s != nil {
+	if s != nil {
 		dir := s.dir
 		if err := dir.checkpoints.write(dirstate.CleanerPoint); err != nil && dir.offline() == nil {
 			c.o.Logger.Warn("checkpoint not written", "dir", dir.path, "err", err)
@@ -183,7 +190,9 @@ func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
 	if c.mu.notBefore == nil {
 		c.mu.notBefore = map[*commitlog.Log]time.Time{}
 	}
-	c.mu.notBefore[l] = until
+	if until.After(c.mu.notBefore[l]) {
+		c.mu.notBefore[l] = until
+	}
 }
 
 // backingOff reports whether a log whose compaction failed must still wait before the next try.

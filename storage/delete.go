@@ -162,8 +162,9 @@ type deletedDir struct {
 	// that is unknown.
 	unlistedAt uint64
 
-	path string
-	due  time.Time // by the monotonic clock
+	path   string
+	due    time.Time // by the monotonic clock
+	failed bool      // due is the time of a retry
 }
 
 // deletionQueue holds the directories of deleted partitions in one log directory, until they are
@@ -188,6 +189,18 @@ func (r *deletionQueue) add(x deletedDir) {
 	r.mu.dirs = append(r.mu.dirs, x)
 	r.mu.Unlock()
 	tick.Wake(r.wake)
+}
+
+// hurry ends the delay of the directories that wait.
+func (r *deletionQueue) hurry() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for i, x := range r.mu.dirs {
+		if !x.failed {
+			r.mu.dirs[i].due = time.Time{}
+			tick.Wake(r.wake)
+		}
+	}
 }
 
 func (r *deletionQueue) postpone(tp files.TopicPartition) {
@@ -240,7 +253,7 @@ func (d *Dirs) runDeletions(ctx context.Context, dir *directory) {
 			dir.reportUnlink(x.path, err)
 			if err != nil {
 				d.o.Logger.Warn("cannot unlink a deleted log", "dir", x.path, "err", err)
-				due[i].due = d.o.Mono().Add(time.Minute)
+				due[i].due, due[i].failed = d.o.Mono().Add(time.Minute), true
 				dir.reaper.add(due[i])
 				wait = min(wait, time.Minute)
 			}

@@ -51,6 +51,9 @@ type directory struct {
 	// measureSpace uses it.
 	loggedFull bool
 
+	tight       chan struct{} // measureSpace has found the disk nearly full
+	wakeCleaner chan struct{}
+
 	checkpoints  checkpointer
 	syncs        syncScheduler
 	journal      journalScheduler
@@ -91,7 +94,7 @@ func newDirectory(d *Dirs, path string) *directory {
 		leave: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
 	}
 	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1), used: make(chan struct{}, 1)}
-	w.budget.Store(unlimitedBudget)
+	dir.tight, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
 	dir.total.Store(-1)
 	dir.free.Store(-1)
 	dir.checkpoints.progress.wake = make(chan struct{}, 1)

@@ -66,6 +66,7 @@ type DirInfo struct {
 	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system; -1 when unknown
 	StrayBytes    int64  // the bytes that stray logs take, of partitions that the cluster does not know
+	Lacks         int64  // the bytes that must be freed before producers can write
 	Logs          []LogInfo
 }
 
@@ -185,7 +186,7 @@ func (d *Dirs) Space() []DirInfo {
 		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
 		out[i] = DirInfo{
 			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
-			StrayBytes: strays, Device: dir.device,
+			StrayBytes: strays, Device: dir.device, Lacks: max(0, -dir.watch.space.Budget()),
 		}
 	}
 	return out

@@ -8,19 +8,11 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-// unlimitedBudget is the write budget of a disk whose size is unknown.
-const unlimitedBudget = 1 << 62
-
-// measureSpace reads the disk's free space and sets the write budget: the bytes that may be written
-// before the reserve is reached.
-//
-// Appends stop at the reserve, and not when the disk is full, because checkpoints, the metadata log
-// and even retention need some space. Asking the file system at each append would be too slow, so
-// writes count the budget down between two measurements. Appends resume only slightly above the
-// reserve, to avoid flapping.
+// measureSpace reads the disk's free space, by which commitlog.Space admits writes.
 func (dir *directory) measureSpace() {
 	// Read the size of the stray logs before the free space. A stray log that is deleted in between
 	// then still counts until its space shows as free.
@@ -30,23 +22,19 @@ func (dir *directory) measureSpace() {
 		return
 	}
 	if total == 0 { // ramfs and some FUSE servers report no size: only a failed write shows that they are full
-		dir.watch.budget.Store(unlimitedBudget)
-		dir.watch.full.Store(false)
+		dir.watch.space.Set(0, 0, 0)
 		return
 	}
 	dir.total.Store(total)
 	dir.free.Store(free)
 	dir.strayBytes.Store(strays)
 	reserve := dir.limits.Load().Reserve.bytesFor(total)
-	room := free - reserve
-	if dir.watch.full.Load() {
-		room -= max(min(reserve/20, 64<<20), min(total/400, 1<<20))
+	dir.watch.space.Set(total, free, reserve)
+	dir.updateBallast(free, dir.watch.space.Budget())
+	if dir.watch.space.Tight() {
+		tick.Wake(dir.tight)
 	}
-	dir.watch.budget.Store(room)
-	dir.updateBallast(free, room)
-	full := room < 0
-	dir.watch.full.Store(full)
-	if full != dir.loggedFull {
+	if full := dir.watch.space.Full(); full != dir.loggedFull {
 		dir.loggedFull = full
 		dir.o.Logger.Warn("free disk space crossed the reserve",
 			"dir", dir.path, "reached", full, "free", free, "reserve", reserve)
@@ -57,7 +45,7 @@ func (dir *directory) measureSpace() {
 // which a fast disk could write the bytes that are left above its reserve.
 func (dir *directory) nextSpaceCheck() time.Duration {
 	const fastest = 1 << 30 // bytes a second
-	left := time.Duration(float64(max(0, dir.watch.budget.Load())) / fastest * float64(time.Second) / 2)
+	left := time.Duration(float64(max(0, dir.watch.space.Budget())) / fastest * float64(time.Second) / 2)
 	return min(max(left, 250*time.Millisecond), 2*time.Second)
 }
 

@@ -44,9 +44,7 @@ type diskWatch struct {
 	unmeasured atomic.Int32                     // number of running operations that found no free entry
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
-	// budget counts down the bytes that may be written before the disk's reserve is reached. full is set when it runs out.
-	budget atomic.Int64
-	full   atomic.Bool
+	space commitlog.Space
 }
 
 // fail makes all later operations fail with err. Only the first call counts.
@@ -112,13 +110,6 @@ func (w *diskWatch) since(at int64) time.Duration {
 		return 0
 	}
 	return w.mono().Sub(w.base) - time.Duration(at)
-}
-
-// countWritten subtracts written bytes from the bytes that are left above the disk's reserve.
-func (w *diskWatch) countWritten(n int) {
-	if n > 0 && w.budget.Add(-int64(n)) < 0 && !w.full.Load() {
-		w.full.Store(true)
-	}
 }
 
 // failOnDiskFault takes the directory offline if err is the disk's fault. It returns err.
@@ -311,10 +302,10 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 }
 
 func (f *watchedFile) recordWrite(n int, err error) error {
-	f.w.countWritten(n)
+	f.w.space.Wrote(n)
 	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
-		f.w.full.Store(true)
+		f.w.space.SetExhausted(true)
 	}
 	if f.slot != nil {
 		f.slot.wrote.Add(int64(n))

@@ -51,7 +51,7 @@ func (s *slot) writeExcerpt(ctx context.Context, l *commitlog.Log, from int64, t
 	if err != nil {
 		return err
 	}
-	if room := s.dir.watch.budget.Load(); room < x.Bytes {
+	if room := s.dir.watch.space.Budget(); room < x.Bytes {
 		return &files.FullError{Dir: s.dir.path, Err: fmt.Errorf("%s must be freed", humanize.Size(x.Bytes-room))}
 	}
 	if err := s.dir.fs.MkdirAll(to, 0o755); err != nil {

@@ -103,7 +103,7 @@ func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
 
 func TestKeepingAsideNeedsRoom(t *testing.T) {
 	d, l := newRig(t, 1).written()
-	d.dirs[0].watch.budget.Store(49 * batchBytes)
+	d.dirs[0].watch.space.Set(1<<30, 49*batchBytes, 0)
 	if _, err := d.KeepAside(t.Context(), l, 30); !errors.As(err, new(*files.FullError)) || len(d.Strays()) > 0 {
 		t.Errorf("%v, %+v", err, d.Strays())
 	}

@@ -118,8 +118,8 @@ func dirGauges() []dirGauge {
 	return []dirGauge{
 		gauge("dir_offline", "1 when the log directory is offline.",
 			func(dir *directory) float64 { return flag(dir.offline() != nil) }),
-		gauge("disk_full", "1 while appends are refused because free space is below `karst.disk.reserve`.",
-			func(dir *directory) float64 { return flag(dir.watch.full.Load()) }),
+		gauge("disk_full", "1 while producers are refused because free space is below `karst.disk.reserve`.",
+			func(dir *directory) float64 { return flag(dir.watch.space.Full()) }),
 		gauge("disk_total_bytes", "Size of the disk that holds the log directory.",
 			func(dir *directory) float64 { return float64(dir.total.Load()) }),
 		gauge("disk_free_bytes", "Free bytes on the log directory's disk.",

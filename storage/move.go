@@ -214,7 +214,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 	if err := l.Load(); err != nil {
 		return err
 	}
-	if room := j.to.watch.budget.Load(); room < l.Size() {
+	if room := j.to.watch.space.Budget(); room < l.Size() {
 		return &files.FullError{Dir: j.to.path, Err: fmt.Errorf(
 			"the log has %d bytes, %d are left above the reserve of free disk space", l.Size(), room)}
 	}

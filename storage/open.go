@@ -257,7 +257,7 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	return s.hint.Apply(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
-		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Full: &dir.watch.full, Stalled: &dir.watch.stalled,
+		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Space: &dir.watch.space, Stalled: &dir.watch.stalled,
 		Wall: d.o.Wall, Cutoff: d.o.Cutoff, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },

@@ -101,8 +101,8 @@ func (d *Dirs) storeLimits(l DirsLimits) {
 	d.cache.Evictions.On.Store(l.PageWindow > 0)
 }
 
-// DiskReserve is the disk space that appends must leave free: Percent of the disk, at most MaxBytes, or MaxBytes if
-// Percent is 0. The zero value means 5 %, at most 10 GiB. A negative MaxBytes means no reserve.
+// DiskReserve is the disk space that producers must leave free: Percent of the disk, at most MaxBytes, or MaxBytes
+// if Percent is 0. The zero value means 5 %, at most 10 GiB. A negative MaxBytes means no reserve.
 type DiskReserve struct {
 	Percent  float64
 	MaxBytes int64

@@ -142,7 +142,7 @@ func (p *preallocator) adjustAll() bool {
 // adjustSpace reserves or releases space for one log, and reports whether the log must still be
 // watched.
 func (p *preallocator) adjustSpace(l *commitlog.Log, rate *writeRate, syncEvery time.Duration) bool {
-	budget, idle := p.dir.watch.budget.Load(), rate.at.Sub(rate.busyAt)
+	budget, idle := p.dir.watch.space.Budget(), rate.at.Sub(rate.busyAt)
 	if syncEvery > flushRecheck && p.diskQuiet() { // no sync will finish the log's rolls soon
 		_ = l.FinishRolls() // the next call retries
 	}

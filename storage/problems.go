@@ -24,7 +24,7 @@ func (d *Dirs) Problems() []DirProblem {
 			out = append(out, DirProblem{dir.path, DirOffline, err})
 		} else if stall := dir.watch.stalled.Load(); stall != nil {
 			out = append(out, DirProblem{dir.path, DirStalled, stall})
-		} else if dir.watch.full.Load() {
+		} else if dir.watch.space.Full() {
 			out = append(out, DirProblem{dir.path, DirFull, &files.FullError{Dir: dir.path}})
 		}
 	}
@@ -33,5 +33,5 @@ func (d *Dirs) Problems() []DirProblem {
 
 // writable reports whether the directory is neither stalled nor full.
 func (dir *directory) writable() bool {
-	return dir.watch.stalled.Load() == nil && !dir.watch.full.Load()
+	return dir.watch.stalled.Load() == nil && !dir.watch.space.Full()
 }

@@ -41,9 +41,13 @@ func (q *logQueue) take() (logs []*commitlog.Log) {
 // runRetention applies retention to all logs of a directory once per RetentionInterval, the first
 // time soon after the start. A log that was trimmed gets it at once. It also unlinks deleted
 // segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
+//
+// While the disk is tight, retention, compaction and the unlinking of deleted logs do not wait for
+// their intervals. A disk can stay so for weeks, so those rounds take only a small share of the time.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
+	var rested time.Time                 // when the next round for a tight disk may begin
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
@@ -76,6 +80,14 @@ func (dir *directory) runRetention(ctx context.Context) {
 		case <-round:
 			apply(dir.table.logsOf(dir))
 			round = time.After(dir.o.RetentionInterval)
+		case <-dir.tight:
+			if began := dir.o.Mono(); !began.Before(rested) {
+				dir.reaper.hurry()
+				tick.Wake(dir.wakeCleaner)
+				logs := dir.table.logsOf(dir)
+				apply(slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return failed[l] }))
+				rested = restAfter(began, dir.o.Mono())
+			}
 		case <-dir.trims.wake:
 			apply(dir.trims.take())
 		case <-retry:
@@ -94,6 +106,11 @@ func (dir *directory) runRetention(ctx context.Context) {
 			retry = time.After(retentionRetry)
 		}
 	}
+}
+
+// restAfter returns when work that a tight disk has caused may be repeated.
+func restAfter(began, ended time.Time) time.Time {
+	return ended.Add(max(time.Second/2, 5*ended.Sub(began)))
 }
 
 // unlinkDueFiles unlinks a log's deleted segment files once file.delete.delay.ms has passed.

@@ -108,7 +108,7 @@ func (js *journalScheduler) offer(slots []*slot) bool {
 
 // shortOfSpace reports whether the journal should make room for records.
 func (js *journalScheduler) shortOfSpace() bool {
-	return js.dir.watch.full.Load() || js.dir.watch.budget.Load() < js.size()
+	return js.dir.watch.space.Full() || js.dir.watch.space.Budget() < js.size()
 }
 
 // runCommits commits the waiting logs until ctx ends.

@@ -163,7 +163,11 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 	err := errors.Join(log.Removals().Inherit(a.Inherit.Below, a.Inherit.Version),
 		s.f.all.set.inheritBreak(d.p, a.Break))
 	if err == nil && len(records) > 0 {
-		_, err = log.AppendAsFollower(int32(d.machine.Epoch), records)
+		write := (*commitlog.Log).AppendAsFollower
+		if isInISROrELR(&d.p.role.Load().meta, d.p.env.self) {
+			write = commitlog.AppendInSync
+		}
+		_, err = write(log, int32(d.machine.Epoch), records)
 	}
 	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
 		return errors.Join(err, d.p.raiseLogStart(a.LogStart))

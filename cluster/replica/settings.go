@@ -57,6 +57,7 @@ func (s *Set) settings(im *metadata.Image, topic string) *Settings {
 	settings := newSettings(&c, l.BrokerDuration("producer.id.expiration.ms"))
 	settings.unsettled, settings.Log.MaxProducers = unsettled, s.maxProducers
 	_, settings.ownMaxBytes = l.Topic["max.message.bytes"]
+	settings.Log.Internal = metadata.IsOwn(topic)
 	return settings
 }
 

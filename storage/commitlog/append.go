@@ -83,12 +83,12 @@ func (l *Log) TxnGuard(producerID int64) (producer.TxnGuard, error) {
 	return l.writer.mu.producers.Guard(producerID), nil
 }
 
-// Unwritable returns a *StallError or a *FullError while the log's directory refuses appends. It
+// Unwritable returns a *StallError or a *FullError while the log's directory refuses producers. It
 // takes no lock. Callers can poll it, because no append is needed to notice that the disk is
 // writable again.
 func (l *Log) Unwritable() error {
 	h := l.dir()
-	return cmp.Or(h.stallError(), h.fullError())
+	return cmp.Or(h.stallError(), h.fullError(forProducer, 0))
 }
 
 // readyToWrite loads the log for a write. While the disk is stalled it returns an error at once, so

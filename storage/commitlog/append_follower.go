@@ -16,6 +16,29 @@ import (
 // Errors: *batch.CorruptError for a damaged batch; *ContinuityError for a late or repeated response; *StaleEpochError if a
 // batch's epoch is below the log's last or above epoch, or SetEpoch has announced a newer one; disk errors as in Append.
 func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
+	return appendBatches(l, forFollower, epoch, p)
+}
+
+// AppendInSync is AppendAsFollower for a follower that the high watermark waits for. A marker cannot
+// overtake the records before it, so these may use more of the disk's reserve while a transaction
+// is to be ended.
+func AppendInSync(l *Log, epoch int32, p []byte) (end int64, err error) {
+	if l.dir().space.Full() && (l.txns.Load().FirstUndecided() >= 0 || hasControlBatch(p)) {
+		return appendBatches(l, forOpenTxn, epoch, p)
+	}
+	return l.AppendAsFollower(epoch, p)
+}
+
+func hasControlBatch(p []byte) bool {
+	for b, rest, err := batch.Next(p); err == nil; b, rest, err = batch.Next(rest) {
+		if b.Control() {
+			return true
+		}
+	}
+	return false
+}
+
+func appendBatches(l *Log, why purpose, epoch int32, p []byte) (end int64, err error) {
 	if err := l.readyToWrite(); err != nil {
 		return l.end.Load(), err
 	}
@@ -39,7 +62,7 @@ func (l *Log) AppendAsFollower(epoch int32, p []byte) (end int64, err error) {
 	}
 	for err == nil && len(batches) > 0 {
 		var n int
-		n, err = l.writer.writeBatchesLocked(p, batches, now)
+		n, err = l.writer.writeBatchesLocked(why, p, batches, now)
 		for _, b := range batches[:n] {
 			p = p[len(b):]
 		}
@@ -116,8 +139,8 @@ func (w *writer) splitBatchesLocked(follows int32, p []byte) ([]batch.Batch, err
 // writeBatchesLocked writes the first batches with one system call, as many as fit into the active
 // segment, and returns their number. A control batch is written alone. p holds the same batches as
 // bytes.
-func (w *writer) writeBatchesLocked(p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
-	if err := w.makeRoomLocked(batches[0], batches[0].BaseOffset(), now); err != nil {
+func (w *writer) writeBatchesLocked(why purpose, p []byte, batches []batch.Batch, now time.Time) (n int, err error) {
+	if err := w.makeRoomLocked(why, batches[0], batches[0].BaseOffset(), now); err != nil {
 		return 0, err
 	}
 	s, size := w.segments.active(), 0

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -80,14 +79,14 @@ func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 }
 
 func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
-	var full atomic.Bool
+	var space Space
 	asked := 0
-	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Full, o.OnTrimmed = &full, func(*Log) { asked++ } })
+	l := tenSegments(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.OnTrimmed = &space, func(*Log) { asked++ } })
 	for i, end := range []int64{4, 8} {
 		if err := retainWith(l, archivedTo(l, end)); err != nil || asked != i || l.LocalStart() != end {
 			t.Errorf("asked %d times, and the local start is %d: %v", asked, l.LocalStart(), err)
 		}
-		full.Store(true)
+		space.SetExhausted(true)
 	}
 }
 

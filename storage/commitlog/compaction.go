@@ -92,7 +92,8 @@ type CompactOptions struct {
 
 // Urgency returns the log's need for compaction and its dirty ratio. The need is 0 if no pass is
 // due, 2 if records are older than max.compaction.lag.ms, and otherwise the dirty ratio. Urgency
-// first rolls an active segment that holds such old records (KIP-354).
+// first rolls an active segment that holds such old records (KIP-354), or that a tight disk needs
+// compacted.
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {
 		return 0, 0, nil
@@ -105,14 +106,14 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 			return 0, 0, err
 		}
 	}
-	c, err := cp.cleanable(now)
+	c, err := cp.rollEarly(now)
 	if err != nil || c.dirtyBytes == 0 {
 		return 0, 0, asErrReplaced(err)
 	}
 	switch ratio := c.ratio(); {
 	case c.forced:
 		return 2, ratio, nil
-	case ratio > cp.config.Load().MinDirtyRatio:
+	case ratio > cp.config.Load().MinDirtyRatio, cp.dueEarly(c.cleanBytes, c.dirtyBytes):
 		return ratio, ratio, nil
 	default:
 		return 0, ratio, nil
@@ -123,7 +124,7 @@ func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 // aborted records and expired tombstones and markers. Offsets do not change. After an error, completed segments stay
 // compacted and the others are unchanged.
 //
-// Errors: *files.CorruptError, ErrReplaced, I/O errors and the error of ctx.
+// Errors: *files.CorruptError, *files.FullError, ErrReplaced, I/O errors and the error of ctx.
 func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, error) {
 	cp.mu.Lock()
 	defer cp.mu.Unlock()
@@ -162,6 +163,9 @@ func (cp *Compactor) Run(ctx context.Context, o CompactOptions) (CompactStats, e
 		if err := p.compactGroup(g); err != nil {
 			return p.stats, err
 		}
+	}
+	if p.noRoom != nil {
+		return p.stats, p.noRoom
 	}
 	cp.cleaned.Store(p.upper)
 	p.stats.To, p.stats.Keys = p.upper, keys

@@ -17,14 +17,13 @@ const outputBufferBytes = 256 << 10
 // outputWriter writes the retained batches of a group of segments to .cleaned files. The output is one segment, or several
 // if recompression makes it too large for int32 positions (KAFKA-20036).
 type outputWriter struct {
-	p       *compactionPass
-	group   []*segment
-	outs    []*outputSegment
-	cur     *outputSegment
-	last    batch.Batch // header of the last batch that was read from the old segments
-	lastIn  int64       // base offset of the segment that held the last batch read
-	changed bool
-	done    bool // the output is swapped in, so its files must not be removed
+	p      *compactionPass
+	group  []*segment
+	outs   []*outputSegment
+	cur    *outputSegment
+	last   batch.Batch // header of the last batch that was read from the old segments
+	lastIn int64       // base offset of the segment that held the last batch read
+	done   bool        // the output is swapped in, so its files must not be removed
 }
 
 // outputSegment is a segment that compaction is writing, with its index and write buffer.
@@ -64,7 +63,6 @@ func (w *outputWriter) add(base int64, b batch.Batch) error {
 	if err != nil {
 		return err
 	}
-	w.changed = w.changed || len(left) == 0 || &left[0] != &b[0]
 	if len(left) > 0 {
 		err = w.write(left)
 	}
@@ -113,9 +111,6 @@ func (w *outputWriter) finish() error {
 			return err
 		}
 	}
-	if w.unchanged() {
-		return nil
-	}
 	written := w.modified()
 	for _, o := range w.outs {
 		if err := w.complete(o, written); err != nil {
@@ -124,9 +119,6 @@ func (w *outputWriter) finish() error {
 	}
 	return nil
 }
-
-// unchanged reports whether the group is a single segment from which nothing was removed.
-func (w *outputWriter) unchanged() bool { return !w.changed && len(w.group) == 1 }
 
 // modified returns the last modification time of the old segments. Retention uses it for records without a usable
 // timestamp.

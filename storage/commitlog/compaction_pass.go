@@ -30,6 +30,9 @@ type compactionPass struct {
 	epoch   int32                        // leader epoch of the previously read batch
 	stats   CompactStats
 	records keyReader
+	// noRoom says that a group was passed over for lack of space. It may hold records that later
+	// tombstones delete, so from then on no tombstone is removed or begins to expire.
+	noRoom error
 
 	// In the dirty range, a record is the last of its key exactly if its offset is in the key map.
 	// So from there on, latest may take the place of keys, which becomes nil. Then no key is hashed
@@ -208,6 +211,7 @@ func (p *compactionPass) groups() [][]*segment {
 	for n > 1 && segs[n-1].base >= p.upper { // leave out the segments whose keys did not fit into the key map
 		n--
 	}
+	most := min(p.cp.segmentBytes(), p.cp.dir().compactionRoom())
 	var out [][]*segment
 	for i := 0; i < n; {
 		size, index := int64(0), 0
@@ -215,7 +219,7 @@ func (p *compactionPass) groups() [][]*segment {
 		for j < n {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
-			fits := size <= int64(cfg.SegmentBytes) && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
+			fits := size <= most && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
 			if j > i && (!fits || cfg.exceedsSegmentAge(segs[i], segs[j])) {
 				break
 			}
@@ -256,14 +260,32 @@ func (s *segment) indexSize() int {
 	return size
 }
 
-// compactGroup writes the retained batches of g to new files and swaps them in.
+// compactGroup rewrites a group of segments, if that is worth it and the disk has the room.
 func (p *compactionPass) compactGroup(g []*segment) error {
+	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
+	if p.noRoom != nil {
+		p.keepFrom = 0
+	}
+	rewrite, bytes, err := p.tryGroup(g)
+	p.stats.Before += totalSize(g)
+	p.stats.After += totalSize(g)
+	if err != nil || !rewrite {
+		return err
+	}
+	space := p.cp.dir().space
+	space.compacting.Add(bytes)
+	defer space.compacting.Add(-bytes)
+	defer p.freeReplaced()
+	return p.rewriteGroup(g)
+}
+
+// rewriteGroup writes the retained batches of g to new files and swaps them in.
+func (p *compactionPass) rewriteGroup(g []*segment) error {
 	w, err := newOutputWriter(p, g)
 	if err != nil {
 		return err
 	}
 	defer w.discardUnused()
-	p.keepFrom, p.removedBelow = p.cp.removals.keptFrom(), 0
 	for _, s := range g {
 		err := p.visitBatches(s, s.base, func(b batch.Batch) error { return w.add(s.base, b) })
 		if err != nil {
@@ -273,14 +295,12 @@ func (p *compactionPass) compactGroup(g []*segment) error {
 	if err := w.finish(); err != nil {
 		return err
 	}
-	before := totalSize(g)
-	p.stats.Before += before
-	if w.unchanged() {
-		p.stats.After += before
-		return nil
+	freed := totalSize(g) - w.size()
+	if err := p.cp.swapIn(w, p.o.Now); err != nil {
+		return err
 	}
-	p.stats.After += w.size()
-	return p.cp.swapIn(w, p.o.Now)
+	p.stats.After -= freed
+	return nil
 }
 
 // filterBatch decides what is left of a batch: nothing, the batch itself, or a new batch with fewer
@@ -309,7 +329,7 @@ func (p *compactionPass) filterBatch(b batch.Batch) (batch.Batch, *files.TxnEntr
 		return headerOnlyIf(needed, b), entry, nil
 	}
 	_, marked := b.DeleteHorizon()
-	mark := !marked && (tombstones || txnEmpty)
+	mark := !marked && (tombstones || txnEmpty) && p.noRoom == nil
 	if kept == int(b.RecordCount()) && !mark {
 		return b, entry, nil
 	}

@@ -36,6 +36,8 @@ type Config struct {
 	// Replicated says that the log is a partition's replica. retention.ms and retention.bytes then
 	// apply only while it leads; see Front.SetLeads.
 	Replicated bool
+	// Internal says that the broker keeps its own state in the log, which may use the disk's reserve.
+	Internal bool
 
 	// The next three fields are no topic settings. They come from the state of a partition
 	// that copies its records from another cluster or from a backup.
@@ -146,7 +148,7 @@ type Options struct {
 	// Steps splits large syncs, and is shared by the logs of a directory. If it is nil, syncs are not
 	// split.
 	Steps   *SyncSteps
-	Full    *atomic.Bool                      // set while the directory's reserve is used up: appends are refused with FullError
+	Space   *Space                            // says which appends are refused with FullError; nil refuses none
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now
 	// Cutoff returns the time of Wall since which the cluster has run for a term. Producers and

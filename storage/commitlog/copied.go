@@ -51,7 +51,7 @@ func (l *Log) AppendCopied(epoch int32, p []byte) (records, bytes int, err error
 		l.health.reportOffline()
 		return 0, 0, err
 	}
-	_, err = l.AppendAsFollower(epoch, p)
+	_, err = appendBatches(l, forProducer, epoch, p)
 	return records, bytes, err
 }
 

@@ -126,3 +126,17 @@ func (f Front) locate(offset int64) (base, rest int64, err error) {
 	}
 	return noLimit, 0, nil
 }
+
+// Segments returns the end offset and the size of each segment, the oldest first.
+func (f Front) Segments() (ends, sizes []int64, err error) {
+	if f.l.Size() == 0 { // not worth loading
+		return nil, nil, nil
+	}
+	if err := f.l.Load(); err != nil {
+		return nil, nil, err
+	}
+	for _, s := range f.l.segments.all() {
+		ends, sizes = append(ends, s.base), append(sizes, s.size.Load())
+	}
+	return append(ends[1:], f.l.End()), sizes, nil
+}

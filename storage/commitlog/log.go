@@ -42,7 +42,7 @@ func (l *Log) SetConfig(c Config) {
 	// object store, producers should not have to wait for the next periodic run of retention.
 	// A restore waits for the space too.
 	grown := c.Archive.Tiered && c.Archive.End > old.Archive.End
-	if d := l.dir(); grown && (c.Archive.Restoring || d.fullError() != nil) && d.trimmed != nil {
+	if d := l.dir(); grown && (c.Archive.Restoring || d.space.Full()) && d.trimmed != nil {
 		d.trimmed(l)
 	}
 }

@@ -16,10 +16,10 @@ type partitionDir struct {
 	path  string
 	cache *FileCache
 	log   *Log
+	space *Space
 
 	// These fields are copied from Options, and each may be nil.
 	steps          *SyncSteps
-	full           *atomic.Bool
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(l *Log, to int64) error
 	leaveJournal   func(*Log) error
@@ -30,8 +30,11 @@ type partitionDir struct {
 func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
 		fs: o.FS, cache: o.Cache, log: l,
-		steps: o.Steps, full: o.Full, stalled: o.Stalled,
+		steps: o.Steps, space: o.Space, stalled: o.Stalled,
 		beforeTruncate: o.BeforeTruncate, leaveJournal: o.LeaveJournal, trimmed: o.OnTrimmed, offline: o.Offline,
+	}
+	if d.space == nil {
+		d.space = new(Space)
 	}
 	if before := l.dir(); before != nil { // the log is moving to another directory, and keeps its file cache
 		d.cache = before.cache
@@ -56,8 +59,9 @@ func (d *partitionDir) stallError() error {
 	return nil
 }
 
-func (d *partitionDir) fullError() error {
-	if d.full != nil && d.full.Load() {
+// fullError refuses an append of n bytes for which the disk has no room.
+func (d *partitionDir) fullError(p purpose, n int) error {
+	if !d.space.admits(p, n) {
 		return &files.FullError{Dir: d.path}
 	}
 	return nil

@@ -45,7 +45,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 	l.withActiveFile(func(s *segment, f vfs.File) {
 		s.prealloc.mu.Lock()
 		defer s.prealloc.mu.Unlock()
-		size, limit := s.size.Load(), int64(l.config.Load().SegmentBytes)
+		size, limit := s.size.Load(), l.segmentBytes()
 		from := max(size, s.prealloc.mu.reserved)
 		if size < reserveFrom || from >= min(size+ahead, limit) || !f.GainsFromReserve() {
 			return

@@ -3,7 +3,6 @@ package commitlog
 import (
 	"errors"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -238,10 +237,10 @@ func TestFullDisk(t *testing.T) {
 }
 
 func TestReserveRefusesAppends(t *testing.T) {
-	full := new(atomic.Bool)
-	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Full = full })
+	space := new(Space)
+	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space = space })
 	mustAppend(t, l, fixture.Idempotent(0, 0, 1))
-	full.Store(true)
+	space.Set(1<<30, 1<<20, 50<<20)
 	if _, err := l.Append(fixture.Idempotent(0, 1, 1).Build(), inEpoch(0)); !errors.As(err, new(*files.FullError)) {
 		t.Fatalf("%v", err)
 	}
@@ -251,7 +250,7 @@ func TestReserveRefusesAppends(t *testing.T) {
 	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), inEpoch(0)); err != nil || !a.Duplicate {
 		t.Fatalf("a retry needs no room: %+v, %v", a, err)
 	}
-	full.Store(false)
+	space.Set(1<<30, 100<<20, 50<<20)
 	mustAppend(t, l, fixture.Idempotent(0, 1, 1))
 }
 

@@ -146,7 +146,7 @@ func (w *writer) fits(s *segment, pending int, b batch.Batch, last int64, now ti
 	if have == 0 {
 		return true
 	}
-	return have+int64(len(b)) <= int64(c.SegmentBytes) && !w.exceedsSegmentAge(s, b.MaxTimestamp(), now) &&
+	return have+int64(len(b)) <= w.segmentBytes() && !w.exceedsSegmentAge(s, b.MaxTimestamp(), now) &&
 		!s.mem.Load().full(c.SegmentIndexBytes)
 }
 

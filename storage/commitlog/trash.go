@@ -71,10 +71,10 @@ func (t *Trash) take(now time.Time) (due []trashEntry) {
 	return due
 }
 
-// Unlink unlinks the files whose delay is over, or all files if the disk is full. A file that
+// Unlink unlinks the files whose delay is over, or all files if the disk is tight. A file that
 // cannot be unlinked stays in the trash for the next call.
 func (t *Trash) Unlink(now time.Time) error {
-	if t.dir().fullError() != nil {
+	if t.dir().space.Tight() {
 		now = time.Time{}
 	}
 	var err error

@@ -79,7 +79,7 @@ func (w *writer) appendMarkerLocked(b batch.Batch, m producer.Marker, o AppendOp
 	if err := w.mu.producers.CheckMarker(m); err != nil {
 		return Appended{}, err
 	}
-	if err := w.makeRoomLocked(b, w.end.Load(), now); err != nil {
+	if err := w.makeRoomLocked(forBroker, b, w.end.Load(), now); err != nil {
 		return Appended{}, err
 	}
 	m.Offset, m.LeaderEpoch = w.end.Load(), epoch
@@ -126,7 +126,7 @@ func (w *writer) startEpochLocked() {
 // a roll if necessary. Readers do not see the batch before publishLocked.
 func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	end := w.end.Load()
-	if err := w.makeRoomLocked(b, end, now); err != nil {
+	if err := w.makeRoomLocked(forProducer, b, end, now); err != nil {
 		return err
 	}
 	b.SetBaseOffset(end)
@@ -134,9 +134,13 @@ func (w *writer) putLocked(b batch.Batch, epoch int32, now time.Time) error {
 	return w.writeLocked(b, now)
 }
 
-// makeRoomLocked refuses if the disk's reserve is reached, and rolls the active segment if b does not fit.
-func (w *writer) makeRoomLocked(b batch.Batch, first int64, now time.Time) error {
-	if err := w.dir().fullError(); err != nil {
+// makeRoomLocked refuses b if the disk has no room for its purpose (see Space), and rolls the active
+// segment if b does not fit.
+func (w *writer) makeRoomLocked(p purpose, b batch.Batch, first int64, now time.Time) error {
+	if b.Control() || w.config.Load().Internal {
+		p = forBroker
+	}
+	if err := w.dir().fullError(p, len(b)); err != nil {
 		return err
 	}
 	s := w.segments.active()

@@ -179,17 +179,17 @@ func (n *node) failSync() {
 // refuseWrites makes the disk full or stalled for a while.
 func (n *node) refuseWrites() {
 	if n.w.chance(0.5) {
-		n.full.Store(true)
+		n.space.SetExhausted(true)
 	} else {
 		n.diskStall.Store(&files.StallError{Dir: logDir})
 	}
 	n.w.after(n.w.between(100*time.Millisecond, 3*time.Second), func() {
-		n.full.Store(false)
+		n.space.SetExhausted(false)
 		n.diskStall.Store(nil)
 	})
 }
 
-func (n *node) cannotWrite() bool { return n.full.Load() || n.diskStall.Load() != nil }
+func (n *node) cannotWrite() bool { return n.space.Full() || n.diskStall.Load() != nil }
 
 func isRefusal(err error) bool {
 	return errors.As(err, new(*files.FullError)) || errors.As(err, new(*files.StallError))

@@ -35,7 +35,7 @@ type node struct {
 	deafUntil   time.Duration // until then they ignore the high watermark and the log start of responses
 	uploadsFrom time.Duration // until then only a backup's cut starts an upload
 	slowSync    time.Duration // is added to each sync that somebody waits for
-	full        atomic.Bool
+	space       commitlog.Space
 	diskStall   atomic.Pointer[files.StallError]
 
 	voter  bool // a member of the quorum; its log outlives everything but the disk

@@ -113,7 +113,7 @@ func (u *upload) decide() (err error) {
 		return err
 	}
 	u.Leader = archive.Leader{
-		Policy: r.part.policy(w), Pointer: u.Pointer, Bytes: r.log.Size(), DiskFull: r.n.full.Load(),
+		Policy: r.part.policy(w), Pointer: u.Pointer, Bytes: r.log.Size(), DiskFull: r.n.space.Full(),
 		Start: max(r.log.Start(), u.Pointer.Start), LocalStart: r.log.LocalStart(),
 		End: min(r.log.HighWatermark(), r.log.SyncedEnd()),
 	}

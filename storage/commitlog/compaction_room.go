@@ -1,0 +1,103 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// minEarlyBytes is the least that is worth an early pass while a log still takes writes.
+const minEarlyBytes = 32 << 10
+
+// dueEarly reports whether the disk is so tight that the log is compacted whatever its dirty ratio.
+// A pass reads the whole log, so the new records must be some share of it. But once producers are
+// refused no more will come, and a few tombstones can free much.
+func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
+	space := cp.dir().space
+	if space.Full() && !cp.config.Load().Internal {
+		return newBytes > 0
+	}
+	return space.Tight() && newBytes >= max(minEarlyBytes, cleanBytes/16)
+}
+
+// rollEarly closes the active segment if an early pass should include it, and returns the cleanable
+// range afterwards. It does not while a closed segment is held back, so that tiny ones do not pile
+// up behind it.
+func (cp *Compactor) rollEarly(now time.Time) (cleanableRange, error) {
+	c, err := cp.cleanable(now)
+	if err != nil || c.n+1 < len(c.segs) || !cp.dueEarly(c.cleanBytes, c.segs[c.n].size.Load()) {
+		return c, err
+	}
+	cp.writer.mu.Lock()
+	if err = cp.health.check(); err == nil {
+		err = files.IgnoreDiskFull(cp.writer.rollLocked(cp.end.Load(), cp.wallAt(now)))
+	}
+	cp.writer.mu.Unlock()
+	if err := errors.Join(err, cp.log.Sync()); err != nil {
+		return c, err
+	}
+	return cp.cleanable(now)
+}
+
+var errWorthRewriting = errors.New("the segments change, and their output fits")
+
+// tryGroup reads a group of segments, without writing, until it knows whether to rewrite them and
+// how many bytes that may take. It passes over a group in which nothing changes, and one whose
+// output does not fit on the disk: the later groups may free the room for it.
+func (p *compactionPass) tryGroup(g []*segment) (rewrite bool, bytes int64, err error) {
+	size, room := totalSize(g), p.cp.dir().compactionRoom()
+	if len(g) > 1 && size <= room && !p.cp.dir().space.Tight() { // merging small segments pays too
+		return true, size, nil
+	}
+	trial, changed := *p, false
+	trial.txns = p.txns.clone()
+	trial.byOffset = p.keys == nil // the trial must not use up the key map
+	for _, s := range g {
+		err := p.visitBatches(s, s.base, func(b batch.Batch) error {
+			left, _, err := trial.filterBatch(b)
+			bytes, changed = bytes+int64(len(left)), changed || isChanged(b, left)
+			if err == nil && changed && size <= room {
+				return errWorthRewriting
+			}
+			return err
+		})
+		if errors.Is(err, errWorthRewriting) {
+			return true, size, nil
+		} else if err != nil {
+			return false, 0, err
+		}
+	}
+	if changed && bytes <= max(room, pageSize) {
+		return true, bytes, nil
+	}
+	if changed && p.noRoom == nil {
+		p.noRoom = &files.FullError{Dir: p.cp.path(), Err: fmt.Errorf(
+			"%s must be freed to compact the segment at offset %d", humanize.Size(bytes-room), g[0].base)}
+	}
+	p.txns, p.epoch, p.latest = trial.txns, trial.epoch, trial.latest
+	return false, 0, nil
+}
+
+// isChanged reports whether filterBatch has left something else of b than b itself.
+func isChanged(b, left batch.Batch) bool { return len(left) == 0 || &left[0] != &b[0] }
+
+func (t *txnTracker) clone() *txnTracker {
+	c := &txnTracker{aborted: t.aborted, open: maps.Clone(t.open), committed: maps.Clone(t.committed)}
+	for id, txn := range c.open {
+		c.open[id] = new(*txn)
+	}
+	return c
+}
+
+// freeReplaced unlinks the segments that the pass has replaced, if the disk needs their space.
+func (p *compactionPass) freeReplaced() {
+	if dir := p.cp.dir(); dir.space.Tight() {
+		_ = p.cp.trash.Unlink(time.Time{}) // retention retries, and reports a failure
+		dir.remeasure()
+	}
+}

@@ -1,0 +1,141 @@
+package commitlog
+
+import "sync/atomic"
+
+// Space is the free space of a log directory's disk, and the rule for who may use it. The logs of
+// the directory share it. The zero value is a disk of unknown size that has room.
+//
+// Producers stop at the reserve (karst.disk.reserve). The reserve is for what gets a cluster out of
+// that state, and each purpose leaves some of it to the next. What none of them may take is for the
+// metadata log, for checkpoints and for deleting.
+//
+// Asking the file system at each append would be too slow, so writes count the free bytes down
+// between two measurements.
+type Space struct {
+	total, free, reserve atomic.Int64
+	compacting           atomic.Int64 // bytes that running compactions may still write
+	reached              atomic.Bool  // producers have reached the reserve
+	exhausted            atomic.Bool
+}
+
+// purpose says what a write is for, and thereby how much of the reserve it may use.
+type purpose uint8
+
+const (
+	forProducer   purpose = iota // records of a client, a mirror or a restore
+	forFollower                  // records that a leader has accepted; disks never fill at the same moment
+	forOpenTxn                   // the same, if the end of a transaction waits for them
+	forBroker                    // markers, and the state of groups
+	forCompaction                // it frees more than it writes, also when groups have used up their part
+)
+
+const (
+	unlimitedSpace = 1 << 62
+	// maxLastPart bounds the part of the reserve that no append may use.
+	maxLastPart = 512 << 20
+	// maxEarlyStart bounds how far above the reserve a disk is tight.
+	maxEarlyStart = 4 << 30
+)
+
+// leaves returns the bytes that a write must leave free.
+func (s *Space) leaves(p purpose) int64 {
+	reserve := s.reserve.Load()
+	last := min(reserve/4, s.total.Load()/64, maxLastPart)
+	return [...]int64{
+		forProducer: reserve, forFollower: reserve / 3 * 2, forOpenTxn: 2 * last, forBroker: last,
+		forCompaction: last / 2,
+	}[p]
+}
+
+func (s *Space) room(p purpose) int64 {
+	if s.total.Load() == 0 {
+		return unlimitedSpace
+	}
+	return s.free.Load() - s.leaves(p)
+}
+
+// admits reports whether n bytes may be appended.
+func (s *Space) admits(p purpose, n int) bool {
+	return !s.Full() || p != forProducer && !s.exhausted.Load() && s.room(p) >= int64(n)
+}
+
+// Set stores a measurement. total is 0 if the file system reports no size.
+func (s *Space) Set(total, free, reserve int64) {
+	s.free.Store(free)
+	s.reserve.Store(reserve)
+	s.total.Store(total)
+	s.reached.Store(s.Budget() < 0)
+	s.exhausted.Store(false)
+}
+
+// Wrote counts n written bytes.
+func (s *Space) Wrote(n int) {
+	s.free.Add(-int64(n))
+	if !s.reached.Load() && s.room(forProducer) < 0 {
+		s.reached.Store(true)
+	}
+}
+
+// SetExhausted says whether the file system refuses writes whatever space it reports, as under a
+// quota. No append is tried then, until the next measurement.
+func (s *Space) SetExhausted(is bool) { s.exhausted.Store(is) }
+
+// Full reports whether producers are refused.
+func (s *Space) Full() bool { return s.reached.Load() || s.exhausted.Load() }
+
+// Budget returns the bytes that producers may still write, or minus those that must be freed first.
+// They resume only slightly above the reserve, to avoid flapping.
+func (s *Space) Budget() int64 {
+	room := s.room(forProducer)
+	if s.Full() {
+		room -= max(min(s.reserve.Load()/20, 64<<20), min(s.total.Load()/400, 1<<20))
+	}
+	return room
+}
+
+// Tight reports whether the disk is full or close to it. Whatever the settings allow to be freed is
+// then freed without the usual delays.
+func (s *Space) Tight() bool {
+	return s.Full() || s.Budget() < min(s.total.Load()/8, maxEarlyStart)
+}
+
+// remeasure renews the free bytes, because the count does not show what has been freed.
+func (d *partitionDir) remeasure() {
+	if d.space.total.Load() > 0 {
+		if _, free, err := d.fs.Space(d.path); err == nil {
+			d.space.free.Store(free)
+		}
+	}
+}
+
+// compactionRoom returns the bytes that compaction may write.
+func (d *partitionDir) compactionRoom() int64 {
+	d.remeasure()
+	return d.space.room(forCompaction) - d.space.compacting.Load()
+}
+
+const (
+	// segmentsPerDisk makes a segment an eighth of the default reserve, so that compaction can
+	// rewrite one on a full disk.
+	segmentsPerDisk = 160
+	minSegmentBytes = 256 << 10
+)
+
+// segmentBytes returns the size at which a log's segments are rolled. Space comes back only in
+// whole segments, so they are small beside the disk, and the more so in a small log, of which there
+// may be many. They are also small beside retention.bytes, unless the log grows much faster than
+// retention runs. A segment.bytes other than the default holds unless it is too large for the disk.
+func (c *Config) segmentBytes(diskBytes, logBytes int64) int64 {
+	size, isDefault := int64(c.SegmentBytes), c.SegmentBytes == defaultSegmentBytes
+	if most := diskBytes / segmentsPerDisk; most > 0 && (isDefault || most < size) {
+		size = min(size, max(min(most, logBytes/4), most/16, minSegmentBytes))
+	}
+	if isDefault && c.Delete && c.RetentionBytes >= 0 {
+		size = min(size, max(c.RetentionBytes/4, logBytes/16, 1<<20))
+	}
+	return size
+}
+
+func (s *state) segmentBytes() int64 {
+	return s.config.Load().segmentBytes(s.dir().space.total.Load(), s.segments.bytes.Load())
+}

@@ -1,0 +1,121 @@
+package commitlog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/internal/fixture"
+	"github.com/karstlog/karst/storage/internal/logtest"
+)
+
+func TestEachPurposeHasItsPartOfTheReserve(t *testing.T) {
+	data := fixture.Spec{}.Build
+	marker := fixture.EndTxn(1, 0, true, 1)
+	marker.SetBaseOffset(1)
+	produce := func(l *Log) error { _, err := l.Append(data(), inEpoch(0)); return err }
+	for name, c := range map[string]struct {
+		leaves int64 // MiB, of 60
+		write  func(l *Log) error
+	}{
+		"producer": {60, produce},
+		"mirror":   {60, func(l *Log) error { _, _, err := l.AppendCopied(5, data()); return err }},
+		"follower": {40, func(l *Log) error { _, err := AppendInSync(l, 5, data()); return err }},
+		"lagging":  {40, func(l *Log) error { _, err := l.AppendAsFollower(5, slices.Concat(data(), marker)); return err }},
+		"ending":   {30, func(l *Log) error { _, err := AppendInSync(l, 5, slices.Concat(data(), marker)); return err }},
+		"marker":   {15, func(l *Log) error { _, err := l.Append(fixture.EndTxn(1, 0, true, 1), markerIn(0)); return err }},
+		"group":    {15, produce},
+	} {
+		var space Space
+		l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.Config.Internal = &space, name == "group" })
+		space.Set(1200<<20, (c.leaves-1)<<20, 60<<20)
+		if err := c.write(l); !errors.As(err, new(*files.FullError)) {
+			t.Errorf("%s beyond its part: %v", name, err)
+		}
+		space.Set(1200<<20, (c.leaves+4)<<20, 60<<20)
+		if err := c.write(l); err != nil {
+			t.Errorf("%s within its part: %v", name, err)
+		}
+	}
+}
+
+func TestSegmentsAreSmallBesideDiskAndRetention(t *testing.T) {
+	for _, c := range []struct{ setting, retention, disk, log, want int64 }{ // MiB
+		{1024, -1, 0, 0, 1024},
+		{1024, -1, 4 << 20, 0, 1024},
+		{1024, -1, 20 << 10, 5000, 128},
+		{1024, -1, 20 << 10, 100, 25},
+		{1024, -1, 20 << 10, 0, 8},
+		{64, -1, 640, 300, 4},
+		{64, 40, 20 << 10, 0, 64},
+		{1024, 40, 0, 40, 10},
+		{1024, 0, 0, 1600, 100},
+	} {
+		config := Config{SegmentBytes: int32(c.setting << 20), RetentionBytes: c.retention << 20, Delete: true}
+		if got := config.segmentBytes(c.disk<<20, c.log<<20); got != c.want<<20 {
+			t.Errorf("%+v: %d bytes", c, got)
+		}
+	}
+}
+
+func largeValues(n int, key func(i int) string) (records []fixture.KV) {
+	for i := range n {
+		records = append(records, fixture.KV{Key: key(i), Value: strings.Repeat("v", 1000)})
+	}
+	return records
+}
+
+func TestCompactionWritesNothingIfNothingGoes(t *testing.T) {
+	l := openTest(t, fixture.NewDisk(1), with(compacting), with(func(c *Config) { c.SegmentBytes = 1 << 20 }))
+	putAll(t, l, largeValues(600, func(i int) string { return fmt.Sprint(i) })...)
+	if stats := cleanLogAt(t, l, fixture.T0); stats.Written > 0 || stats.To != 600 {
+		t.Errorf("%+v", stats)
+	}
+}
+
+// The first segment is too large to be rewritten. The garbage behind it goes all the same, but not
+// the tombstone for one of its records.
+func TestCompactionPassesOverWhatDoesNotFit(t *testing.T) {
+	disk, space := fixture.NewDisk(1), new(Space)
+	l := openTest(t, disk, with(compacting), func(o *Options) { o.Space, o.Config.SegmentBytes = space, 1<<20 })
+	putAll(t, l, largeValues(200, func(i int) string { return fmt.Sprint(i) })...)
+	cleanLogAt(t, l, fixture.T0)
+	putAll(t, l, fixture.KV{Key: "0"})
+	putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
+	if err := settleLog(l); err != nil {
+		t.Fatal(err)
+	}
+	total, free, _ := disk.Space("/")
+	disk.SetCapacity(total - free + 20_000)
+	space.Set(total-free+20_000, 20_000, 30_000)
+	later := fixture.T0.Add(9 * time.Hour)
+	for _, now := range []time.Time{fixture.T0, later} {
+		stats, err := l.compactor.Run(t.Context(), CompactOptions{Now: now, MaxBytes: 1 << 20})
+		n := len(logtest.MustConsume(t, l))
+		if !errors.As(err, new(*files.FullError)) || stats.Written > 2000 || n != 202 || l.trash.Pending() {
+			t.Fatalf("%d records are left after %+v: %v", n, stats, err)
+		}
+	}
+	disk.SetCapacity(total)
+	cleanLogAt(t, l, later)
+	if got := logtest.MustConsume(t, l); len(got) != 201 || got[0].Offset != 1 {
+		t.Errorf("with room, %d records are left from offset %d on", len(got), got[0].Offset)
+	}
+}
+
+func TestTightDiskMakesCompactionDue(t *testing.T) {
+	var space Space
+	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.Config = &space, Config{Compact: true, MinDirtyRatio: 1} })
+	putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
+	l.SetHighWatermark(l.End())
+	for want, free := range []int64{500 << 20, 100 << 20} {
+		space.Set(1<<30, free, 50<<20)
+		if need, _, err := l.compactor.Urgency(fixture.T0); err != nil || need != float64(want) {
+			t.Errorf("with %d bytes free the need is %v: %v", free, need, err)
+		}
+	}
+}
