@@ -58,7 +58,7 @@ func (n *Node) applySettings() {
 	n.quotas.SetReplayRate(replayRate(b.Storage))
 	agreed := n.set.Layers(im, "")
 	b.Storage.Cleaner.Enable = agreed.BrokerBool("log.cleaner.enable")
-	n.dirs.SetCleaner(cleanerOptions(b.Storage.Cleaner))
+	n.dirs.SetCleaner(cleanerOptions(b.Storage.Cleaner, memoryLimit(n.o.Config)))
 	n.quorum.SetStallLimit(b.Storage.MetadataStall)
 	n.dirs.SetMoveRate(b.Storage.MoveBytesPerSecond)
 	n.dirs.SetLimits(dirsLimits(b.Storage))

@@ -83,7 +83,10 @@ func TestDirectoriesWorkAsConfigured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := cleanerOptions(b.Storage.Cleaner)
+	if got := cleanerOptions(b.Storage.Cleaner, 4_000_000).DedupeBytes; got != 500_000 {
+		t.Errorf("compaction's table takes %d bytes of a memory limit of 4 MB", got)
+	}
+	c := cleanerOptions(b.Storage.Cleaner, 0)
 	if c.Threads != 3 || c.DedupeBytes != 1_000_000 || c.LoadFactor != 0.6 || c.BytesPerSecond != 5000 || c.Backoff != 700*time.Millisecond {
 		t.Errorf("%+v", c)
 	}

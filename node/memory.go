@@ -9,11 +9,14 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 )
 
-// newBudget divides the memory limit among the pools and registers their metrics. The limit is
-// karst.memory.limit, or else the one that Go's runtime has from GOMEMLIMIT or the container.
+// memoryLimit returns karst.memory.limit, or else the limit that Go's runtime has from GOMEMLIMIT or
+// the container, or 0.
+func memoryLimit(c *config.Broker) int64 { return cmp.Or(c.Process.MemoryLimit, memory.RuntimeLimit()) }
+
+// newBudget divides the memory limit among the pools and registers their metrics.
 func newBudget(c *config.Broker, registry prometheus.Registerer) *memory.Budget {
 	o := memory.Options{
-		Limit: cmp.Or(c.Process.MemoryLimit, memory.RuntimeLimit()), Requests: c.Network.QueuedMaxRequestBytes,
+		Limit: memoryLimit(c), Requests: c.Network.QueuedMaxRequestBytes,
 	}
 	if c.Store.URL != "" {
 		o.Cache = c.Archive.CacheBytes

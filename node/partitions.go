@@ -43,7 +43,8 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },
 		OnVerified:            func(ctx context.Context, l *commitlog.Log, s commitlog.Sum) { n.set.Compare(ctx, l, s) },
 		HighWatermarkInterval: c.HighWatermarkInterval, RecoveryPointInterval: c.RecoveryPointInterval,
-		Cleaner: cleanerOptions(c.Cleaner), JournalLogs: c.JournalLogs, Ballast: 16 << 20, Expiry: n.agreement.Now,
+		Cleaner:     cleanerOptions(c.Cleaner, memoryLimit(n.o.Config)),
+		JournalLogs: c.JournalLogs, Ballast: 16 << 20, Expiry: n.agreement.Now,
 		Scrub: storage.ScrubOptions{Interval: c.ScrubInterval, BytesPerSecond: c.ScrubBytesPerSecond},
 	})
 	if err != nil {
@@ -84,9 +85,14 @@ func replayRate(c config.Storage) int64 {
 	return c.ReplayBytesPerSecond
 }
 
-func cleanerOptions(c config.Cleaner) storage.CleanerOptions {
+// cleanerOptions gives compaction's tables at most an eighth of the memory limit. With less memory
+// it only takes more passes.
+func cleanerOptions(c config.Cleaner, limit int64) storage.CleanerOptions {
 	o := storage.CleanerOptions{
 		Threads: c.Threads, DedupeBytes: c.DedupeBytes, LoadFactor: c.LoadFactor, BytesPerSecond: c.BytesPerSecond, Backoff: c.Backoff,
+	}
+	if limit > 0 {
+		o.DedupeBytes = min(o.DedupeBytes, limit/8)
 	}
 	if !c.Enable {
 		o.Threads = 0
