@@ -51,6 +51,14 @@ func leadWithPlan(v *visit, moves int, description string) {
 	}
 }
 
+func describeRebalance(v *visit, plan partitionops.Plan, throttle int64) string {
+	text := partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle))
+	if len(plan.DirMoves) > 0 {
+		text += "; " + partitionops.DescribeDirMoves(plan.DirMoves) + ", without the throttle"
+	}
+	return text
+}
+
 // rebalancePage shows the plan of `kctl partition rebalance`, and starts it.
 func rebalancePage(v *visit) error {
 	v.Live, v.Command = false, "kctl partition rebalance"
@@ -64,7 +72,7 @@ func rebalancePage(v *visit) error {
 	if err != nil {
 		return httpErrorOf(err)
 	}
-	var brokers, moves [][]any
+	var brokers, moves, dirs [][]any
 	for _, b := range plan.Brokers {
 		brokers = append(brokers, []any{
 			page.ID(b.Broker), b.Before.Replicas, b.After.Replicas, b.Before.Leaders, b.After.Leaders,
@@ -74,10 +82,16 @@ func rebalancePage(v *visit) error {
 	for _, m := range plan.Moves {
 		moves = append(moves, []any{topicLink(m.Topic), page.ID(m.Partition), m.From, m.To})
 	}
-	leadWithPlan(v, len(moves), partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle)))
+	for _, m := range plan.DirMoves {
+		dirs = append(dirs, []any{topicLink(m.Topic), page.ID(m.Partition), page.ID(m.Broker), m.To})
+	}
+	leadWithPlan(v, len(moves)+len(dirs), describeRebalance(v, plan, throttle))
 	v.Table("Brokers", "Broker, Replicas, Replicas after, Leaders, Leaders after, Bytes, Bytes after, Fetches", brokers)
 	v.Table("Planned moves", "Topic, Partition, From, To", moves).Empty = "No partition would change."
-	if len(moves) == 0 && v.input("do") == "" {
+	if len(dirs) > 0 {
+		v.Table("Moves between disks", "Topic, Partition, Broker, To", dirs)
+	}
+	if len(moves)+len(dirs) == 0 && v.input("do") == "" {
 		return nil
 	}
 	v.action(page.Form{
@@ -101,7 +115,7 @@ func startRebalance(v *visit, plan partitionops.Plan) (ch ops.Change, _ error) {
 	if plan.Bytes-seen > max(seen/5, 1<<20) {
 		return ch, refuse(http.StatusConflict, "The cluster has changed, and the plan with it. Check it, and start again.")
 	}
-	v.setSuccessMessage("Started: %s.", partitionops.Describe(plan.Plan, plan.Rate(v.ctx, v.ops(), throttle)))
+	v.setSuccessMessage("Started: %s.", describeRebalance(v, plan, throttle))
 	v.redirect = "/moves"
 	ch = plan.Change(v.ops(), throttle, nil)
 	ch.Confirm = nil // that page shows the moves run

@@ -25,11 +25,16 @@ func PlanExact(ctx context.Context, c ops.Client, want Reassignment) (plan Plan,
 // Change starts the moves of a plan, and keeps their statuses up to date. Fewer replicas are a
 // loss. The step wait sees the moves end; nil stands for WaitForMoves.
 func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
-	if len(p.Moves) == 0 {
+	if len(p.Moves)+len(p.DirMoves) == 0 {
 		return ops.Change{}
 	}
 	if wait == nil {
-		wait = func(ctx context.Context) error { return WaitForMoves(ctx, c, p.Moves, func(int) {}) }
+		wait = func(ctx context.Context) error {
+			if err := WaitForDirMoves(ctx, c, p.DirMoves); err != nil {
+				return err
+			}
+			return WaitForMoves(ctx, c, p.Moves, func(int) {})
+		}
 	}
 	var grown []string
 	for _, m := range p.Moves {
@@ -43,7 +48,7 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 		if dry {
 			return nil
 		}
-		return StartThrottled(ctx, c, p.Moves, throttle)
+		return p.start(ctx, c, throttle)
 	}, wait)
 	lines, topic := lostReplicas(p.Moves)
 	ch.Losses, ch.Word, ch.Ordered, ch.Running = ops.Loses(lines...), topic, true, ops.UntilConfirmed

@@ -34,10 +34,13 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
 	return out, nil
 }
 
+type dirsByBroker map[int32]*kmsg.DescribeLogDirsResponse
+
 // readLayout describes the cluster to the planner, as it will be when the running moves have ended.
 // It uses Kafka's requests. From cluster level 3 on, Karst also supplies the partitions' traffic
-// and the brokers that are down.
-func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r planner.Request, err error) {
+// and the brokers that are down. dirs gets the log directories of the brokers that have several.
+func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
+) (rows []PartitionRow, r planner.Request, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {
 		return nil, r, err
 	}
@@ -59,7 +62,7 @@ func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r plann
 			Traffic: inputs.Traffic[row.Topic], Holders: row.Removing,
 		}
 	}
-	if err := readSizes(ctx, c, rows, r); err != nil {
+	if err := readSizes(ctx, c, rows, r, dirs); err != nil {
 		c.Warn("some sizes are unknown: %s", fault.Text(err))
 	}
 	return rows, r, nil
@@ -67,7 +70,7 @@ func readLayout(ctx context.Context, c ops.Client) (rows []PartitionRow, r plann
 
 // readSizes fills in the disks and the sizes of the leaders' logs, for the brokers that answer. It
 // does not use kadm, which would build a map entry for every replica.
-func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request) (err error) {
+func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner.Request, dirs dirsByBroker) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
 	for _, shard := range c.Kafka.RequestSharded(ctx, kmsg.NewPtrDescribeLogDirsRequest()) {
@@ -78,6 +81,9 @@ func readSizes(ctx context.Context, c ops.Client, rows []PartitionRow, r planner
 		resp := shard.Resp.(*kmsg.DescribeLogDirsResponse)
 		err = cmp.Or(err, fault.Kafka(resp.ErrorCode, nil))
 		at := slices.IndexFunc(r.Brokers, func(b planner.Broker) bool { return b.ID == shard.Meta.NodeID })
+		if len(resp.Dirs) > 1 {
+			dirs[shard.Meta.NodeID] = resp
+		}
 		if at >= 0 {
 			r.Brokers[at].Capacity, r.Brokers[at].Used = planner.Space(c.Directories(ctx, shard.Meta.NodeID, resp))
 		}

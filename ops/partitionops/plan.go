@@ -32,11 +32,13 @@ type Plan struct {
 	Running  int // how many of the moves are running already
 	Replaced int // how many replace a running move that has another target
 	private.Plan
+	DirMoves []DirMove // only in a rebalance; the totals do not count them
 }
 
 // PlanRebalance plans to even out the whole cluster.
 func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
-	rows, r, err := readLayout(ctx, c)
+	dirs := dirsByBroker{}
+	rows, r, err := readLayout(ctx, c, dirs)
 	if err != nil {
 		return Plan{}, err
 	}
@@ -52,7 +54,13 @@ func PlanRebalance(ctx context.Context, c ops.Client) (Plan, error) {
 		r.Partitions[i].Fixed = row.Leader < 0 ||
 			slices.ContainsFunc(row.Replicas, func(id int32) bool { return !listed[id] })
 	}
-	return makePlan(rows, r, func(int) bool { return true })
+	plan, err := makePlan(rows, r, func(int) bool { return true })
+	for _, b := range r.Brokers {
+		if err == nil && dirs[b.ID] != nil {
+			plan.DirMoves = append(plan.DirMoves, planDirMoves(ctx, c, b.ID, dirs[b.ID], plan.Moves)...)
+		}
+	}
+	return plan, err
 }
 
 // Placement says where the replicas of some partitions may be.
@@ -68,7 +76,7 @@ type Placement struct {
 // PlanReassign plans the moves that give partitions the wanted placement. The plan also moves their
 // replicas off brokers that are down.
 func PlanReassign(ctx context.Context, c ops.Client, want Placement) (Plan, error) {
-	rows, r, err := readLayout(ctx, c)
+	rows, r, err := readLayout(ctx, c, dirsByBroker{})
 	if err != nil {
 		return Plan{}, err
 	}

@@ -9,40 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/partitionops"
 )
-
-// replicaDir is a replica's current log directory and, during a move, its future one.
-type replicaDir struct{ now, next string }
-
-// replicaDirs finds the directories of all replicas; those of a broker that does not answer are missing.
-func replicaDirs(ctx context.Context, l *admin.Client) map[partitionops.ReplicaPlace]replicaDir {
-	out := map[partitionops.ReplicaPlace]replicaDir{}
-	all, _ := l.Admin.DescribeAllLogDirs(ctx, nil)
-	all.Each(func(d kadm.DescribedLogDir) {
-		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
-			place := partitionops.ReplicaPlace{
-				TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker,
-			}
-			dir := out[place]
-			if p.IsFuture {
-				dir.next = d.Dir
-			} else {
-				dir.now = d.Dir
-			}
-			out[place] = dir
-		})
-	})
-	return out
-}
 
 // startDirMoves starts moves between log directories. It retries for replicas that a reassignment
 // has not yet created on their broker.
@@ -55,7 +28,7 @@ func startDirMoves(ctx context.Context, a *aliasCall, l *admin.Client, to map[pa
 	defer cancel()
 	for {
 		for _, r := range sortedReplicas(to) {
-			switch err := startDirMove(ctx, l, r, to[r]); {
+			switch err := partitionops.StartDirMove(ctx, l.Ops(), r, to[r]); {
 			case err == nil:
 				a.print("Successfully started moving log directory to %s for replica %s-%d with broker %d ", to[r], r.Topic, r.Partition, r.Broker)
 				delete(to, r)
@@ -73,27 +46,6 @@ func startDirMoves(ctx context.Context, a *aliasCall, l *admin.Client, to map[pa
 	}
 }
 
-// startDirMove asks one broker to take one replica to another of its directories.
-func startDirMove(ctx context.Context, l *admin.Client, r partitionops.ReplicaPlace, dir string) error {
-	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
-	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
-		Dir:    dir,
-		Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: r.Topic, Partitions: []int32{r.Partition}}},
-	}}
-	resp, err := l.Kafka.Broker(int(r.Broker)).RetriableRequest(ctx, req)
-	if err != nil {
-		return err
-	}
-	for _, t := range resp.(*kmsg.AlterReplicaLogDirsResponse).Topics {
-		for _, p := range t.Partitions {
-			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
 // verifyDirMoves prints the progress of moves between log directories and reports whether all have
 // finished.
 func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
@@ -102,20 +54,20 @@ func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
 	if len(wanted) == 0 {
 		return true
 	}
-	have := replicaDirs(ctx, l)
+	have := partitionops.ReplicaDirs(ctx, l.Ops())
 	ended = true
 	for _, r := range sortedReplicas(wanted) {
 		switch dir := have[r]; {
-		case dir.now == "":
+		case dir.Now == "":
 			a.print("Partition %s-%d cannot be found in any live log directory on broker %d.", r.Topic, r.Partition, r.Broker)
-		case dir.next == wanted[r]:
+		case dir.Next == wanted[r]:
 			ended = false
 			a.print("Reassignment of replica %s is still in progress.", r)
-		case dir.next != "":
+		case dir.Next != "":
 			ended = false
-			a.print("Partition %s-%d on broker %d is being moved to log dir %s instead of %s.", r.Topic, r.Partition, r.Broker, dir.next, wanted[r])
-		case dir.now != wanted[r]:
-			a.print("Partition %s-%d on broker %d is not being moved from log dir %s to %s.", r.Topic, r.Partition, r.Broker, dir.now, wanted[r])
+			a.print("Partition %s-%d on broker %d is being moved to log dir %s instead of %s.", r.Topic, r.Partition, r.Broker, dir.Next, wanted[r])
+		case dir.Now != wanted[r]:
+			a.print("Partition %s-%d on broker %d is not being moved from log dir %s to %s.", r.Topic, r.Partition, r.Broker, dir.Now, wanted[r])
 		default:
 			a.print("Reassignment of replica %s completed successfully.", r)
 		}
@@ -127,10 +79,10 @@ func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
 func cancelDirs(ctx context.Context, a *aliasCall, l *admin.Client, wanted map[partitionops.ReplicaPlace]string) error {
 	back := map[partitionops.ReplicaPlace]string{}
 	if len(wanted) > 0 {
-		have := replicaDirs(ctx, l)
+		have := partitionops.ReplicaDirs(ctx, l.Ops())
 		for r := range wanted {
-			if have[r].next != "" && have[r].now != "" {
-				back[r] = have[r].now
+			if have[r].Next != "" && have[r].Now != "" {
+				back[r] = have[r].Now
 			}
 		}
 	}

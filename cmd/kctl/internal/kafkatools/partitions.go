@@ -156,7 +156,7 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 			brokers[i].Rack = ""
 		}
 	}
-	current := describeReplicas(rows, replicaDirs(ctx, l))
+	current := describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops()))
 	anew := planner.Request{Brokers: brokers, Goal: planner.Spread} // as Kafka's tool, it ignores where they are
 	for _, r := range rows {
 		anew.Partitions = append(anew.Partitions,
@@ -179,13 +179,14 @@ func generateReassignment(ctx context.Context, a *aliasCall, l *admin.Client, li
 
 // describeReplicas returns the partitions' replicas in the JSON format of Kafka's reassignment
 // files. A replica that is not in dirs gets the log directory "any".
-func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]replicaDir) string {
+func describeReplicas(rows []partitionops.PartitionRow, dirs map[partitionops.ReplicaPlace]partitionops.ReplicaDir,
+) string {
 	f := partitionops.ReassignmentFile{Version: 1, Partitions: []partitionops.ReassignmentPartition{}}
 	for _, r := range rows {
 		p := partitionops.ReassignmentPartition{Topic: r.Topic, Partition: r.Partition, Replicas: output.NotNil(r.Origin())}
 		for _, b := range p.Replicas {
 			p.LogDirs = append(p.LogDirs,
-				cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].now, "any"))
+				cmp.Or(dirs[partitionops.ReplicaPlace{TopicPartition: r.TopicPartition, Broker: b}].Now, "any"))
 		}
 		f.Partitions = append(f.Partitions, p)
 	}
@@ -215,7 +216,7 @@ func executeReassignment(ctx context.Context, a *aliasCall, l *admin.Client, wan
 		names = append(names, fmt.Sprintf("%s-%d", r.Topic, r.Partition))
 	}
 	a.print("Current partition replica assignment\n\n%s\n\nSave this to use as the --reassignment-json-file option during rollback",
-		describeReplicas(rows, replicaDirs(ctx, l)))
+		describeReplicas(rows, partitionops.ReplicaDirs(ctx, l.Ops())))
 	copies := partitionops.Copies{}
 	for tp, r := range running {
 		copies[tp] = partitionops.Copy{From: partitionops.Without(r.Replicas, r.AddingReplicas), To: r.AddingReplicas}

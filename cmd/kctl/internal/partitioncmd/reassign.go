@@ -153,6 +153,13 @@ func (m *mover) printPlan(plan partitionops.Plan) {
 	if plan.Partitions > 0 {
 		admin.SayPlan(m.Session, plan.Plan, m.rate)
 	}
+	for _, d := range plan.DirMoves {
+		m.Session.Say("broker %d: %s to %s", d.Broker, d.TopicPartition, d.To)
+	}
+	if len(plan.DirMoves) > 0 {
+		m.Session.Say("%s; replica.alter.log.dirs.io.max.bytes.per.second limits that, not --throttle",
+			partitionops.DescribeDirMoves(plan.DirMoves))
+	}
 	kept, replaced := "any throttle stays", "any throttle ends with the old move"
 	if m.throttle > 0 {
 		kept, replaced = "--throttle applies there too", "--throttle applies to the new move"
@@ -232,7 +239,8 @@ func planOfFile(ctx context.Context, l *admin.Client, file string) (plan partiti
 
 // execute runs the plan. Each move has a status of its own, which only await can make "done".
 func (m *mover) execute(ctx context.Context, plan partitionops.Plan, await ops.Step) error {
-	if len(plan.Moves) == 0 {
+	count := len(plan.Moves) + len(plan.DirMoves)
+	if count == 0 {
 		m.Session.Say("nothing to move")
 		return nil
 	}
@@ -245,7 +253,7 @@ func (m *mover) execute(ctx context.Context, plan partitionops.Plan, await ops.S
 	}
 	m.dryRun = &plan
 	if m.c.Bool("detailed-exitcode") {
-		return &exit.Error{Status: exit.Changes, Text: humanize.Count(len(plan.Moves), "partition") + " would move"}
+		return &exit.Error{Status: exit.Changes, Text: humanize.Count(count, "partition") + " would move"}
 	}
 	return nil
 }
@@ -255,7 +263,8 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 		Name:  "rebalance",
 		Usage: "spread replicas, leaders and bytes evenly over the brokers; a dry run unless --yes is given",
 		Description: cmdline.Describe("Keeps replicas in different racks, spreads each topic's replicas and leaders, "+
-			"and then evens out bytes and traffic. It moves as little as it can, and shows each broker before and after. "+
+			"and then evens out bytes and traffic, and the disks within each broker. "+
+			"It moves as little as it can, and shows each broker before and after. "+
 			"On a terminal it follows the moves to their end, unless --no-wait is given; Ctrl-C leaves them running.",
 			"kctl partition rebalance",
 			"kctl partition rebalance --throttle 50MiB/s",
@@ -278,6 +287,9 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 	return plan.Moves, m.execute(ctx, plan, func(ctx context.Context) error {
 		if follow {
 			ctx = m.c.Context
+		}
+		if err := partitionops.WaitForDirMoves(ctx, m.Ops(), plan.DirMoves); err != nil || len(plan.Moves) == 0 {
+			return err
 		}
 		if err := waitForMoves(ctx, m.Client, plan.Moves, plan.Bytes); err != nil {
 			return err

@@ -1,0 +1,192 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// DirMove is a replica that goes to another log directory of its broker.
+type DirMove struct {
+	ReplicaPlace
+	To      string
+	Bytes   int64
+	Running bool // it had begun before the plan was made
+}
+
+// DescribeDirMoves says how much the moves copy.
+func DescribeDirMoves(moves []DirMove) string {
+	var bytes int64
+	for _, m := range moves {
+		bytes += m.Bytes
+	}
+	return fmt.Sprintf("%s with %s to move to another disk of the same broker", humanize.Count(len(moves), "replica"),
+		humanize.Size(bytes))
+}
+
+// planDirMoves evens out the disks of a broker with the replicas that stay on it. While such moves
+// run there it returns only those, because the free space does not show their outcome yet.
+func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
+	moves []ReplicaMove,
+) (out []DirMove) {
+	leaves := map[ops.TopicPartition]bool{}
+	for _, m := range moves {
+		leaves[m.TopicPartition] = !slices.Contains(m.To, id)
+	}
+	var logs []planner.Log
+	sizes := map[ops.TopicPartition]int64{}
+	for _, d := range described.Dirs {
+		for _, t := range d.Topics {
+			for _, p := range t.Partitions {
+				switch tp := (ops.TopicPartition{Topic: t.Topic, Partition: p.Partition}); {
+				case leaves[tp]:
+				case p.IsFuture:
+					out = append(out, DirMove{ReplicaPlace: ReplicaPlace{tp, id}, To: d.Dir, Running: true})
+				default:
+					sizes[tp] = p.Size
+					logs = append(logs, planner.Log{Topic: t.Topic, Index: p.Partition, Dir: d.Dir, Bytes: p.Size})
+				}
+			}
+		}
+	}
+	if len(out) == 0 {
+		cordoned, err := cordonedDirs(ctx, c, id, described)
+		if err != nil {
+			c.Warn("nothing moves between the disks of broker %d, whose settings are unknown: %s", id, fault.Text(err))
+			return nil
+		}
+		for _, l := range planner.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
+			tp := ops.TopicPartition{Topic: l.Topic, Partition: l.Index}
+			out = append(out, DirMove{ReplicaPlace: ReplicaPlace{tp, id}, To: l.Dir})
+		}
+	}
+	for i, m := range out {
+		out[i].Bytes = sizes[m.TopicPartition]
+	}
+	return out
+}
+
+// cordonedDirs returns those of a broker's directories that cordoned.log.dirs names.
+func cordonedDirs(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
+) (cordoned []string, err error) {
+	brokers, err := c.Admin.DescribeBrokerConfigs(ctx, id)
+	var named []string
+	for _, b := range brokers {
+		err = cmp.Or(err, b.Err)
+		if i := slices.IndexFunc(b.Configs, func(s kadm.Config) bool { return s.Key == "cordoned.log.dirs" }); i >= 0 {
+			named = strings.Split(b.Configs[i].MaybeValue(), ",")
+		}
+	}
+	for _, name := range named {
+		for _, d := range described.Dirs {
+			if name := path.Clean(strings.TrimSpace(name)); name == "*" || name == path.Clean(d.Dir) {
+				cordoned = append(cordoned, d.Dir)
+			}
+		}
+	}
+	return cordoned, err
+}
+
+// start starts all moves of the plan. The throttle is for those between brokers.
+func (p Plan) start(ctx context.Context, c ops.Client, throttle int64) (err error) {
+	if len(p.Moves) > 0 {
+		err = StartThrottled(ctx, c, p.Moves, throttle)
+	}
+	for _, m := range p.DirMoves {
+		if err == nil && !m.Running { // a second request would begin the copy anew
+			err = fault.About(m.String(), StartDirMove(ctx, c, m.ReplicaPlace, m.To))
+		}
+	}
+	return err
+}
+
+// WaitForDirMoves waits until each replica is in its new directory. A broker gives a move up after
+// an error, and forgets it in a restart.
+func WaitForDirMoves(ctx context.Context, c ops.Client, moves []DirMove) error {
+	stopped := map[ReplicaPlace]bool{} // one look proves nothing: directories are described one by one
+	for left := slices.Clone(moves); len(left) > 0; {
+		if !tick.Sleep(ctx.Done(), time.Second/2) {
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
+			return &fault.Error{
+				Kind: fault.Timeout, Text: fmt.Sprintf("still %s; the moves continue", DescribeDirMoves(left)),
+				Advice: "`kctl partition rebalance --yes --wait --timeout 1h` waits longer",
+			}
+		}
+		dirs := ReplicaDirs(ctx, c)
+		left = slices.DeleteFunc(left, func(m DirMove) bool { return dirs[m.ReplicaPlace].Now == m.To })
+		for _, m := range left {
+			at := dirs[m.ReplicaPlace]
+			stays := at.Now != "" && at.Next != m.To
+			if stays && stopped[m.ReplicaPlace] {
+				return &fault.Error{
+					Kind: fault.Conflict, Text: fmt.Sprintf("the move of %s to %s was given up", m.ReplicaPlace, m.To),
+					Advice: "`kctl doctor` names a failure; run the command again to plan anew",
+				}
+			}
+			stopped[m.ReplicaPlace] = stays
+		}
+	}
+	return nil
+}
+
+// ReplicaDir is a replica's current log directory and, during a move, its future one.
+type ReplicaDir struct{ Now, Next string }
+
+// ReplicaDirs finds the directories of the replicas on the brokers that answer.
+func ReplicaDirs(ctx context.Context, c ops.Client) map[ReplicaPlace]ReplicaDir {
+	out := map[ReplicaPlace]ReplicaDir{}
+	all, _ := c.Admin.DescribeAllLogDirs(ctx, nil)
+	all.Each(func(d kadm.DescribedLogDir) {
+		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
+			place := ReplicaPlace{
+				TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker,
+			}
+			dir := out[place]
+			if p.IsFuture {
+				dir.Next = d.Dir
+			} else {
+				dir.Now = d.Dir
+			}
+			out[place] = dir
+		})
+	})
+	return out
+}
+
+// StartDirMove asks one broker to take one replica to another of its directories.
+func StartDirMove(ctx context.Context, c ops.Client, r ReplicaPlace, dir string) error {
+	req := kmsg.NewPtrAlterReplicaLogDirsRequest()
+	req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
+		Dir:    dir,
+		Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: r.Topic, Partitions: []int32{r.Partition}}},
+	}}
+	resp, err := c.Kafka.Broker(int(r.Broker)).RetriableRequest(ctx, req)
+	if err != nil {
+		return err
+	}
+	for _, t := range resp.(*kmsg.AlterReplicaLogDirsResponse).Topics {
+		for _, p := range t.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
