@@ -151,6 +151,7 @@ var permissions = map[int16]apiPermissions{
 	10077: {"KarstStartRestore", permissionSet{acl.Cluster: acl.Alter}},
 	10078: {"KarstCancelRestore", permissionSet{acl.Cluster: acl.Alter}},
 	10095: {"KarstDescribeWriters", permissionSet{acl.Cluster: acl.Describe}},
+	10096: {"KarstDescribeSegments", permissionSet{acl.Cluster: acl.Describe}},
 	// The registry checks permissions on the topics of the subjects.
 	10080: {"KarstSchemas", nil},
 	10081: {"KarstNotifyTest", permissionSet{acl.Cluster: acl.Alter}},

@@ -76,6 +76,7 @@ func (c Client) Gather(ctx context.Context, cluster health.Cluster, checks []hea
 	gather(health.Groups, true, func(ctx context.Context, s *health.Snapshot) { gatherGroups(ctx, c, s) })
 	gather(health.Store, true, c.gatherArchive)
 	gather(health.Balance, true, c.gatherBalance)
+	gatherLargest(ctx, c, s, checks)
 	return s, nil
 }
 

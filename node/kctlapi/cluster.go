@@ -196,7 +196,9 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.Certificates = append(out.Certificates, private.Certificate(c))
 	}
 	for _, d := range h.o.Dirs.Space() {
-		dir := private.Directory{Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device}
+		dir := private.Directory{
+			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.Lacks,
+		}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()
 		}

@@ -87,6 +87,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.DismissGroupLosses.QueueCall(w, private.Done{Failure: busy}, h.dismissGroupLosses),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.DescribeWriters.QueueCall(w, private.Writers{Failure: busy}, h.describeWriters),
+		private.DescribeSegments.QueueCall(w, private.Segments{Failure: busy}, h.describeSegments),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
 		private.DismissLosses.Queue(w, private.Losses{Failure: busy}, h.dismissLosses),

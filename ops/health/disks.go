@@ -20,13 +20,6 @@ const (
 	diskCritical  = 0.95
 )
 
-// freeSpaceFix is the advice for a full disk. It names only measures that always free space:
-// DeleteRecords is refused on compacted and internal topics.
-const freeSpaceFix = "add space, move partitions to emptier brokers (`kctl partition rebalance --yes`), or lower " +
-	"retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
-	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +
-	"cleanup.policy=compact: these shrink by compaction, sooner with a lower min.cleanable.dirty.ratio"
-
 // WriteFailures are the findings about log directories, replicas and metadata logs that refuse
 // writes. The evidence of each names its broker.
 func WriteFailures(c Cluster) []Finding {
@@ -56,17 +49,21 @@ func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 		private.DirOffline: "repair or replace the disk, then restart the broker; " +
 			"if a file stays unreadable although the disk works, mount its file system again first",
 		private.DirStalled: "check the disk; writes resume when it answers again",
-		private.DirFull:    freeSpaceFix,
 	}[kind]
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.Members() {
 			for _, d := range dirProblems(m.Node) {
-				if d.Kind == kind {
-					out = append(out, Finding{
-						Severity: Critical, Subject: BrokerSubject(m.ID) + " " + d.Path, Fix: fix, unhealthy: true,
-						Evidence: fmt.Sprintf("broker %d: %s is %s: %s", m.ID, d.Path, d.Kind, d.Reason),
-					})
+				if d.Kind != kind {
+					continue
 				}
+				f := Finding{
+					Severity: Critical, Subject: BrokerSubject(m.ID) + " " + d.Path, Fix: fix, unhealthy: true,
+					Evidence: fmt.Sprintf("broker %d: %s is %s: %s", m.ID, d.Path, d.Kind, d.Reason),
+				}
+				if kind == private.DirFull {
+					f = withRoomAdvice(s, f, m.ID, d.Path)
+				}
+				out = append(out, f)
 			}
 		}
 		return out
@@ -161,7 +158,7 @@ func disksFilling(s *Snapshot) (out []Finding) {
 	disks, others := s.fileSystems()
 	for _, d := range disks {
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path, Fix: freeSpaceFix,
+			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path,
 			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
 			unhealthy: d.Used() > diskUnhealthy,
 		}
@@ -176,7 +173,7 @@ func disksFilling(s *Snapshot) (out []Finding) {
 			f.Severity = Critical
 		}
 		if d.Used() > diskWarning || soon && d.Used() > diskWatched {
-			out = append(out, f)
+			out = append(out, withRoomAdvice(s, f, d.Broker, d.Path))
 		}
 	}
 	return out

@@ -69,6 +69,9 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 		hidden.Evidence = check.summary() + ", in a group that you may not describe"
 	case f.Setting && reader.lacks(owner):
 		hidden.Evidence = "in settings that you may not describe"
+	case isAboutRoom(f.ID) && slices.ContainsFunc(f.Names, reader.lacks): // only the fix names topics
+		f.Fix, f.Names = freeSpaceFix, nil
+		return f, true
 	case slices.ContainsFunc(f.Names, reader.lacks):
 		if id, ok := f.Broker(); ok {
 			hidden.Subject = BrokerSubject(id)

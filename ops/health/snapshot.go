@@ -40,6 +40,7 @@ type Snapshot struct {
 	Silent  map[int32]string // why a live broker did not describe its logs
 	Disks   []Disk           // of Apache Kafka
 	Growth  bool             // the part Disks was asked for, so the brokers' reports of growth count
+	Crowded []Crowded        // see CrowdedDisks
 	Hanging []private.OpenTxn
 	Groups  []private.GroupProgress // those that the user may describe
 	Gaps    []Gap

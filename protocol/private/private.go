@@ -190,6 +190,8 @@ type Directory struct {
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
+	// Lacks are the bytes that must be freed before producers can write again.
+	Lacks int64 `json:"lacks_bytes,omitempty"`
 	// Device is the same for a broker's directories on one file system. Earlier releases send none.
 	Device string `json:"device,omitempty"`
 }

@@ -12,11 +12,14 @@ import (
 )
 
 // smallDisk is the setting for a log directory on a file system of 32 MiB.
-func smallDisk(t *testing.T) string {
+func smallDisk(t *testing.T) string { return "log.dirs=" + diskOf(t, "32m") }
+
+// diskOf returns a path on a new file system.
+func diskOf(t *testing.T, size string) string {
 	t.Helper()
 	testkit.NeedsRoot(t)
 	dir := t.TempDir()
-	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size=32m"); err != nil {
+	if err := syscall.Mount("tmpfs", dir, "tmpfs", 0, "size="+size); err != nil {
 		testkit.Unable(t, "this test mounts a tmpfs: %v", err)
 	}
 	t.Cleanup(func() {
@@ -24,7 +27,7 @@ func smallDisk(t *testing.T) string {
 			t.Error(err)
 		}
 	})
-	return "log.dirs=" + filepath.Join(dir, "log")
+	return filepath.Join(dir, "log")
 }
 
 // fill writes 29 MB to the four partitions of t, which is 86 % of a small disk.

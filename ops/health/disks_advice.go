@@ -1,0 +1,151 @@
+package health
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+const (
+	diskAim   = 0.80 // the used share to which the advice brings a disk
+	diskRoomy = 0.70 // a disk below this can take partitions
+)
+
+// freeSpaceFix is the advice for a full disk if no command is known to free enough.
+const freeSpaceFix = "add space, or lower retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
+	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +
+	"cleanup.policy=compact: these shrink only by compaction"
+
+// Crowded is a disk that is full or nearly so.
+type Crowded struct {
+	Broker int32
+	private.Disk
+	Lacks   int64                 // the bytes that must be freed before producers can write
+	Largest []private.LogSegments // of the largest topics that retention.bytes would shrink
+}
+
+// CrowdedDisks lists the disks for which the checks will advise how to make room.
+func CrowdedDisks(s *Snapshot, checks []Check) (out []Crowded) {
+	if !slices.ContainsFunc(checks, func(c Check) bool { return isAboutRoom(c.ID) }) {
+		return nil
+	}
+	for _, m := range s.Members() {
+		for _, disk := range private.Disks(m.Node.Dirs) {
+			d := Crowded{Broker: m.ID, Disk: disk}
+			for _, dir := range m.Node.Dirs {
+				if slices.Contains(d.Paths, dir.Path) {
+					d.Lacks = max(d.Lacks, dir.Lacks)
+				}
+			}
+			if d.Lacks > 0 || d.Used() > diskWarning {
+				out = append(out, d)
+			}
+		}
+	}
+	return out
+}
+
+func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-filling" }
+
+// withRoomAdvice gives a finding about a directory's space its fix. That begins with a command that
+// is enough, if one is known: a move if some disk has room, and only otherwise a deletion.
+func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
+	f.Fix = freeSpaceFix
+	if hasRoomElsewhere(s, broker, path) {
+		f.Fix = "`kctl partition rebalance --yes` moves partitions to emptier disks. Or " + f.Fix
+		return f
+	}
+	for _, d := range s.Crowded {
+		if d.Broker != broker || !slices.Contains(d.Paths, path) {
+			continue
+		}
+		if advice, topics := d.deletion(); advice != "" {
+			f.Fix = advice + ". Or " + f.Fix
+			for _, name := range topics {
+				f.Names = append(f.Names, Resource{acl.Topic, name, true})
+			}
+		}
+	}
+	return f
+}
+
+// hasRoomElsewhere reports whether another disk of the broker has room, or another broker that
+// lacks some of its partitions.
+func hasRoomElsewhere(s *Snapshot, broker int32, path string) bool {
+	disks, others := s.fileSystems()
+	at := slices.IndexFunc(disks, func(d Disk) bool {
+		return d.Broker == broker && (d.Path == path || slices.Contains(others[d], path))
+	})
+	return at >= 0 && slices.ContainsFunc(disks, func(d Disk) bool {
+		if d.Used() > min(diskRoomy, disks[at].Used()-(diskAim-diskRoomy)) {
+			return false
+		}
+		return d.Broker == broker || slices.ContainsFunc(s.Topics, func(t Topic) bool {
+			return !t.Internal && slices.ContainsFunc(t.Partitions, func(p Partition) bool {
+				return slices.Contains(p.Replicas, broker) && !slices.Contains(p.Replicas, d.Broker)
+			})
+		})
+	})
+}
+
+// above returns the bytes that are used beyond a share of the disk.
+func (d Crowded) above(share float64) int64 { return int64((d.Used() - share) * float64(d.Total)) }
+
+// deletion advises the mildest deletion that ends the trouble, if possible with room to spare. It
+// advises none that would not be enough.
+func (d Crowded) deletion() (advice string, topics []string) {
+	least := d.Lacks
+	if least == 0 {
+		least = d.above(diskWarning)
+	}
+	for _, wanted := range []int64{max(d.above(diskAim), least+d.Total/20), 2 * least, least} {
+		if keep, freed, topics := d.retentionThatFrees(wanted); freed > 0 {
+			return fmt.Sprintf("`%s` frees %s here: it deletes the oldest records, read or not, and keeps %s a partition",
+				lowerRetention(topics, keep), humanize.Size(freed), humanize.Size(keep)), topics
+		}
+	}
+	var freed int64
+	for _, l := range d.Largest {
+		if l.Topic == d.Largest[0].Topic {
+			freed += l.Freed(math.MaxInt64, -1)
+		}
+	}
+	if d.Lacks == 0 || freed <= d.Lacks {
+		return "", nil
+	}
+	return commandOn("`kctl topic trim %s --before-offset end --yes`", d.Largest[0].Topic) + " frees " +
+		humanize.Size(freed) + " here, but deletes ALL its records, read or not; its segments are too large for " +
+		"retention.bytes to help", []string{d.Largest[0].Topic}
+}
+
+// retentionThatFrees finds about the highest retention.bytes that frees more than the wanted bytes,
+// and the topics that need it. freed is 0 if there is none.
+func (d Crowded) retentionThatFrees(wanted int64) (keep, freed int64, topics []string) {
+	const unit = 64 << 10
+	for keep = d.Total / unit * unit; keep > 0; keep = keep / unit * 7 / 8 * unit {
+		freed, topics = 0, nil
+		for _, l := range d.Largest {
+			if n := l.Freed(-1, keep); n > 0 && (l.RetentionBytes < 0 || l.RetentionBytes > keep) {
+				freed, topics = freed+n, slices.Compact(append(topics, l.Topic))
+			}
+		}
+		if freed > wanted {
+			return keep, freed, topics
+		}
+	}
+	return 0, 0, nil
+}
+
+// lowerRetention is like commandOn for several topics, whose names need no quotes.
+func lowerRetention(topics []string, keep int64) string {
+	names, flags := " "+strings.Join(topics, " "), fmt.Sprintf(" -c retention.bytes=%d --yes", keep)
+	if strings.Contains(names, " -") {
+		return "kctl topic alter" + flags + " --" + names
+	}
+	return "kctl topic alter" + names + flags
+}

@@ -1,0 +1,51 @@
+package health
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
+	log := func(topic string, segments int, size, retention int64) []private.LogSegments {
+		return []private.LogSegments{{
+			Topic: topic, RetentionBytes: retention, Ends: slices.Repeat([]int64{1}, segments),
+			Sizes: slices.Repeat([]int64{size}, segments),
+		}}
+	}
+	big, roomy := log("a", 90, gib, -1), []Disk{{2, "/d", 100 * gib, 90 * gib}}
+	for _, c := range []struct {
+		want     string
+		largest  []private.LogSegments
+		others   []Disk
+		replicas []int32
+	}{
+		{"`kctl topic alter a -c retention.bytes=71932313600 --yes` frees 23", append(big, log("b", 2, gib, -1)...), nil, nil},
+		{"`kctl topic alter -c ", append(log("a", 45, gib, -1), log("-b", 45, gib, -1)...), nil, nil},
+		{"`kctl topic alter a -c ", append(log("low", 45, gib, gib), log("a", 45, gib, -1)...), nil, nil},
+		{"`kctl topic trim a --before-offset end --yes` frees 2", log("a", 1, 2*gib, -1), nil, nil},
+		{"add space", log("a", 90, 1<<20, -1), nil, nil},
+		{"`kctl partition rebalance", big, []Disk{{1, "/e", 100 * gib, 99 * gib}}, nil},
+		{"`kctl partition rebalance", big, roomy, []int32{1}},
+		{"`kctl topic alter", big, roomy, []int32{1, 2}},
+	} {
+		s := &Snapshot{
+			Disks:   append(c.others, Disk{1, "/d", 100 * gib, 4 * gib}),
+			Topics:  []Topic{{Name: "a", Partitions: []Partition{{Replicas: c.replicas}}}},
+			Crowded: []Crowded{{1, private.Disk{Paths: []string{"/d"}, Total: 100 * gib, Usable: 4 * gib}, gib, c.largest}},
+		}
+		f := withRoomAdvice(s, Finding{ID: "dir-full", Evidence: "full"}, 1, "/d")
+		if !strings.HasPrefix(f.Fix, c.want) {
+			t.Errorf("the fix does not begin with %q: %s", c.want, f.Fix)
+		}
+		f, _ = Redact(f, func(_ acl.Operation, of acl.ResourceType, _ string) acl.Decision {
+			return acl.Decision{Allowed: of == acl.Cluster}
+		})
+		if f.Evidence != "full" || strings.Contains(f.Fix, " frees ") {
+			t.Errorf("for a user who sees no topic: %+v", f)
+		}
+	}
+}

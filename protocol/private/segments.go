@@ -1,0 +1,46 @@
+package private
+
+// DescribeSegments asks a broker how its logs are divided into segments, which decides what a
+// deletion frees. Releases up to level 5 lack it.
+var DescribeSegments = Method[SegmentsRequest, Segments]{10096}
+
+// SegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the largest
+// topics in these log directories that retention.bytes would shrink.
+type SegmentsRequest struct {
+	Topic string   `json:"topic,omitempty"`
+	Dirs  []string `json:"dirs,omitempty"`
+}
+
+// Segments is the answer to DescribeSegments. It lacks the logs that cannot be read, and some more
+// if it would be very long.
+type Segments struct {
+	Failure
+	Logs []LogSegments `json:"logs"`
+}
+
+// LogSegments lists the segments of a log, the oldest first.
+type LogSegments struct {
+	Topic     string  `json:"topic"`
+	Partition int32   `json:"partition"`
+	Ends      []int64 `json:"ends"` // the offset after each
+	Sizes     []int64 `json:"sizes"`
+	// RetentionBytes is the present setting. It is only told in answer to Dirs.
+	RetentionBytes int64 `json:"retention_bytes,omitempty"`
+}
+
+// Freed returns the bytes that go when the log starts at an offset, and retention.bytes is keep,
+// which may be -1. Only whole segments go, and the newest one never for its size.
+func (l LogSegments) Freed(start, keep int64) (freed int64) {
+	var left int64
+	for _, size := range l.Sizes {
+		left += size
+	}
+	for i := range min(len(l.Ends), len(l.Sizes)) {
+		left -= l.Sizes[i]
+		if l.Ends[i] > start && (keep < 0 || left < keep || i == len(l.Sizes)-1) {
+			break
+		}
+		freed += l.Sizes[i]
+	}
+	return freed
+}

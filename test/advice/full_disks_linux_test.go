@@ -1,0 +1,122 @@
+package advice
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func noise(topic string, i int) *kgo.Record {
+	value := make([]byte, 50_000)
+	_, _ = rand.Read(value) // it never fails
+	return &kgo.Record{Topic: topic, Partition: int32(i % 3), Key: fmt.Append(nil, i%6), Value: value}
+}
+
+// workOff reads in a group until it has seen n different records of a topic, and commits.
+func (s site) workOff(ctx context.Context, group, topic string, n int) {
+	s.t.Helper()
+	cl := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond))
+	for seen := map[[2]int64]bool{}; len(seen) < n; {
+		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) { seen[[2]int64{int64(r.Partition), r.Offset}] = true })
+		if ctx.Err() != nil {
+			s.t.Fatalf("%s has got %d of %d records", group, len(seen), n)
+		}
+	}
+	testkit.AwaitCostly(s.t, func() error { return cl.CommitUncommittedOffsets(ctx) })
+	cl.LeaveGroup()
+}
+
+// Each disk also holds its broker's metadata log, and no group has run before they are full.
+func TestThreeDisksFillTogether(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := site{proc.NewClusterOf(t, 3, func(int) proc.Options {
+		return proc.Options{Data: diskOf(t, "64m"), Settings: []string{"group.initial.rebalance.delay.ms=0"}}
+	}), t}
+	s.Start()
+	s.AwaitHealth()
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
+	defer cancel()
+	s.kctl("topic create events spare -p 3 -r 3 -c min.insync.replicas=2")
+	s.kctl("topic create table -p 3 -r 3 -c min.insync.replicas=2 -c cleanup.policy=compact")
+	open := func(id string) *kgo.Client {
+		cl := s.client(kgo.TransactionalID(id), kgo.TransactionTimeout(10*time.Minute))
+		s.must(cl.BeginTransaction())
+		s.must(cl.ProduceSync(ctx, noise("events", 0), noise("events", 1), noise("events", 2)).FirstErr())
+		return cl
+	}
+	commits, aborts := open("commits"), open("aborts")
+
+	producer, written := s.client(kgo.ProducerLinger(0), kgo.MetadataMinAge(100*time.Millisecond)), 0
+	acked := make(chan error, 1)
+	isFull := func() bool {
+		for {
+			select {
+			case err := <-acked:
+				s.must(err)
+				return false
+			case <-time.After(time.Second):
+			}
+			s.must(ctx.Err())
+			// With less in it, the disk is full only until the table has been compacted.
+			if found, _, _ := s.Findings("dir-full"); len(found) == 3 && written*50_000 > 56<<20 {
+				return true
+			}
+		}
+	}
+	for ; ; written++ {
+		event, row := noise("events", written), noise("table", written)
+		go func() { acked <- producer.ProduceSync(ctx, event, row).FirstErr() }()
+		if isFull() {
+			break
+		}
+	}
+
+	s.must(commits.EndTransaction(ctx, kgo.TryCommit))
+	s.must(aborts.EndTransaction(ctx, kgo.TryAbort))
+	s.workOff(ctx, "first", "events", written+3)
+	for _, b := range s.Brokers {
+		b.Kill()
+	}
+	s.Start()
+	s.workOff(ctx, "second", "events", written+3)
+	s.kctl("group delete first --yes")
+	s.kctl("topic delete spare --yes")
+
+	advice := s.AwaitFinding("dir-full")
+	t.Log(advice.Fix, "\n", s.MustShell(advice.Commands()[0]))
+	s.must(<-acked)
+	s.AwaitNoFinding("dir-full")
+	s.AwaitHealth()
+	s.write("events", "again")
+	s.workOff(ctx, "third", "events", written/2)
+	s.workOff(ctx, "fourth", "table", 6)
+}
+
+func TestSecondDiskIsFilled(t *testing.T) {
+	testkit.SlowParallel(t)
+	first := smallDisk(t)
+	s := startSite(t, 1, first)
+	s.kctl("topic create t -p 4")
+	s.fill()
+	second := diskOf(t, "32m")
+	s.restart(1, first+","+second)
+	s.kctl("config set broker 1 cordoned.log.dirs=" + second)
+	s.demandText(s.MustShell("kctl partition rebalance"), "nothing to move")
+	s.kctl("config unset broker 1 cordoned.log.dirs")
+	s.FollowAdviceBy("disk-filling", func(f proc.Finding) {
+		s.demandText(s.MustShell(f.Commands()[0]+" --wait --timeout 2m"), "2 replicas with ")
+	})
+	s.demandText(s.MustShell("kctl partition rebalance"), "nothing to move")
+	if n := strings.Count(s.kctl("consume t -s start --exit"), "\n"); n != 4*720 {
+		t.Errorf("t has %d records", n)
+	}
+}
