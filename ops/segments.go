@@ -2,35 +2,41 @@ package ops
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// LeaderSegments returns the segments of some partitions of one topic, as far as their leaders tell.
-func LeaderSegments(ctx context.Context, c Client, logs []PartitionLog) map[int32]private.LogSegments {
-	var ids []int32
+// FreedBytes returns what the leaders' disks gain if the partitions of a topic start at the given
+// offsets, and its retention.bytes is keep, which may be -1. known is false unless the leaders of
+// all those partitions describe their segments.
+func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64, keep int64,
+) (freed int64, known bool) {
+	described, err := c.Topics(ctx, []string{topic}, true)
+	if err != nil || len(described) == 0 {
+		return 0, false
+	}
 	leaders := map[int32]int32{}
-	for _, l := range logs {
-		leaders[l.Partition] = l.Leader
-		if !slices.Contains(ids, l.Leader) {
-			ids = append(ids, l.Leader)
+	for _, p := range described[0].Partitions {
+		if _, ok := starts[p.Partition]; ok {
+			leaders[p.Partition] = p.Leader
 		}
 	}
+	ids := slices.Compact(slices.Sorted(maps.Values(leaders)))
 	answers, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Segments, error) {
-		q := private.SegmentsRequest{Topic: logs[0].Topic}
-		return private.DescribeSegments.Call(ctx, c.Kafka.Broker(int(id)), q)
+		return private.DescribeSegments.Call(ctx, c.Kafka.Broker(int(id)), private.SegmentsRequest{Topic: topic})
 	})
-	segments := map[int32]private.LogSegments{}
+	told := 0
 	for i, a := range answers {
 		for _, l := range a.Logs {
 			if leader, ok := leaders[l.Partition]; ok && leader == ids[i] {
-				segments[l.Partition] = l
+				freed, told = freed+l.Freed(starts[l.Partition], keep), told+1
 			}
 		}
 	}
-	return segments
+	return freed, told == len(starts)
 }
 
 // gatherLargest fetches what the advice for nearly full disks needs. A failure is no health.Gap:

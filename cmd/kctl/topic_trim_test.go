@@ -14,7 +14,8 @@ func TestTrimSaysWhatItFrees(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Topic("table", 1, "cleanup.policy", "compact"))
 	w.fill("t", strings.Repeat("x", 1<<19), 4)
 	w.commit("g", "t", 0)
-	w.says("topic trim t --before-offset 2 --dry-run", 0, `frees from 0 ?B to about 1(\.0+)? ?MiB`)
+	w.says("topic trim t --before-offset 2 --dry-run", 0, "frees no space")
+	w.says("topic alter t -c retention.bytes=1000 --dry-run", 0, "frees 0 ?B per replica")
 	w.says("topic trim t --before-offset end --yes", 0, `frees 2(\.0+)? ?MiB`, "file.delete.delay.ms")
 	w.until("the broker reports the space as free", func() bool {
 		dirs, err := w.adm.DescribeBrokerLogDirs(t.Context(), 1, kadm.TopicsSet{"t": {0: {}}})

@@ -38,6 +38,7 @@ type loss struct {
 	unread  []string
 	// hiddenGroups says that groups which are not in unread may not have read the records either.
 	hiddenGroups bool
+	freed        string // see describeFreed
 }
 
 // askedAtOnce is how many topics or groups a plan asks about at a time.
@@ -136,6 +137,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 		l.ranges, l.records = append(l.ranges, g), l.records+lost
 		l.size, l.unsized = l.size+share(size, lost, held), l.unsized || !sized
 	}
+	l.freed = l.describeFreed(ctx, c, young)
 	return nil
 }
 
@@ -240,5 +242,5 @@ func (l *loss) String() string {
 	if l.hiddenGroups {
 		text += "; whether all groups have read them is unknown"
 	}
-	return text
+	return text + l.freed
 }

@@ -92,7 +92,7 @@ func TestThreeDisksFillTogether(t *testing.T) {
 	s.kctl("topic delete spare --yes")
 
 	advice := s.AwaitFinding("dir-full")
-	t.Log(advice.Fix, "\n", s.MustShell(advice.Commands()[0]))
+	s.demandText(s.MustShell(advice.Commands()[0]), "MiB per replica")
 	s.must(<-acked)
 	s.AwaitNoFinding("dir-full")
 	s.AwaitHealth()

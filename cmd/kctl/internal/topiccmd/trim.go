@@ -1,7 +1,7 @@
 package topiccmd
 
 import (
-	"errors"
+	"context"
 
 	"github.com/urfave/cli/v2"
 
@@ -71,38 +71,34 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	topics, _ := l.Topics(ctx, c.Args().Slice(), true)
-	sizes, _ := ops.LeaderSizes(ctx, l.Ops(), topics) // they are only for a note
-	if _, err = l.Run(c, ch); !errors.Is(err, ops.ErrNotAgreed) {
-		noteFreedSpace(s, rows, sizes)
+	note := describeFreed(ctx, l.Ops(), c.Args().First(), rows)
+	if _, err = l.Run(c, ch); err == nil && note != "" {
+		s.Say("%s", note)
 	}
 	return rows, err
 }
 
-// noteFreedSpace says how much space the trim frees, and when. The protocol does not show where segments end, so the figure for
-// a partly trimmed partition is an estimate.
-func noteFreedSpace(s *ui.Session, rows []trimRow, sizes map[ops.TopicPartition]int64) {
-	var whole, partial int64
+// describeFreed says how much space a trim will free, and when. It is empty if nothing is trimmed.
+func describeFreed(ctx context.Context, c ops.Client, topic string, rows []trimRow) string {
+	starts := map[int32]int64{}
 	for _, r := range rows {
-		size := sizes[ops.TopicPartition{Topic: r.Topic, Partition: r.Partition}]
-		switch {
-		case r.NewStart == r.Start:
-		case r.NewStart >= r.End:
-			whole += size
-		default:
-			partial += int64(float64(size) * float64(r.NewStart-r.Start) / float64(r.End-r.Start))
+		if r.NewStart > r.Start {
+			starts[r.Partition] = r.NewStart
 		}
 	}
-	switch {
-	case partial > 0:
-		s.Say("this frees from %s to about %s per replica %s; a segment stays while it has a record that is kept", units.FormatSize(whole),
-			units.FormatSize(whole+partial), whenFreed)
-	case whole > 0:
-		s.Say("this frees %s per replica %s", units.FormatSize(whole), whenFreed)
+	const rule = "; a segment stays while it has a record that is kept"
+	switch freed, known := ops.FreedBytes(ctx, c, topic, starts, -1); {
+	case len(starts) == 0:
+		return ""
+	case !known:
+		return "how much space this frees is unknown" + rule
+	case freed == 0:
+		return "this frees no space" + rule
+	default:
+		return "this frees " + units.FormatSize(freed) +
+			" per replica after file.delete.delay.ms (default 1m), at once if the disk is nearly full"
 	}
 }
-
-const whenFreed = "after file.delete.delay.ms (default 1m), at once if the disk is full"
 
 // trimPosition reads --before and --before-offset as the position where the log shall begin.
 func trimPosition(s *ui.Session, c *cli.Context) (ops.Position, error) {

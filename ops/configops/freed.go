@@ -1,0 +1,31 @@
+package configops
+
+import (
+	"context"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+)
+
+// noticeableBytes is the size from which it matters how much of a loss the disks get back.
+const noticeableBytes = 256 << 10
+
+// describeFreed returns a clause on the space that a lower retention frees. That can be much less
+// than the size of the records at stake. young has the first offsets that retention.ms keeps.
+func (l *loss) describeFreed(ctx context.Context, c ops.Client, young map[ops.TopicPartition]int64) string {
+	if !l.ms.set && !l.bytes.set || l.size < noticeableBytes {
+		return ""
+	}
+	starts, keep := map[int32]int64{}, int64(-1)
+	for _, g := range l.ranges {
+		starts[g.Partition] = young[g.TopicPartition]
+	}
+	if l.bytes.set {
+		keep = l.bytes.n
+	}
+	freed, known := ops.FreedBytes(ctx, c, l.topic, starts, keep)
+	if !known {
+		return "; how much space that frees is unknown"
+	}
+	return "; only whole segments go, so for now that frees " + humanize.Size(freed) + " per replica"
+}
