@@ -57,7 +57,7 @@ type cleaner struct {
 
 	mu struct {
 		sync.Mutex
-		notBefore map[*commitlog.Log]time.Time // earliest retry of each failed log, by the monotonic clock
+		notBefore map[*commitlog.Log]rest // the logs whose last pass failed or freed little
 	}
 }
 
@@ -113,7 +113,7 @@ func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool,
 			if ctx.Err() != nil {
 				return nil
 			}
-			if !l.Config().Compact || running[l] || dir.offline() != nil || c.backingOff(l, c.o.Mono()) {
+			if !l.Config().Compact || running[l] || dir.offline() != nil || c.backingOff(l, dir, c.o.Mono()) {
 				continue
 			}
 			need, ratio, err := l.Compactor().Urgency(now)
@@ -167,7 +167,8 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 
 // cleanFailed postpones the log's next pass. A damaged log is skipped until it is rebuilt or reopened.
 func (c *cleaner) cleanFailed(l *commitlog.Log, err error, o *CleanerOptions) {
-	c.postpone(l, c.o.Mono().Add(max(o.Backoff, time.Second)))
+	retry := c.o.Mono().Add(max(o.Backoff, time.Second))
+	c.postpone(l, rest{retry, retry})
 	var bad *files.CorruptError
 	switch {
 	case errors.As(err, &bad):
@@ -184,23 +185,23 @@ func (c *cleaner) setFailure(l *commitlog.Log, err error) {
 	c.report(failing.Compaction, l, err)
 }
 
-func (c *cleaner) postpone(l *commitlog.Log, until time.Time) {
+func (c *cleaner) postpone(l *commitlog.Log, r rest) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.notBefore == nil {
-		c.mu.notBefore = map[*commitlog.Log]time.Time{}
+		c.mu.notBefore = map[*commitlog.Log]rest{}
 	}
-	if until.After(c.mu.notBefore[l]) {
-		c.mu.notBefore[l] = until
+	if r.untilIfFull.After(c.mu.notBefore[l].untilIfFull) {
+		c.mu.notBefore[l] = r
 	}
 }
 
-// backingOff reports whether a log whose compaction failed must still wait before the next try.
-func (c *cleaner) backingOff(l *commitlog.Log, now time.Time) bool {
+// backingOff reports whether a log must still wait before its next pass.
+func (c *cleaner) backingOff(l *commitlog.Log, dir *directory, now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	until, ok := c.mu.notBefore[l]
-	if ok && !now.Before(until) {
+	r, ok := c.mu.notBefore[l]
+	if ok && r.isOver(now, dir) {
 		delete(c.mu.notBefore, l)
 		ok = false
 	}

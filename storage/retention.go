@@ -47,7 +47,7 @@ func (q *logQueue) take() (logs []*commitlog.Log) {
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
-	var rested time.Time                 // when the next round for a tight disk may begin
+	var resting rest                     // after a round for a tight disk
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
@@ -81,12 +81,12 @@ func (dir *directory) runRetention(ctx context.Context) {
 			apply(dir.table.logsOf(dir))
 			round = time.After(dir.o.RetentionInterval)
 		case <-dir.tight:
-			if began := dir.o.Mono(); !began.Before(rested) {
+			if began := dir.o.Mono(); resting.isOver(began, dir) {
 				dir.reaper.hurry()
 				tick.Wake(dir.wakeCleaner)
 				logs := dir.table.logsOf(dir)
 				apply(slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return failed[l] }))
-				rested = restAfter(began, dir.o.Mono())
+				resting = restAfter(began, dir.o.Mono())
 			}
 		case <-dir.trims.wake:
 			apply(dir.trims.take())
@@ -108,9 +108,18 @@ func (dir *directory) runRetention(ctx context.Context) {
 	}
 }
 
-// restAfter returns when work that a tight disk has caused may be repeated.
-func restAfter(began, ended time.Time) time.Time {
-	return ended.Add(max(time.Second/2, 5*ended.Sub(began)))
+// rest is a pause in background work, which can end sooner while producers wait for space.
+type rest struct{ until, untilIfFull time.Time }
+
+// restAfter returns the pause after work that a tight disk has caused.
+func restAfter(began, ended time.Time) rest {
+	const least = time.Second / 2
+	took := ended.Sub(began)
+	return rest{ended.Add(max(least, 25*took)), ended.Add(max(least, 5*took))}
+}
+
+func (r rest) isOver(now time.Time, dir *directory) bool {
+	return !now.Before(r.until) || dir.watch.space.Full() && !now.Before(r.untilIfFull)
 }
 
 // unlinkDueFiles unlinks a log's deleted segment files once file.delete.delay.ms has passed.
