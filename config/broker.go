@@ -73,6 +73,9 @@ type Broker struct {
 	// created with those settings.
 	Outdated      []Outdated
 	FoundingError error
+	// Ephemeral says which of the broker's directories will not outlast its container, and why.
+	// Package node/settings fills it in.
+	Ephemeral string
 	// AllowEmpty (karst.allow.empty) names the protections that an empty value may turn off.
 	AllowEmpty []string
 	// SecretFiles are the files from which package node/settings has read secrets.

@@ -28,6 +28,7 @@ func (h *Handlers) describeLogs(ctx context.Context, c *protocol.Call, _ private
 		a.ClockJumpMs = a.Agreement.LeapMs
 	}
 	a.Settings, a.Strays = h.outdatedSettings(), h.sumStrays()
+	a.Ephemeral = h.o.Config.Ephemeral
 	a.Losses = h.losses()
 	a.Losses = a.Losses[:min(len(a.Losses), maxProblems)]
 	for _, t := range h.o.Set.Problems() {

@@ -53,6 +53,9 @@ func hideLogs(a *private.Logs, who caller) {
 	if !who.May(acl.DescribeConfigs, acl.Cluster, acl.ClusterName) {
 		a.Security = nil
 		hideValues(a.Agreement)
+		if a.Ephemeral != "" {
+			a.Ephemeral = "its data will not outlast its container"
+		}
 	}
 	for i, s := range a.Settings {
 		kind, name := acl.Cluster, acl.ClusterName

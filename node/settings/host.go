@@ -34,6 +34,8 @@ type Host struct {
 	inUse  func(addr string) bool         // another socket listens on HOST:PORT
 	shell  func(command string) (string, error)
 	source func(to netip.Addr) netip.Addr // local address for packets to an address; invalid without a route
+
+	realPath func(dir string) string
 }
 
 // LocalHost returns this machine as it is now, for one goroutine.
@@ -41,7 +43,7 @@ func LocalHost() *Host {
 	name, _ := os.Hostname() // without a name, an address is advertised
 	return &Host{
 		name: name, files: vfs.OS(), addrs: sync.OnceValue(interfaceAddrs), lookup: cachedLookup(lookupHost),
-		inUse: AddrInUse, shell: runShell, source: routeSource,
+		inUse: AddrInUse, shell: runShell, source: routeSource, realPath: realPath,
 	}
 }
 

@@ -29,6 +29,34 @@ var imageConfigFiles = []string{
 	"/mnt/shared/config/server.properties", "/bitnami/kafka/config/server.properties", "/opt/bitnami/kafka/config/server.properties",
 }
 
+// otherConfigFiles are the further files that the images of wurstmeister, Apache, Bitnami and
+// Confluent read. Karst does not, since that would change the values of brokers that run today.
+var otherConfigFiles = []string{
+	"/opt/kafka/config/server.properties", "/opt/kafka/config/kraft/server.properties",
+	"/bitnami/kafka/config/kraft/server.properties", "/opt/bitnami/kafka/config/kraft/server.properties",
+	"/etc/kafka/server.properties", "/etc/kafka/kafka.properties", "/etc/kafka/kraft/server.properties",
+	"/etc/kafka/docker/server.properties",
+}
+
+// warnOfUnreadFiles names the files in an image that have a setting which the broker did not get.
+func (in *input) warnOfUnreadFiles() {
+	lacked := func(s setting) bool {
+		return !slices.ContainsFunc(in.settings, func(got setting) bool { return got.name == s.name && got.value == s.value })
+	}
+	for _, name := range slices.Concat(imageConfigFiles, otherConfigFiles) {
+		if name == in.o.File || !in.host.exists(name) {
+			continue
+		}
+		unread, err := Options{File: name, ReadFile: in.o.ReadFile}.readProperties()
+		if err != nil || slices.ContainsFunc(unread, lacked) {
+			in.warnings = append(in.warnings, Warning{
+				Names: []string{name}, Text: "this file is not read; a broker reads one file, which is that of --config " +
+					"or else " + imageConfigFiles[0],
+			})
+		}
+	}
+}
+
 // detectImage reads KARST_IMAGE to find out which of Karst's container images this is. It ignores
 // unknown values, because scripts use that name for an image reference too.
 func (in *input) detectImage() {
@@ -96,20 +124,8 @@ func (l *loader) mountedLogDir() (string, bool) {
 	if i := slices.IndexFunc(dirs, func(dir string) bool { return l.holdsBrokerData(dir + "/.karst") }); i >= 0 {
 		return dirs[i], true
 	}
-	mounted := map[string]bool{}
-	table, _ := l.o.ReadFile("/proc/self/mountinfo") // without /proc no volume is detected
-	for line := range strings.Lines(string(table)) {
-		if fields := strings.Fields(line); len(fields) > 4 {
-			mounted[fields[4]] = true
-		}
-	}
-	for _, dir := range dirs {
-		// A mount on /tmp or /var/lib is scratch space, not a volume for Kafka.
-		for p := dir; p != "/" && p != "/tmp" && p != "/var/lib"; p = path.Dir(p) {
-			if mounted[p] {
-				return dir, true
-			}
-		}
+	if i := slices.IndexFunc(dirs, l.readMounts().isForData); i >= 0 {
+		return dirs[i], true
 	}
 	return "", false
 }

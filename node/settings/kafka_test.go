@@ -3,6 +3,7 @@ package settings
 import (
 	"errors"
 	"net/netip"
+	"path"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -24,7 +25,7 @@ func addrs(list string) []netip.Addr {
 // testHost is the machine k1. It has two networks and shares the second with k2.
 func testHost() *Host {
 	return &Host{
-		name: "k1", files: vfs.NewMem(1),
+		name: "k1", files: vfs.NewMem(1), realPath: func(dir string) string { return path.Join("/", dir) },
 		addrs: func() []netip.Addr { return addrs("127.0.0.1 fe80::1 2001:db8::1 198.51.100.1 192.0.2.1") },
 		lookup: func(name string) []netip.Addr {
 			return addrs(map[string]string{"k1": "192.0.2.1", "k2": "192.0.2.2", "debian": "127.0.1.1"}[name])

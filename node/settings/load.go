@@ -165,6 +165,7 @@ func (in *input) interpret(r reading, refused map[string]bool) *loader {
 	l.addHostDefaults(b)
 	old.noteOutdated(b)
 	l.checkReplication(b)
+	l.checkVolumes(b)
 	l.secureCluster(b)
 	return l
 }
@@ -190,7 +191,22 @@ func (in *input) read() error {
 	if in.o.File != "" && len(file) == 0 && in.image == "" {
 		in.warnings = append(in.warnings, Warning{Names: []string{in.o.File}, Text: "the file has no settings"})
 	}
+	if in.image != "" && !in.o.ForLater {
+		in.warnOfUnreadFiles()
+	}
+	in.warnOfRepeats(sets)
 	return errors.Join(fileErr, envErr, setsErr)
+}
+
+// warnOfRepeats names the settings that a later one of the command line replaces.
+func (in *input) warnOfRepeats(sets []setting) {
+	for i, s := range sets {
+		if slices.ContainsFunc(sets[i+1:], func(later setting) bool { return later.name == s.name && later.value != s.value }) {
+			in.warnings = append(in.warnings, Warning{
+				Names: []string{s.name}, Text: "the command line gives it more than once, and only the last value counts",
+			})
+		}
+	}
 }
 
 func (o Options) readProperties() ([]setting, error) {

@@ -117,6 +117,7 @@ func Checks() []Check {
 		{"hanging-transaction", "open transactions that no coordinator will end", Transactions, hanging, hangingPause},
 		{"policy-unknown", "imported or copied topics whose cleanup policy is not known", Logs, unknownPolicies, nil},
 		{"retention-raised", "topics that still have the extra retention of a restore", Logs, raisedRetention, nil},
+		{"data-outside-volume", "data that will not outlast its broker's container", Logs, outsideVolume, nil},
 		{"setting-outdated", "values that keep the meaning which an earlier release gave them", Logs, outdated, nil},
 		{"leaderless", "partitions without a leader", Topics, leaderless, nil},
 		{"under-min-isr", "partitions that refuse acks=all", Topics, underMinISR, nil},

@@ -201,6 +201,7 @@ var faults = []example{
 	{"policy-unknown", "warning t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", Kept: true}}})},
 	{"policy-unknown", "critical t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},
 	{"retention-raised", "info t", false, logs(private.Logs{Raised: []private.RaisedLimit{{Topic: "t", Name: "n"}}})},
+	{"data-outside-volume", "/logs is in memory", false, logs(private.Logs{Ephemeral: "/logs is in memory"})},
 	{"setting-outdated", "warning topic t n: why; how", false, logs(oldSetting, oldSetting)},
 	{"leaderless", "critical t (1 of 1 partitions)", false, placed(-1, all, nil)},
 	{"leaderless", "critical the cluster: 1 of 1", true, func(s *Snapshot) { s.Partitions.Leaderless = 1 }},

@@ -223,6 +223,20 @@ func raisedRetention(s *Snapshot) (out []Finding) {
 	return out
 }
 
+func outsideVolume(s *Snapshot) (out []Finding) {
+	for _, a := range s.Logs {
+		if a.Ephemeral != "" {
+			out = append(out, Finding{
+				Severity: Warning, Subject: fmt.Sprint("broker ", a.Broker), Evidence: a.Ephemeral, Setting: true,
+				Fix: "copy the data into a named volume before you remove the container, and mount that volume at " +
+					"the same path. Stop the broker for the copy, unless that would delete the data, as with a " +
+					"tmpfs, a pod or --rm: then move its partitions or make a backup first",
+			})
+		}
+	}
+	return out
+}
+
 func outdated(s *Snapshot) (out []Finding) {
 	seen := map[private.Setting]bool{} // every broker repeats those of topics and of the cluster
 	for _, a := range s.Logs {

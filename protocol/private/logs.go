@@ -27,6 +27,8 @@ type Logs struct {
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
 	Settings []Setting `json:"settings,omitempty"`
+	// Ephemeral says which of the broker's directories will not outlast its container, and why.
+	Ephemeral string `json:"ephemeral,omitempty"`
 	// UnknownPolicy lists the imported topics whose cleanup policy under Kafka is not known.
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
 	// Raised lists the first of the limits of retention that a restore has raised.

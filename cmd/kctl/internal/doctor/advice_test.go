@@ -68,6 +68,7 @@ var noCommand = map[string]string{
 	"security-unknown":             "upgrade the broker, or log in as another user",
 	"listener-unreachable":         "choose an address, or change the firewall",
 	"clock-skew":                   "run a time service",
+	"data-outside-volume":          "copy the data into a volume, and make the container again",
 	"file-system":                  "move the data, or mount it otherwise",
 	"slow-sync":                    "use another disk",
 	"check-yourself":               "go through the checklist; the finding stays",
