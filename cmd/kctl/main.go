@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/applycmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/backupcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/bench"
@@ -108,8 +109,8 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("write %s first, then its options", name)
 	}
-	for _, f := range inv.DroppedSelections() {
-		s.Warn("--%s %s is left out: this command takes only the last --%[1]s", f.Name, f.Value)
+	for _, warning := range slices.Concat(inv.Slips(), admin.IdleProperties(inv)) {
+		s.Warn("%s", warning)
 	}
 	c, err := inv.Context(ctx)
 	if err != nil && inv.Path[0].Name == "check" {

@@ -103,6 +103,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 		return nil, err
 	}
 	if !o.noBrokers {
+		l.warnOfIdleSecurity(c.StringSlice("property"))
 		o.extra = append(o.extra, kgo.SeedBrokers(l.chooseSeeds(c.Context, o)...))
 	}
 	if l.Kafka, err = l.Derive(o.extra...); err != nil {

@@ -20,6 +20,8 @@ type Invocation struct {
 	Flags []FlagValue    // in the order given
 	Args  []string
 	help  bool // --help, -h or the word help
+
+	afterProgram []string // the flags that follow the argument PROGRAM, as they were spelled
 }
 
 type FlagValue struct{ Name, Value string }
@@ -186,6 +188,9 @@ func (n *Normaliser) readFlag(word string) error {
 	}
 	if name == "o" && n.Level == nil && n.Find("start") != nil && foreignOffset().MatchString(value) {
 		return exit.Usagef("-o is the format of the output, and not an offset; did you mean --start?")
+	}
+	if n.Inv.hasProgram() {
+		n.Inv.afterProgram = append(n.Inv.afterProgram, word[:strings.Index(word, name)]+name)
 	}
 	if n.Level == nil {
 		name = f.Names()[0]

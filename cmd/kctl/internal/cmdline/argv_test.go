@@ -74,3 +74,25 @@ func TestExamplesComeBackOutOfADescription(t *testing.T) {
 		t.Errorf("%q, %q", text, examples)
 	}
 }
+
+func TestSlipsAreNamed(t *testing.T) {
+	tree := append(smallTree(), &cli.Command{Name: "work", ArgsUsage: "GROUP PROGRAM [ARG...]", Flags: []cli.Flag{
+		&cli.IntFlag{Name: "num", Aliases: []string{"n"}}, &cli.StringSliceFlag{Name: "topic"},
+	}})
+	for line, want := range map[string]string{
+		"topic list --file a --file b":               "--file a is left out",
+		"topic list --file a --file a":               "",
+		"topic list --file http://u:p@ss@h --file b": "--file [hidden] is left out",
+		"-p 1 topic create t --partitions 2":         "--partitions 1 is left out",
+		"topic create t --dry-run --dry-run=false":   "--dry-run true is left out",
+		"work g --topic a --topic b -n 1 head":       "",
+		"work g head -n1":                            "kctl takes -n as its own",
+		"work g head --topic=t":                      "kctl takes --topic as its own",
+		"work g -- head -n 1":                        "",
+	} {
+		inv, err := Normalise(tree, strings.Fields(line))
+		if got := strings.Join(inv.Slips(), ";"); err != nil || !strings.HasPrefix(got, want) || want == "" && got != "" {
+			t.Errorf("%s: %q, %v; want %q", line, got, err, want)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package cmdline
 
 import (
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // synonyms are the words that other tools use for kctl's commands.
@@ -43,7 +45,7 @@ func ExpandShortForms(argv []string) []string {
 	return argv
 }
 
-// RefuseUnused refuses input that a command would ignore: arguments when it takes none, and a second --file.
+// RefuseUnused refuses arguments for a command that takes none, a second --file, and empty values.
 func (inv Invocation) RefuseUnused() error {
 	leaf := inv.Leaf()
 	if leaf == nil || inv.help {
@@ -52,25 +54,51 @@ func (inv Invocation) RefuseUnused() error {
 	if leaf.ArgsUsage == "" && len(inv.Args) > 0 {
 		return exit.Usagef("too many arguments: %s", strings.Join(inv.Args, " "))
 	}
-	if slices.ContainsFunc(inv.Flags, func(f FlagValue) bool { return f.Name == "file" && f.Value != inv.Value("file") }) {
+	if slices.ContainsFunc(inv.replaced(), func(f FlagValue) bool { return f.Name == "file" }) {
 		return exit.Usagef("--file is given more than once; run the command once for each file")
 	}
 	return inv.refuseEmpty()
 }
 
-// DroppedSelections returns the topics and groups that a later value of their flag replaces. Some
-// commands take several, so users expect that of all.
-func (inv Invocation) DroppedSelections() (dropped []FlagValue) {
-	for _, flag := range inv.Leaf().Flags {
-		single, ok := flag.(*cli.StringFlag)
-		if !ok || !strings.Contains(single.Name, "topic") && !strings.Contains(single.Name, "group") {
+// replaced returns the values that do not count, because their flag takes one and gets another later.
+func (inv Invocation) replaced() (dropped []FlagValue) {
+	for _, f := range inv.Flags {
+		list, ok := FindFlag(inv.Leaf().Flags, f.Name).(cli.DocGenerationSliceFlag)
+		if ok && list.IsSliceFlag() || f.Value == inv.Value(f.Name) {
 			continue
 		}
-		for _, f := range inv.Flags {
-			if f.Name == single.Name && f.Value != inv.Value(f.Name) {
-				dropped = append(dropped, f)
-			}
-		}
+		dropped = append(dropped, f)
 	}
 	return dropped
+}
+
+// mayHoldSecret matches NAME=VALUE of a flag for a secret's file, where users also put the secret
+// itself, and of any URL or USER:PASSWORD@.
+var mayHoldSecret = pattern.Lazy(`^[^=]*(password|secret|token|-key)|://|:.*@`)
+
+// Slips returns a warning for each flag that probably does not do what was meant: a later value
+// replaces it, or it looks like a flag of the program that the command runs. They are no errors,
+// because scripts override their own defaults by repeating a flag.
+func (inv Invocation) Slips() (warnings []string) {
+	for _, f := range inv.replaced() {
+		if mayHoldSecret().MatchString(f.Name + "=" + f.Value) {
+			f.Value = "[hidden]"
+		}
+		warnings = append(warnings,
+			fmt.Sprintf("--%s %s is left out: this command takes only the last --%[1]s", f.Name, f.Value))
+	}
+	for _, name := range inv.afterProgram {
+		warnings = append(warnings, fmt.Sprintf("kctl takes %s as its own flag, so the program does not get it; "+
+			"give kctl's flags first, and then -- before the program", name))
+	}
+	return warnings
+}
+
+// hasProgram reports whether the arguments so far include a program for the command to run.
+func (inv Invocation) hasProgram() bool {
+	if len(inv.Args) == 0 {
+		return false
+	}
+	at := slices.Index(strings.Fields(inv.Leaf().ArgsUsage), "PROGRAM")
+	return at >= 0 && at < len(inv.Args)
 }

@@ -44,7 +44,8 @@ func workCommand(s *ui.Session) *cli.Command {
 			"on each broker that has no record, so for many short jobs use a client library. "+
 			"After a signal it waits for the program, and exits with 130. Ctrl-C also reaches the program, and so does "+
 			"systemd unless the unit has KillMode=mixed. "+
-			"A new group starts at the end of each partition, unless it has share.auto.offset.reset=earliest.",
+			"A new group starts at the end of each partition, unless it has share.auto.offset.reset=earliest. "+
+			"It also gets the records of aborted transactions, unless it has share.isolation.level=read_committed.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
 			"kctl share-group work mailer --topic orders -n 10 -- sh -c 'grep -q refund || exit 65'"),
 		Flags: cmdline.FlagSet([]cli.Flag{

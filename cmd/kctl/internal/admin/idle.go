@@ -1,0 +1,93 @@
+package admin
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// The properties that kctl's client obeys in only one of its roles, separated by spaces.
+const (
+	OfProducers = "acks compression.type enable.idempotence linger.ms request.timeout.ms"
+	OfConsumers = "isolation.level " + ofFetches
+	ofFetches   = "fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms client.rack"
+)
+
+// roleProperties says which of those a command obeys. Other commands obey none.
+var roleProperties = map[string]string{
+	"produce": OfProducers, "bench produce": OfProducers,
+	"consume": OfConsumers, "bench consume": OfConsumers,
+	"bench e2e":        strings.Replace(OfProducers, "linger.ms", ofFetches, 1), // it never lingers
+	"bench tail":       OfProducers + " " + ofFetches,
+	"share-group work": "fetch.min.bytes fetch.max.bytes client.rack",
+}
+
+// flagOfProperty has the flags that override a property, or that do what it does in other clients.
+var flagOfProperty = map[string]string{
+	"acks": "acks", "compression.type": "compression", "enable.idempotence": "idempotent",
+	"isolation.level": "isolation", "bootstrap.servers": "bootstrap-server", "default.api.timeout.ms": "timeout",
+	"group.id": "group", "auto.offset.reset": "start", "enable.auto.commit": "commit",
+	"schema.registry.url": "registry", "partitioner": "partition", "partitioner.class": "partition",
+}
+
+// IdleProperties returns a warning for each -X that the command does not obey. It leaves files and
+// profiles alone, since they serve many commands. No warning quotes a value, which may be a secret.
+func IdleProperties(inv cmdline.Invocation) (warnings []string) {
+	given := map[string]string{}
+	for _, f := range inv.Flags {
+		written, value, ok := strings.Cut(strings.TrimSpace(f.Value), "=")
+		name := PropertyName(written)
+		if f.Name != "property" || !ok || !isKnownProperty(name) { // mergeProperties refuses a bad one
+			continue
+		}
+		if earlier, twice := given[name]; twice && earlier != value {
+			warnings = append(warnings, fmt.Sprintf("-X gives %s more than once, and only the last value counts", name))
+		}
+		given[name] = value
+	}
+	for _, name := range slices.Sorted(maps.Keys(given)) {
+		if why := whyIdle(inv, name); why != "" {
+			warnings = append(warnings, fmt.Sprintf("the property %s has no effect %s", name, why))
+		}
+	}
+	return warnings
+}
+
+// whyIdle completes "has no effect", or returns "" for a property that has one.
+func whyIdle(inv cmdline.Invocation, name string) string {
+	command, flag := strings.Join(inv.Names(), " "), flagOfProperty[name]
+	among := func(list string) bool { return slices.Contains(strings.Fields(list), name) }
+	_, obeyed := ClientProperties[name]
+	if among(OfProducers) || among(OfConsumers) {
+		obeyed = among(roleProperties[command])
+	}
+	switch {
+	case obeyed && inv.Value(flag) != "":
+		return "with --" + flag
+	case obeyed, command == "profile add" && (among(OfProducers) || among(OfConsumers)):
+		return ""
+	case command == "share-group work" && among("isolation.level auto.offset.reset"):
+		return "on a worker; the group's setting share." + name + " decides, which `kctl config set group` changes"
+	case roleProperties[command] != "" && cmdline.FindFlag(inv.Leaf().Flags, flag) != nil:
+		return "on kctl " + command + "; use --" + flag
+	}
+	return "on kctl " + command
+}
+
+// warnOfIdleSecurity names the values of -X for a layer that the security protocol lacks. Unlike
+// IdleProperties it needs all sources, because any of them may give the protocol.
+func (l *Client) warnOfIdleSecurity(given []string) {
+	withTLS, withSASL, _ := dial.Settings(l.Props.Values).Layers() // the client's options have checked it
+	for _, pair := range given {
+		written, _, _ := strings.Cut(pair, "=")
+		name := PropertyName(written)
+		_, known := ClientProperties[name]
+		if known && (!withTLS && strings.Contains(name, "ssl.") || !withSASL && strings.HasPrefix(name, "sasl.")) {
+			l.Warn("the property %s has no effect with security.protocol=%s", name, l.Props.protocol())
+		}
+	}
+}
