@@ -136,12 +136,21 @@ func (b *browser) reserveScan(bytes int) (granted int, release func(), _ error) 
 }
 
 func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Record, records.Cursor, error) {
+	return b.scanAfter(0, c, backward, bytes)
+}
+
+// scanAfter is scan for a page that has some records already.
+func (b browser) scanAfter(have int, c records.Cursor, backward bool, bytes int,
+) ([]*records.Record, records.Cursor, error) {
 	bytes, release, err := b.reserveScan(bytes)
 	if err != nil {
 		return nil, c, err
 	}
 	defer release()
-	s := records.Scan{Backward: backward, Limit: page.Size, Bytes: bytes, Until: time.Now().Add(scanTime)}
+	s := records.Scan{Backward: backward, Limit: page.Size - have, Bytes: bytes, Until: time.Now().Add(scanTime)}
+	if have > 0 {
+		s.Until = time.Now().Add(enoughTime)
+	}
 	if b.filter.IsSet() {
 		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/console/relay"
+	"github.com/karstlog/karst/ops/recordops"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -52,6 +53,9 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 	if doubt := b.filter.Doubt(); doubt != "" {
 		v.warnIfIncomplete(errors.New(doubt))
 	}
+	if missing := b.filter.MissingFields(); missing != "" {
+		v.Note(page.Warn, "Fields: "+missing+".")
+	}
 	return cmp.Or(err, s.show(err != nil))
 }
 
@@ -59,11 +63,9 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 type search struct {
 	browser
 	backward bool
-	start    string         // as kctl's flags
-	cursor   records.Cursor // what is to be read
-	others   records.Cursor // what is left out, because the key belongs elsewhere
-	where    string         // which partitions are read, if a key decides that
-	narrow   bool           // partitions are left out that may have the key
+	start    string          // as kctl's flags
+	cursor   records.Cursor  // what is to be read
+	place    recordops.Place // of the key that is searched for
 	found    []*records.Record
 	rest     records.Cursor
 }
@@ -77,7 +79,6 @@ func (b browser) planSearch() (s *search, err error) {
 	bounds, missing := b.Bounds(v.ctx)
 	s = &search{
 		browser: b, backward: from == "newest", start: fmt.Sprint("--tail ", page.Size), cursor: maps.Clone(bounds),
-		narrow: b.filter.Key != nil && v.param("partition") == "",
 	}
 	if !s.backward {
 		if s.start, err = seek(v, b.Topic, s.cursor, from, v.param("at")); errors.As(err, new(refusal)) {
@@ -90,18 +91,9 @@ func (b browser) planSearch() (s *search, err error) {
 		if err := s.resume(text, bounds); err != nil {
 			return nil, err
 		}
-		if s.narrow {
-			s.where = "only the key's partition"
-		}
-	} else if s.narrow {
-		place := b.keyPartitions(bounds)
-		s.where, s.narrow, s.others = place.Why, place.Partitions != nil, records.Cursor{}
-		for p, r := range s.cursor {
-			if s.narrow && !slices.Contains(place.Partitions, p) {
-				s.others[p] = r
-				delete(s.cursor, p)
-			}
-		}
+	}
+	if b.filter.Key != nil && v.param("partition") == "" {
+		s.place = b.keyPartitions(bounds)
 	}
 	return s, nil
 }
@@ -139,20 +131,40 @@ func (s *search) resume(text string, bounds records.Cursor) error {
 	return nil
 }
 
-// run reads the page of records. If the key that is searched for is not in the partitions
-// where producers put it, run searches the other partitions too.
+// run reads the page of records. A search for a key begins where producers put that key, and then
+// fills the page from the other partitions.
 func (s *search) run() (err error) {
 	if s.filter.IsSet() {
 		s.Direct = &records.Direct{ClientID: relay.ClientID, Dial: s.dial}
 		defer s.Direct.Close()
 	}
-	s.found, s.rest, err = s.scan(s.cursor, s.backward, scanBytes)
-	if len(s.found)+len(s.rest) == 0 && len(s.others) > 0 {
-		s.where, s.narrow = "all partitions, because the key was not found where producers put it", false
-		maps.Copy(s.cursor, s.others)
-		s.found, s.rest, err = s.scan(s.others, s.backward, scanBytes)
+	first, others := maps.Clone(s.cursor), records.Cursor{}
+	for p, r := range s.cursor {
+		if s.place.Partitions != nil && !slices.Contains(s.place.Partitions, p) {
+			delete(first, p)
+			if r.From < r.To {
+				others[p] = r
+			}
+		}
 	}
+	s.found, s.rest, err = s.scan(first, s.backward, scanBytes)
+	if len(others) > 0 && len(s.found) < page.Size && (len(s.rest) == 0 || err != nil) {
+		more, rest, failure := s.scanAfter(len(s.found), others, s.backward, scanBytes)
+		s.found, others, err = s.mergeByTime(s.found, more), rest, cmp.Or(err, failure)
+	}
+	maps.Copy(s.rest, others)
 	return err
+}
+
+// mergeByTime keeps the order within a and within b.
+func (s *search) mergeByTime(a, b []*records.Record) (merged []*records.Record) {
+	for len(a) > 0 && len(b) > 0 {
+		if b[0].Timestamp.Before(a[0].Timestamp) != s.backward {
+			a, b = b, a
+		}
+		merged, a = append(merged, a[0]), a[1:]
+	}
+	return slices.Concat(merged, a, b)
 }
 
 func (s *search) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
@@ -169,8 +181,8 @@ func (s *search) summary() string {
 		count = func(n int64) string { return fmt.Sprint(n) }
 	}
 	text := fmt.Sprintf("Searched %s of %s offsets and found %d.", count(all-s.rest.Offsets()), count(all), len(s.found))
-	if s.where != "" {
-		text += " Read " + s.where + "."
+	if s.place.Why != "" {
+		text += " Read " + s.place.Why + "."
 	}
 	return text
 }
@@ -179,11 +191,7 @@ func (s *search) show(failed bool) error {
 	v := s.v
 	v.Command = s.kctlCommand(s.start)
 	if len(s.rest) > 0 {
-		cursor := s.rest.String() + cursorTopic + s.ID.String()
-		v.More = v.With("cursor", cursor)
-		if s.filter.Key != nil && s.Only < 0 && !s.narrow {
-			v.More = v.With("cursor", cursor, "partition", allPartitions)
-		}
+		v.More = v.With("cursor", s.rest.String()+cursorTopic+s.ID.String())
 	}
 	if v.Format() != "" {
 		if s.filter.IsSet() {
@@ -195,9 +203,6 @@ func (s *search) show(failed bool) error {
 	l := recordview.List{
 		Records: s.lines(s.found), Summary: s.summary(), Tail: "/topic/tail?" + v.Without("cursor").Encode(),
 		JSON: v.With("format", "json"), CSV: v.With("format", "csv"), Empty: s.whyEmpty(failed),
-	}
-	if s.narrow {
-		l.Wider = v.With("partition", allPartitions, "cursor", "")
 	}
 	var newest []byte
 	if i := slices.IndexFunc(s.found, func(r *records.Record) bool { return r.Value != nil }); i >= 0 {
@@ -215,8 +220,6 @@ func (s *search) whyEmpty(failed bool) string {
 		return "The records could not be read."
 	case len(s.rest) > 0:
 		return "Nothing so far. Continue searches the rest."
-	case s.narrow:
-		return "No more in the key's partition. The others were not read."
 	case s.filter.IsSet():
 		return "Nothing matches in what was searched."
 	}

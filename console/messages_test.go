@@ -67,6 +67,7 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 		add(fmt.Sprint("customer-", i%400), fmt.Sprintf(`{"n":%d,"status":"PAID","items":[{"sku":"s%d"}]}`, i, i), 0)
 		if i == 600 { // where no sample sees them
 			add("customer-17", "stray", 1)
+			add("busy", "stray", 1)
 			lost = add("lost", "\xff\x00", 1)
 			lost.Headers = []kgo.RecordHeader{{Key: "h", Value: []byte{0xfe}}, {Key: "h"}}
 		}
@@ -78,17 +79,18 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 		t.Fatal(err)
 	}
 	for query, want := range map[string]int{
-		"key=customer-17": 3, "key=customer-17&partition=all": 4, "key=customer-17&from=oldest": 3, "key=customer": 0,
-		"key=lost": 1, "key=busy": 120, "text=paid": 1200, `text=[{"sku":"S17"`: 1, "filter=customer-17$": 4,
+		"key=customer-17": 4, "key=customer-17&partition=all": 4, "key=customer-17&from=oldest": 4, "key=customer": 0,
+		"key=lost": 1, "key=busy": 121, "text=paid": 1200, `text=[{"sku":"S17"`: 1, "filter=customer-17$": 4,
 		"where=n>=1190+and+status=PAID": 10, "where=items.sku=s417&key=customer-17": 1,
 	} {
 		if got := u.values(messages + "&" + query); len(got) != want {
 			t.Errorf("%s finds %d records, want %d", query, len(got), want)
 		}
 	}
-	u.showsRecords(messages+"&key=customer-17&columns=n", "Read only partition", "Search all partitions", `data-label="n"`,
+	u.showsRecords(messages+"&key=customer-17&columns=n", "of 6 first", `data-label="n"`,
 		"--key customer-17 t")
-	u.showsRecords(messages+"&key=nobody", "Searched 1,322 of 1,322 offsets and found 0. Read all partitions")
+	u.showsRecords(messages+"&key=nobody", "Searched 1,323 of 1,323 offsets and found 0.")
+	u.showsRecords(messages+"&where=state=PAID", "has the field state")
 	u.showsRecords(messages+"&text=paid", "<mark>PAID</mark>")
 	for _, bad := range []string{"where=n", "columns=a..b", "text=" + strings.Repeat("a", 1001)} {
 		u.await(400, messages+"&"+bad, `name="where"`)

@@ -154,6 +154,8 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	var keys recordops.WrittenKeys
 	if byKey {
 		keys.Add(r)
+	} else {
+		keys.AddPlaced(r)
 	}
 	said := fmt.Sprintf("Wrote offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
 	copies, warning := keys.Check(v.ctx, v.ops())
@@ -165,8 +167,12 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	}
 	v.redirect = addressByName("/topic/messages", r.Topic)
 	v.setSuccessMessage("%s", said)
+	warnings := keys.CheckSettings(v.ctx, v.ops(), r.Timestamp)
 	if warning != "" {
-		v.setNeutralMessage("%s Warning: %s. Fill in Partition to choose one.", said, warning)
+		warnings = append(warnings, warning+". Fill in Partition to choose one")
+	}
+	if len(warnings) > 0 {
+		v.setNeutralMessage("%s Warning: %s.", said, strings.Join(warnings, ". Warning: "))
 	}
 	return nil
 }

@@ -85,7 +85,7 @@ func (t *tail) poll(b browser) (found []*records.Record, status string) {
 	if err := cmp.Or(failure, err); err != nil {
 		return found, err.Error()
 	}
-	if doubt := b.filter.Doubt(); doubt != "" {
+	if doubt := cmp.Or(b.filter.Doubt(), b.filter.MissingFields()); doubt != "" {
 		return found, "Live, but " + doubt
 	}
 	if t.skipped > 0 {

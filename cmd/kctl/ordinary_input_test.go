@@ -75,6 +75,7 @@ func TestAMirrorReadsFromABrokerWithOnlyACommonName(t *testing.T) {
 
 func TestATombstoneFindsItsKey(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 6), karsttest.Topic("java", 6))
+	w.says("config set broker default log.cleanup.policy=compact --yes", 0)
 	var asKcat strings.Builder
 	for i := range 30 {
 		key := fmt.Sprint("u", i)

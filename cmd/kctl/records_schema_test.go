@@ -98,9 +98,12 @@ func TestAKeyIsReadFromItsPartition(t *testing.T) {
 			w.says(fmt.Sprintf("produce %s -k lost-%d -p 0 --file %s", topic, p, w.file("found")), 0)
 		}
 		write(topic, hash, 6)
-		w.says("consume "+topic+" --key customer-17", 0, "^right\nright\n", "!stray",
-			fmt.Sprintf("only partition %d of 6", own))
-		w.says("consume "+topic+" --key customer-17 -p all", 0, "stray", "!only")
+		w.says("consume "+topic+" --key customer-17", 0, "^right\nright\nstray\n",
+			fmt.Sprintf("partition %d of 6 first", own))
+		for _, flags := range []string{"--tail 5", "-s start --follow -n 3"} {
+			w.says("consume "+topic+" --key customer-17 "+flags, 0, "stray")
+		}
+		w.says("consume "+topic+" --key customer-17 -p all", 0, "stray", "!first")
 		var notes []string
 		for p, limit := range []string{"", " -n 1", " --tail 5", "", " -n 1", " --tail 5"} {
 			stdout, stderr, _ := execute(t, "", w.argv(fmt.Sprintf("consume %s --key lost-%d%s", topic, p, limit))...)
@@ -117,6 +120,6 @@ func TestAKeyIsReadFromItsPartition(t *testing.T) {
 	w.says("topic add-partitions grown --to 7", 0)
 	write("grown", nil, 7)
 	for i := range 4 {
-		w.says(fmt.Sprint("consume grown --key customer-", i), 0, "^right\nright\n", "partitions were added")
+		w.says(fmt.Sprint("consume grown --key customer-", i), 0, "^right\nright\n", "!first")
 	}
 }

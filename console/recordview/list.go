@@ -74,7 +74,6 @@ type List struct {
 	Columns []string
 	Choices []Choice
 	Summary string // what was read
-	Wider   string // the address of the same search in all partitions
 	Empty   string
 	Tail    string // the address of a stream of Lines
 	JSON    string

@@ -25,6 +25,10 @@ type Filter struct {
 	// or value. Cause is the decoding error of the first such record.
 	Undecoded int64
 	Cause     error
+
+	// hadField says for each of Where whether some record has had its field. It is nil until a record
+	// has passed the other parts.
+	hadField []bool
 }
 
 // IsSet reports whether the filter has any condition, and so can reject a record.
@@ -63,12 +67,39 @@ func (f *Filter) Doubt() string {
 	return fmt.Sprintf("the search may have missed records that could not be decoded (%d): %s", f.Undecoded, f.Cause)
 }
 
+// MissingFields returns a clause that names the fields of Where which no record has had, or "". A
+// misspelt field would otherwise look like a value that does not occur.
+func (f *Filter) MissingFields() string {
+	var names []string
+	hint := ""
+	for i, had := range f.hadField {
+		p := f.Where[i].path
+		if had || slices.Contains(names, p.text) {
+			continue
+		}
+		names = append(names, p.text)
+		if p.root == "" && slices.Contains([]string{"key", "value", "header", "headers"}, p.steps[0]) {
+			hint = "; the value's fields have no prefix, the key is @key, and a header is @header.NAME"
+		}
+	}
+	if names == nil {
+		return ""
+	}
+	return "no record that was searched has the field " + strings.Join(names, " or ") + hint
+}
+
 func (f *Filter) match(r *View) bool {
 	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anyPartMatches(f.Text.occursIn) {
 		return false
 	}
 	if re := f.Regex; re != nil && !r.anyPartMatches(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
 		return false
+	}
+	if f.hadField == nil {
+		f.hadField = make([]bool, len(f.Where))
+	}
+	for i, c := range f.Where {
+		f.hadField[i] = f.hadField[i] || len(c.path.In(r)) > 0
 	}
 	return !slices.ContainsFunc(f.Where, func(c Condition) bool { return !c.holds(r) })
 }

@@ -180,3 +180,22 @@ func FuzzFields(f *testing.F) {
 		}
 	})
 }
+
+func TestAFieldThatNoRecordHasIsNamed(t *testing.T) {
+	for text, want := range map[string]string{
+		"status = open and id = 1": "", "note = 1": "", "status = open and ID > 1 and ID < 9": "the field ID",
+		"value.id = 1": "@header.NAME",
+	} {
+		where, err := ParseConditions(text)
+		f := Filter{Where: where}
+		if err != nil || f.MissingFields() != "" {
+			t.Fatalf("%s, before any record: %q, %v", text, f.MissingFields(), err)
+		}
+		for _, value := range []string{"{}", order, "text"} {
+			f.Wants(t.Context(), nil)(&kgo.Record{Value: []byte(value)})
+		}
+		if got := f.MissingFields(); !strings.HasSuffix(got, want) || want == "" && got != "" {
+			t.Errorf("%s: %q, want %q", text, got, want)
+		}
+	}
+}

@@ -19,13 +19,11 @@ import (
 )
 
 // Place names the partitions in which a topic's producers put a key, as far as a sample of its
-// records shows. A reader that finds nothing there must read the other partitions before it says
-// that the key is absent.
+// records shows. It decides only what a search reads first: a single record of another producer
+// can be in any partition.
 type Place struct {
-	Partitions []int32 // nil: all of them
-	// Why is a clause that says which partitions these are, and why. It is empty for a topic with a
-	// single partition.
-	Why string
+	Partitions []int32 // nil: the sample does not tell
+	Why        string  // a clause that names the Partitions, if there are any
 }
 
 const (
@@ -46,25 +44,21 @@ func (k *Key) Place(ctx context.Context, c ops.Client, codec *Codec, logs []ops.
 		sample, err = sampleKeys(ctx, c.Kafka, all[0].ID, logs)
 	}
 	if err != nil {
-		return Place{Why: fmt.Sprintf("all partitions, because no sample of their keys could be read (%s)", err)}
+		return Place{}
 	}
 	return k.placeAmong(ctx, codec, sample, len(all))
 }
 
 func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record, count int) Place {
-	if len(sample) == 0 {
-		return Place{Why: "all partitions, because no keys show how this topic is partitioned"}
-	}
 	fitting := fittingPartitioners(sample, count)
 	if len(fitting) == 0 {
-		return Place{Why: "all partitions, because no usual partitioner explains where this topic's keys are: " +
-			"partitions were added, or producers choose in other ways"}
+		return Place{} // partitions were added, or producers choose in other ways
 	}
 	var p Place
 	for _, r := range sample {
 		form, ok := k.encodedLike(codec.View(ctx, r).Key())
 		if !ok {
-			return Place{Why: "all partitions, because the bytes that the key has under its schema are not known"}
+			return Place{}
 		}
 		for _, hash := range fitting {
 			if form != nil {
@@ -73,10 +67,10 @@ func (k *Key) placeAmong(ctx context.Context, codec *Codec, sample []*kgo.Record
 		}
 	}
 	if p.Partitions == nil {
-		return Place{Why: "all partitions, because the key does not fit the schema of this topic's keys"}
+		return Place{}
 	}
 	p.Partitions = slices.Compact(slices.Sorted(slices.Values(p.Partitions)))
-	p.Why = fmt.Sprintf("only partition %s of %d, where this topic's producers put the key",
+	p.Why = fmt.Sprintf("partition %s of %d first, where this topic's producers put the key",
 		joinPartitions(p.Partitions), count)
 	return p
 }

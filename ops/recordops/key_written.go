@@ -26,6 +26,11 @@ type WrittenKeys struct {
 	records    int
 	tombstones bool
 	partitions map[string]int32 // by key, of the first maxWrittenKeys
+
+	// These cover all records, also those whose partition the user has chosen.
+	topic   string
+	oldest  time.Time
+	deletes bool // some record has a key and a null value
 }
 
 const (
@@ -40,6 +45,7 @@ const (
 
 // Add notes an acknowledged record whose partition the client has chosen. All are of one topic.
 func (w *WrittenKeys) Add(r *kgo.Record) {
+	w.AddPlaced(r)
 	w.records++
 	if r.Key == nil || len(w.partitions) == maxWrittenKeys {
 		return

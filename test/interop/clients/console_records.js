@@ -66,7 +66,7 @@ async function inspect(page, name) {
 async function withoutScripts(page) {
   await search(page, "orders", "key", "customer-17");
   assert.deepEqual(await page.locator(".record .key").allInnerTexts(), Array(3).fill("customer-17"));
-  assert.match(await page.innerText("#searched"), /only partition \d of 6/);
+  assert.match(await page.innerText("#searched"), /partition \d of 6 first/);
   await loads(page, () => page.getByRole("link", { name: "status", exact: true }).click());
   assert.deepEqual(await page.locator(".record .column").allInnerTexts(), ["PAID", "SHIPPED", "REFUNDED"]);
   await lines(page).last().click();

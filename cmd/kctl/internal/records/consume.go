@@ -41,14 +41,16 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"Positions (-s, -e): "+ops.PositionGrammar+
 			". The end is exclusive; for -e, +N counts from where reading begins.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
-			"--key reads the partition where the topic's producers put that key, and the others only if it is not there. "+
+			"It also prints the records of aborted and open transactions. Unless an isolation level is given, it warns of "+
+			"the first of each, for which it fetches transactional records twice.\n\n"+
+			"--key first reads the partition where the topic's producers put that key, and then the others. "+
 			"It takes the key's text, the number in 8 bytes, or the JSON of a key with a schema. "+
 			"--where takes "+recordops.ConditionGrammar+". Fields: "+recordops.PathGrammar+".\n\n"+
 			"What -o jsonl writes, produce --input jsonl reads back byte for byte. On a terminal, control characters in records are shown escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
 			"kctl consume orders --follow --grep refund -o jsonl",
 			"kctl consume orders -g billing --follow",
-			"kctl consume orders -s start -o jsonl | kctl produce copy --input jsonl"),
+			"kctl consume orders --isolation read_committed -o jsonl | kctl produce copy --input jsonl"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "start", Aliases: []string{"s"}, Usage: "`POS` to begin at"},
 			&cli.StringFlag{Name: "end", Aliases: []string{"e"}, Usage: "`POS` to stop before"},
@@ -199,17 +201,13 @@ func consume(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer out.warnOfMissedRecords()
-	var others []recordio.Span
-	if q.placing {
-		spans, others = keySpans(c.Context, l, out, spans)
-	}
 	if q.implied {
 		noteMoreRecords(s, spans, q.tail)
 	}
-	if others == nil || c.Bool("follow") || q.follow && q.tail > 0 {
-		return read(c.Context, l, spans, out)
+	if q.placing && q.tail == 0 && !c.Bool("follow") {
+		return searchForKey(c.Context, l, spans, out)
 	}
-	return searchForKey(c.Context, l, spans, others, out)
+	return read(c.Context, l, spans, out)
 }
 
 func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
@@ -225,7 +223,10 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 	if out.limitReached() {
 		return nil
 	}
-	hint := func(unread int) { l.Session.Say("%s", out.idleHint(spans, unread)) }
+	hint := func(unread int) {
+		out.warnOfMissingFields()
+		l.Session.Say("%s", out.idleHint(spans, unread))
+	}
 	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
 		out.handleRecord, l.Session.Flush)
 }
@@ -348,11 +349,18 @@ type recordOutput struct {
 	ctx    context.Context // of the command, for questions to the registry
 	codec  *recordops.Codec
 	causes []string // of failed decodings, as far as they were printed
+
+	missingFields string      // the last warning about them
+	aborts        *abortWatch // nil if the user has chosen an isolation level
 }
 
 func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*recordOutput, error) {
 	registry, err := l.Registry(c)
-	return &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}, err
+	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}
+	if !c.IsSet("isolation") && l.Props.Values["isolation.level"] == "" {
+		out.aborts = newAbortWatch(c.Context, l)
+	}
+	return out, err
 }
 
 func (o *recordOutput) limitReached() bool { return o.q.num > 0 && o.written >= o.q.num }
@@ -381,6 +389,9 @@ func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
 // handleRecord writes a record and says whether more are wanted.
 func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	view, wanted := o.filterRecord(r)
+	if wanted && o.aborts != nil {
+		o.aborts.check(r, p.LastStableOffset)
+	}
 	switch {
 	case !wanted:
 		return true, nil

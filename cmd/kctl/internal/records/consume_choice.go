@@ -17,7 +17,7 @@ import (
 
 func choiceFlags() []cli.Flag {
 	return []cli.Flag{
-		&cli.StringFlag{Name: "key", Usage: "only records with exactly this `KEY`, from its partition; -p all reads all"},
+		&cli.StringFlag{Name: "key", Usage: "only records with exactly this `KEY`"},
 		&cli.StringFlag{Name: "text", Usage: "only records with `TEXT`, in any case, in key, value or a header"},
 		&cli.StringFlag{Name: "where", Usage: "only records that meet `CONDITIONS`: 'status = paid and total > 100'"},
 		&cli.StringFlag{Name: "grep", Usage: "only records with a match of `REGEX` in key or value, as they are printed"},
@@ -34,7 +34,7 @@ type choice struct {
 	filter  recordops.Filter // always looks at decoded records
 	grep    *regexp.Regexp
 	decode  bool
-	placing bool // the key decides which partitions are read
+	placing bool // the key decides which partitions are read first
 }
 
 func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
@@ -103,6 +103,15 @@ func (o *recordOutput) warnOfMissedRecords() {
 	if doubt := o.q.filter.Doubt(); doubt != "" {
 		o.s.Warn("%s", doubt)
 	}
+	o.warnOfMissingFields()
+}
+
+// warnOfMissingFields is also for a read without an end, when it begins to wait.
+func (o *recordOutput) warnOfMissingFields() {
+	if text := o.q.filter.MissingFields(); text != "" && text != o.missingFields {
+		o.missingFields = text
+		o.s.Warn("%s", text)
+	}
 }
 
 // keySpans splits offset ranges into those of the partitions to which the searched key belongs, and
@@ -117,9 +126,6 @@ func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []r
 			}
 		}
 		place := out.q.filter.Key.Place(ctx, l.Ops(), out.codec, logs)
-		if place.Partitions != nil {
-			place.Why += "; -p all reads all"
-		}
 		if place.Why != "" {
 			l.Session.Say("%s: reading %s", logs[0].Topic, place.Why)
 		}
@@ -135,22 +141,22 @@ func keySpans(ctx context.Context, l *admin.Client, out *recordOutput, spans []r
 	return own, others
 }
 
-// searchForKey first reads the partitions to which the key belongs, and the other partitions only
-// if it finds no match there. Only after that does -n wait for new records.
-func searchForKey(ctx context.Context, l *admin.Client, own, others []recordio.Span, out *recordOutput) error {
-	var rest []recordio.Span
+// searchForKey first reads the partitions to which the key belongs, for a quick answer, and then
+// the others. Only after that does it wait for new records.
+func searchForKey(ctx context.Context, l *admin.Client, spans []recordio.Span, out *recordOutput) error {
+	own, rest := keySpans(ctx, l, out, spans)
+	if rest == nil {
+		return read(ctx, l, own, out)
+	}
 	for i, sp := range own {
-		if sp.End == recordio.NoEnd {
+		if sp.End > sp.Log.End {
 			own[i].End, sp.From = sp.Log.End, sp.Log.End
 			rest = append(rest, sp)
 		}
 	}
-	if err := read(ctx, l, own, out); err != nil {
+	if err := read(ctx, l, own, out); err != nil || out.limitReached() {
 		return err
 	}
-	if out.written == 0 {
-		l.Session.Say("no record was found there; reading the other partitions, where a producer may have put the key")
-		rest = append(rest, others...)
-	}
+	l.Session.Say("reading the other partitions, where a producer may also have put the key")
 	return read(ctx, l, rest, out)
 }

@@ -63,7 +63,9 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"A format with a length (%K, %V), a binary number, a zero byte or another "+
 			"ending keeps every byte.\n\n"+
 			"Without -p, keys are hashed as by Java's producer, with a warning if the topic has them elsewhere. "+
-			"A single tombstone also goes to every partition in which a search of at most 10 s finds its key.\n\n"+
+			"A single tombstone also goes to every partition in which a search of at most 10 s finds its key. "+
+			"It warns of tombstones in a topic without compaction, and of timestamps that have used up nine tenths of "+
+			"the topic's retention.\n\n"+
 			"With --value-schema each value is JSON, and is written by a schema of the subject TOPIC-value. "+
 			"Lines of consume --decode -o jsonl name their schemas themselves.\n\n"+
 			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the "+
@@ -150,7 +152,8 @@ func produce(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(l.Props.Values)) {
-		if strings.HasPrefix(name, "partitioner") {
+		warned := slices.Contains(c.StringSlice("property"), name+"="+l.Props.Values[name]) // like every idle -X
+		if strings.HasPrefix(name, "partitioner") && !warned {
 			s.Warn("the property %s has no effect: keys are hashed as in Java; -p chooses a partition", name)
 		}
 	}
@@ -320,6 +323,7 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 	}
 	hasPartition, partition := c.IsSet("partition"), int32(c.Int("partition"))
 	tombstone := c.Bool("tombstone")
+	warnOfOwnTime := sync.OnceFunc(func() { warn("--timestamp has no effect on the records that bring their own") })
 	return func(r *kgo.Record) (err error) { // hot path: no flag lookups here
 		if r.Key == nil {
 			r.Key = defaults.Key
@@ -339,6 +343,8 @@ func recordFiller(c *cli.Context, defaults *kgo.Record, now time.Time, warn text
 		}
 		if r.Timestamp.IsZero() {
 			r.Timestamp = at
+		} else if !at.IsZero() {
+			warnOfOwnTime()
 		}
 		if len(headers) > 0 {
 			r.Headers = slices.Concat(r.Headers, headers) // repeated records share the old array
@@ -392,6 +398,10 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 		err = w.followKeysLocked(ctx, l, q)
 	} else if w.mu.records > 0 || len(w.mu.account.failed) > 0 {
 		l.Session.Say("%s", &w.mu.account)
+	}
+	// An endless input ends with an interrupt, and its records are written too.
+	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
+		l.Session.Warn("%s", warning)
 	}
 	return w.mu.produceResult, err
 }
@@ -473,6 +483,8 @@ func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at in
 	}
 	if q.byKey {
 		w.mu.keys.Add(r)
+	} else {
+		w.mu.keys.AddPlaced(r)
 	}
 	w.countLocked(l, q, r)
 }

@@ -165,6 +165,7 @@ func (s *lineSource) Next() (*kgo.Record, error) {
 	if s.line++; s.line == 1 && bytes.ContainsRune(line, '\r') {
 		s.warn(`the first line contains carriage returns; if they end lines, use --parse '%%v\r'`)
 	}
+	recordio.WarnOfByteOrderMark(line, s.line, s.warn)
 	return &kgo.Record{Value: line, Partition: -1}, nil
 }
 

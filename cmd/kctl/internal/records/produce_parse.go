@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/textfile"
 )
@@ -193,6 +194,11 @@ func (s *parsedLines) nextLine() error {
 	line = bytes.TrimSuffix(line, []byte("\r"))
 	if !ended && bytes.ContainsRune(line, '\r') {
 		return exit.Usagef(`line %d has carriage returns but no end; if they end lines, end --parse with \r`, s.line)
+	}
+	recordio.WarnOfByteOrderMark(line, s.line, s.warn)
+	if !s.oneLine && len(line) > 0 && len(bytes.TrimSpace(line)) == 0 {
+		s.warn("line %d has only blanks, and counts as a part of a record; if it is a gap, "+
+			"all later fields are shifted", s.line)
 	}
 	s.unread = append(line, '\n')
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops/recordops"
 )
@@ -82,6 +83,7 @@ func (s *tableSource) Next() (*kgo.Record, error) {
 	if row.IsTotal() || s.table.RepeatsHeadings(row) {
 		s.warn("line %d looks like a total or like headings, and is sent as a record", row.Line)
 	}
+	recordio.WarnOfByteOrderMark([]byte(row.Cells[0]), row.Line, s.warn)
 	r := &kgo.Record{Partition: -1}
 	s.line = row.Line
 	for i, cell := range row.Cells {

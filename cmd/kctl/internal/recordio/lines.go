@@ -1,0 +1,15 @@
+package recordio
+
+import (
+	"bytes"
+
+	"github.com/karstlog/karst/internal/textfile"
+)
+
+// WarnOfByteOrderMark warns if line number n begins with the mark, as where files were joined.
+// Only a mark at the start of the input is dropped, because any other could be data.
+func WarnOfByteOrderMark(line []byte, n int, warn textfile.Warn) {
+	if bytes.HasPrefix(line, []byte("\ufeff")) {
+		warn("line %d begins with a byte order mark, which becomes an invisible part of its record", n)
+	}
+}
