@@ -27,6 +27,10 @@ func (c Client) WarnOfSlips(principals ...string) {
 		if meant := acl.LikelyMeant(p); meant != p {
 			c.Warn("%q does not match %q: names are compared exactly", p, meant)
 		}
+		// A certificate's subject has commas too.
+		if strings.Contains(p, ",") && !strings.Contains(p, "=") || strings.Contains(p, ",User:") {
+			c.Warn("%q is one principal, and no list: give each principal separately", p)
+		}
 	}
 }
 

@@ -1,9 +1,15 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -18,10 +24,99 @@ func TestInputWithoutEffectIsNamed(t *testing.T) {
 		"config set broker default retention.ms=-1": "is no setting",
 
 		"kafka-configs --alter --broker-defaults --add-config retention.bytes=-1": "is no setting",
+
+		"config set broker default num.io.threads=4": "num.io.threads has no effect",
+		"topic list -X sasl.username=u":              "no effect with security.protocol=PLAINTEXT",
+		"produce t -X partitioner=random":            "partitioner has no effect",
+		`produce t --parse %d:%v\n --timestamp now`:  "--timestamp has no effect",
+		"produce t -p 0 --timestamp -8d":             "expire at once",
+		"produce t -k k --tombstone":                 "erases nothing",
+		"kafka-topics --describe --topic t,missing":  `"missing" in --topic matches no topic`,
+
+		"share-group work g -X isolation.level=read_committed":                             "share.isolation.level",
+		"kafka-configs --alter --topic t --add-config segment.ms=900000,segment.ms=800000": "gives segment.ms again",
 	} {
 		_, said, _ := execute(t, "1:v\n", append(strings.Fields(line), "--bootstrap-server", addr)...)
 		if strings.Count(said, want) != 1 {
 			t.Errorf("kctl %s says %q, want %q once", line, said, want)
 		}
 	}
+}
+
+func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
+	tree := testTree()
+	var walk func(path string, level []*cli.Command)
+	parse := func(line string) cmdline.Invocation {
+		inv, err := cmdline.Normalise(tree, strings.Fields(line))
+		if err != nil {
+			t.Fatalf("%s: %v", line, err)
+		}
+		return inv
+	}
+	walk = func(path string, level []*cli.Command) {
+		for _, c := range level {
+			if strings.HasPrefix(c.Name, "kafka-") { // their grammars have a test of their own
+				continue
+			}
+			path := path + " " + c.Name
+			walk(path, c.Subcommands)
+			for _, f := range c.Flags {
+				name := f.Names()[0]
+				inv := parse(fmt.Sprintf("%s --%s=0x0 --%[2]s=1", path, name))
+				given, err := inv.Context(t.Context()) // a switch refuses the first value
+				both := err == nil && len(given.StringSlice(name))+len(given.IntSlice(name)) == 2
+				if both == (len(inv.Slips()) == 1) {
+					t.Errorf("%s --%s: both values count: %v; warnings: %q", path, name, both, inv.Slips())
+				}
+			}
+			if cmdline.FindFlag(c.Flags, "property") == nil || path == " profile add" {
+				continue
+			}
+			for property, flag := range map[string]string{
+				"acks": "acks", "isolation.level": "isolation", "client.id": "property", "group.id": "",
+			} {
+				said := admin.IdleProperties(parse(path + " -X " + property + "=1"))
+				if obeyed := cmdline.FindFlag(c.Flags, flag) != nil; obeyed == (len(said) == 1) {
+					t.Errorf("%s -X %s: obeyed: %v; warnings: %q", path, property, obeyed, said)
+				}
+			}
+		}
+	}
+	walk("", tree)
+}
+
+func TestAbortedRecordsAreAnnounced(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	cl := w.client(kgo.TransactionalID("x"))
+	for _, key := range []string{"commit", "abort", "commit", "abort", "open"} {
+		w.check(cl.BeginTransaction())
+		w.check(cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr())
+		if key != "open" {
+			w.check(cl.EndTransaction(t.Context(), key == "commit"))
+		}
+	}
+	for _, flags := range []string{"", "--key abort", "-n 2", "-e 3", "--tail 4", "-g g"} {
+		w.says("consume t "+flags, 0, "abort\n", "aborted transactions, the first at t-0@2", "!(?s)warning.*warning")
+	}
+	w.says("consume t --key open", 0, "still open.* t-0@8")
+	for _, flags := range []string{"--key commit", "--isolation read_uncommitted", "-X isolation.level=read_uncommitted"} {
+		w.says("consume t "+flags, 0, "!warning")
+	}
+	w.says("consume t --where key=abort", 0, "has the field key; .*@key")
+}
+
+func TestKafkasToolsSayWhatTheyLeaveUnchanged(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Setting("authorizer.class.name", "karst"),
+		karsttest.Setting("super.users", "User:ANONYMOUS"))
+	const app = " --force --allow-principal User:app --topic t"
+	w.awaitOutput("kafka-features upgrade --feature share.version=1", "already at 2")
+	w.says("kafka-features upgrade --feature share.version=1 --feature transaction.version=9", 1, "already", "Could not")
+	w.says("kafka-acls --add --producer --group g"+app, 0, "g is left out")
+	w.says("kafka-acls --remove"+app, 0, "nothing is removed.*keeps 3 ACLs")
+	w.says("kafka-acls --remove --producer"+app, 0, "!warning")
+	w.says("kafka-acls --remove --force --topic t,u", 0, "no ACL matches", "t,u is one name")
+	w.says("acl create --deny a,b --topic p,q --op read", 0, `"User:a,b" is one principal`)
+	w.says("acl create --deny CN=a,OU=b --topic p --op read", 0, "!one principal")
 }

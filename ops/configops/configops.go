@@ -46,12 +46,17 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	return ch
 }
 
-// WarnOfUnknown names the values that brokers store without knowing their setting, as Kafka's do.
+// WarnOfUnknown names the values that brokers store without effect: they do not know the setting,
+// or accept it only for the sake of Kafka's tools.
 func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
 	for _, a := range changes {
-		_, known := config.Lookup(config.ScopeBroker, a.Key)
-		if !known && a.Resource.Kind == kmsg.ConfigResourceTypeBroker && a.Op != kmsg.IncrementalAlterConfigOpDelete {
+		ofBroker := a.Resource.Kind == kmsg.ConfigResourceTypeBroker
+		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {
+		case a.Op == kmsg.IncrementalAlterConfigOpDelete:
+		case !known && ofBroker:
 			c.Warn("%s is no setting of Karst's brokers, and has no effect on them", a.Key)
+		case known && o.Treatment != config.Honour:
+			c.Warn("%s has no effect on Karst's brokers (%s)", a.Key, o.Reason)
 		}
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/acl"
@@ -66,6 +67,7 @@ func runACLs(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
+	warnOfCommas(a)
 	q := aclCall{bindings: ops.ACLs{}}
 	if q.resources, err = aclResources(a); err != nil {
 		return err
@@ -75,10 +77,24 @@ func runACLs(a *aliasCall) error {
 		if err != nil {
 			return err
 		}
+		if len(operations) == 0 && a.has("allow-principal") {
+			a.s.Warn("%s %s is left out: --producer and --consumer, as given, include no operation on it", r.Type, r.Name)
+		}
 		r.Bind(q.bindings, acl.Allow, a.trimmedValues("allow-principal"), a.trimmedValues("allow-host"), operations)
 		r.Bind(q.bindings, acl.Deny, a.trimmedValues("deny-principal"), a.trimmedValues("deny-host"), operations)
 	}
 	return a.dispatch(subcommands{"list": q.list, "add": q.add, "remove": q.remove})
+}
+
+// warnOfCommas names values that look like lists. Kafka's tool does not split them either.
+func warnOfCommas(a *aliasCall) {
+	for _, option := range words("topic group transactional-id delegation-token allow-host deny-host").list() {
+		for _, value := range a.values[option] {
+			if strings.Contains(value, ",") {
+				a.s.Warn("--%s %s is one name, and no list; repeat the option for each name", option, value)
+			}
+		}
+	}
 }
 
 func checkACLOptions(a *aliasCall) error {
@@ -202,6 +218,7 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 			return r.Selects(b) && (len(q.bindings) == 0 || q.bindings[asGiven])
 		})
 	})
+	q.warnOfUnmatched(a, have, selected)
 	if len(selected) > 0 && !a.has("force") {
 		if yes, err := confirmRemoval(a, l.Where, selected); !yes {
 			return err
@@ -213,6 +230,29 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 		return err
 	}
 	return l.WaitForACLs(ctx, selected, false)
+}
+
+// warnOfUnmatched names each resource from which a removal takes nothing, or nothing of one of
+// its principals. The usual cause is the default --operation All, which matches only All itself.
+func (q aclCall) warnOfUnmatched(a *aliasCall, have ops.ACLs, selected []acl.Binding) {
+	principals := slices.Concat(a.trimmedValues("allow-principal"), a.trimmedValues("deny-principal"))
+	for _, r := range q.resources {
+		if len(principals) == 0 && !slices.ContainsFunc(selected, r.Selects) {
+			a.s.Warn("nothing is removed from %s %s: no ACL matches", r.Type, r.Name)
+		}
+		for _, p := range principals {
+			meant := func(b acl.Binding) bool { return b.Principal == p && r.Selects(b) }
+			if slices.ContainsFunc(selected, meant) {
+				continue
+			}
+			why := "no ACL matches"
+			if kept := have.Select(meant); len(kept) > 0 {
+				why = "it keeps " + humanize.Count(len(kept), "ACL") + " with another operation, host or permission; " +
+					"give the options that added them, such as --producer or --operation"
+			}
+			a.s.Warn("nothing is removed from %s %s for %s: %s", r.Type, r.Name, p, why)
+		}
+	}
 }
 
 func confirmRemoval(a *aliasCall, where string, bindings []acl.Binding) (bool, error) {

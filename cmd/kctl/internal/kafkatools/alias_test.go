@@ -67,7 +67,7 @@ func TestAliasOptions(t *testing.T) {
 func TestConsoleReaderAndFormatter(t *testing.T) {
 	r := newConsoleReader(strings.NewReader("a:1,b:2\tk;v\nNUL\tNUL;NUL\nno key"), map[string]string{
 		"parse.key": "true", "key.separator": ";", "parse.headers": "true", "null.marker": "NUL",
-	})
+	}, &ui.Session{Stderr: io.Discard})
 	var out bytes.Buffer
 	f := newConsoleFormat(map[string]string{"print.key": "true", "print.headers": "true", "print.offset": "true", "print.partition": "true"}, nil)
 	for n := 1; n <= 2; n++ {
@@ -84,7 +84,7 @@ func TestConsoleReaderAndFormatter(t *testing.T) {
 	if _, err := r.next(3); err == nil || !strings.Contains(err.Error(), "line number 3") {
 		t.Error(err)
 	}
-	if _, err := newConsoleReader(strings.NewReader(""), nil).next(1); err != io.EOF {
+	if _, err := newConsoleReader(strings.NewReader(""), nil, &ui.Session{Stderr: io.Discard}).next(1); err != io.EOF {
 		t.Error(err)
 	}
 }

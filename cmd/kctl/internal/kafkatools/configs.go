@@ -181,7 +181,8 @@ func (a *aliasCall) configChanges() (set map[string]string, unset []string, err 
 			if !ok {
 				return nil, nil, exit.Usagef("Invalid entity config: all configs to be added must be in the format \"key=val\" or \"key=[val1,val2]\"")
 			}
-			set[strings.TrimSpace(key)] = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(value), "["), "]")
+			value = strings.TrimSuffix(strings.TrimPrefix(strings.TrimSpace(value), "["), "]")
+			a.put(set, "add-config", strings.TrimSpace(key), value)
 		}
 	}
 	for _, text := range a.values["delete-config"] {

@@ -105,7 +105,7 @@ func (a *aliasCall) subscription() (q recordio.Subscription, err error) {
 	if a.has("from-beginning") {
 		options["auto.offset.reset"] = "earliest"
 	}
-	rest, err := a.clientProperties(ofProducers, options)
+	rest, err := a.clientProperties(admin.OfProducers, options)
 	if err != nil {
 		return q, err
 	}

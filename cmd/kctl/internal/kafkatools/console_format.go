@@ -59,7 +59,7 @@ func newConsoleFormat(p properties, unknown func(setting, class string)) *consol
 		}
 	}
 	key, value := textOf("key.deserializer"), textOf("value.deserializer")
-	f := &consoleFormat{keySep: p.take("key.separator", "\t"), lineSep: p.take("line.separator", "\n")}
+	f := &consoleFormat{lineSep: p.take("line.separator", "\n")}
 	add := func(name string, field recordField) {
 		if p.takeSwitch("print."+name, name == "value") {
 			f.fields = append(f.fields, field)
@@ -73,6 +73,9 @@ func newConsoleFormat(p properties, unknown func(setting, class string)) *consol
 	add("headers", headersField(textOf("headers.deserializer"), p.take("headers.separator", ",")))
 	add("key", func(r *kgo.Record) (string, error) { return key(r.Key) })
 	add("value", func(r *kgo.Record) (string, error) { return value(r.Value) })
+	if len(f.fields) > 1 {
+		f.keySep = p.take("key.separator", "\t")
+	}
 	return f
 }
 

@@ -2,6 +2,7 @@ package kafkatools
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/textfile"
@@ -60,7 +62,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props)
+	read := newConsoleReader(textfile.NewReader(a.s.Stdin()), props, a.s)
 	a.warnOfRest(props)
 	if class := a.value("line-reader"); class != "" && className(class) != "LineMessageReader" {
 		a.warnOfClass("--line-reader", class)
@@ -69,7 +71,7 @@ func runConsoleProducer(a *aliasCall) error {
 	if a.has("compression-codec") {
 		options["compression.type"] = cmp.Or(a.value("compression-codec"), "gzip")
 	}
-	rest, err := a.clientProperties(ofConsumers, options)
+	rest, err := a.clientProperties(admin.OfConsumers, options)
 	if err != nil {
 		return err
 	}
@@ -123,26 +125,62 @@ type consoleReader struct {
 	keySep, headersSep, headerSep, hkv string
 	null                               string
 	hasNull                            bool
+	afterCR                            bool // the last line has ended with CR, so an LF that follows belongs to it
+	warn                               textfile.Warn
 }
 
-func newConsoleReader(in io.Reader, p properties) *consoleReader {
-	separator := func(name, otherwise string) string { return cmp.Or(p.take(name, ""), otherwise) }
+func newConsoleReader(in io.Reader, p properties, s *ui.Session) *consoleReader {
+	parses := map[string]bool{"key": p.takeSwitch("parse.key", false), "headers": p.takeSwitch("parse.headers", false)}
+	separator := func(name, otherwise string) string {
+		if part, _, _ := strings.Cut(name, "."); p[name] != "" && !parses[part] {
+			s.Warn("the property %s has no effect without parse.%s=true", name, part)
+		}
+		return cmp.Or(p.take(name, ""), otherwise)
+	}
 	_, hasNull := p["null.marker"]
 	return &consoleReader{
-		in: bufio.NewReader(in), ignore: p.takeSwitch("ignore.error", false),
-		parseKey: p.takeSwitch("parse.key", false), parseHeaders: p.takeSwitch("parse.headers", false),
+		in: bufio.NewReader(in), warn: s.WarnAbout("-"), ignore: p.takeSwitch("ignore.error", false),
+		parseKey: parses["key"], parseHeaders: parses["headers"],
 		keySep: separator("key.separator", "\t"), headersSep: separator("headers.delimiter", "\t"),
 		headerSep: separator("headers.separator", ","), hkv: separator("headers.key.separator", ":"),
 		null: p.take("null.marker", ""), hasNull: hasNull,
 	}
 }
 
+// readLine ends a line at LF, CR or CRLF, as Kafka's tool does. It does not wait for the
+// byte after a CR, which would hold back the record until the next one is typed.
+func (c *consoleReader) readLine() (line []byte, _ error) {
+	for len(line) <= recordio.MaxInputRecord {
+		if _, err := c.in.Peek(1); errors.Is(err, io.EOF) && len(line) > 0 {
+			return line, nil
+		} else if err != nil {
+			return nil, err
+		}
+		part, _ := c.in.Peek(c.in.Buffered()) // Peek and Discard cannot fail for buffered bytes
+		end := bytes.IndexAny(part, "\r\n")
+		restOfCRLF := c.afterCR && part[0] == '\n'
+		c.afterCR = end >= 0 && part[end] == '\r'
+		if end < 0 {
+			line = append(line, part...)
+			_, _ = c.in.Discard(len(part))
+			continue
+		}
+		line = append(line, part[:end]...)
+		_, _ = c.in.Discard(end + 1)
+		if !restOfCRLF {
+			return line, nil
+		}
+	}
+	return nil, toolError("A line of the input is longer than %d bytes", recordio.MaxInputRecord)
+}
+
 func (c *consoleReader) next(n int) (*kgo.Record, error) {
-	line, err := c.in.ReadString('\n')
-	if line == "" && err != nil {
+	raw, err := c.readLine()
+	if err != nil {
 		return nil, err
 	}
-	line = strings.TrimSuffix(strings.TrimSuffix(line, "\n"), "\r")
+	recordio.WarnOfByteOrderMark(raw, n, c.warn)
+	line := string(raw)
 	r := &kgo.Record{}
 	if c.parseHeaders {
 		head, rest, ok := strings.Cut(line, c.headersSep)

@@ -19,7 +19,8 @@ import (
 func featuresAlias() Alias {
 	return Alias{
 		name: "kafka-features", usage: "as Kafka's tool: describe, upgrade, downgrade or disable features", operands: true,
-		about: "As Apache Kafka's tool of this name. In Karst the levels follow the release: a change to any other level is refused.",
+		about: "As Apache Kafka's tool of this name. In Karst the levels follow the release: " +
+			"an upgrade to a lower level succeeds and changes nothing, and any other change is refused.",
 		options: commonOptions(
 			aliasOption{"feature", valueOption, "`NAME=LEVEL`, or NAME to disable; repeat it for several"},
 			aliasOption{"metadata", valueOption, "`VERSION` for metadata.version, such as 4.4-IV2"},
@@ -99,7 +100,7 @@ func describeFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error 
 
 // wantedFeatureLevels reads the features to change.
 func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
-	levels := map[string]int16{}
+	levels, given := map[string]int16{}, properties{}
 	for _, f := range a.values["feature"] {
 		if verb == "disable" {
 			f += "=0"
@@ -109,6 +110,7 @@ func (a *aliasCall) wantedFeatureLevels(verb string) (map[string]int16, error) {
 		if err != nil {
 			return nil, exit.Usagef("--feature %s: want NAME=LEVEL, or NAME to disable", name)
 		}
+		a.put(given, "feature", name, text)
 		levels[name] = int16(level)
 	}
 	if version := a.firstValue("release-version", "metadata"); version != "" {
@@ -134,6 +136,9 @@ func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 	kind := int8(safeDowngrade)
 	if verb == "upgrade" {
 		kind = upgrade
+		if err := dropPassedLevels(ctx, a, l, levels); err != nil || len(levels) == 0 {
+			return err
+		}
 	} else if a.has("unsafe") {
 		kind = unsafeDowngrade
 	}
@@ -149,6 +154,23 @@ func updateFeatures(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		return err
 	}
 	return reportFeatures(a, verb, levels, resp)
+}
+
+// dropPassedLevels takes the features out of an upgrade whose level is higher already. Runbooks
+// turn a feature on with the level of the Kafka release for which they were written.
+func dropPassedLevels(ctx context.Context, a *aliasCall, l *admin.Client, levels map[string]int16) error {
+	resp, err := apiVersionsRequest(a.s).RequestWith(ctx, l.Kafka)
+	if err != nil {
+		return err
+	}
+	for _, f := range resp.FinalizedFeatures {
+		if wanted := levels[f.Name]; wanted > 0 && wanted < f.MaxVersionLevel {
+			a.print("%s is already at %s, which is above %s, and stays there.", f.Name,
+				featureLevelName(f.Name, f.MaxVersionLevel), featureLevelName(f.Name, wanted))
+			delete(levels, f.Name)
+		}
+	}
+	return nil
 }
 
 func reportFeatures(a *aliasCall, verb string, levels map[string]int16, resp *kmsg.UpdateFeaturesResponse) error {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/groupstart"
@@ -67,7 +68,7 @@ func runConsumerPerf(a *aliasCall) error {
 	records, errRecords := requiredNumber[int64](a, "num-records")
 	timeout, errTimeout := a.int("timeout", 10_000)
 	report, errReport := a.int("reporting-interval", 5000)
-	rest, err := a.clientProperties(ofProducers, properties{"max.partition.fetch.bytes": a.value("fetch-size")})
+	rest, err := a.clientProperties(admin.OfProducers, properties{"max.partition.fetch.bytes": a.value("fetch-size")})
 	if err := cmp.Or(errRecords, errTimeout, errReport, err); err != nil {
 		return err
 	}

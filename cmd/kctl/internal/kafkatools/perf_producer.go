@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/histogram"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
@@ -134,7 +135,7 @@ func runProducerPerf(a *aliasCall) error {
 	if err != nil {
 		return err
 	}
-	rest, err := a.clientProperties(ofConsumers, properties{"transactional.id": a.value("transactional-id")})
+	rest, err := a.clientProperties(admin.OfConsumers, properties{"transactional.id": a.value("transactional-id")})
 	if err != nil {
 		return err
 	}

@@ -55,23 +55,27 @@ func (a *aliasCall) readProperties(file string, options ...string) (p properties
 			return nil, err
 		}
 	}
+	given := properties{}
 	for _, option := range options {
 		for _, pair := range a.values[option] {
 			if key, value, ok := strings.Cut(pair, "="); ok {
-				p[key] = value
+				a.put(given, option, key, value)
 			} else if pair != "" {
 				return nil, exit.Usagef("--%s %s: want KEY=VALUE", option, pair)
 			}
 		}
 	}
+	maps.Copy(p, given)
 	return p, nil
 }
 
-// The properties that kctl's client obeys in only one of its roles.
-const (
-	ofProducers words = "acks compression.type enable.idempotence linger.ms"
-	ofConsumers words = "isolation.level fetch.min.bytes fetch.max.bytes max.partition.fetch.bytes fetch.max.wait.ms"
-)
+// put stores a pair that an option gives, and warns if that drops an earlier value.
+func (a *aliasCall) put(p properties, option, key, value string) {
+	if earlier, twice := p[key]; twice && earlier != value {
+		a.s.Warn("--%s gives %s again, and only this last value counts", option, key)
+	}
+	p[key] = value
+}
 
 // clientProperties merges those of the file, of the command line, and of the tool's options, of
 // which the later win. It passes on what kctl's client obeys, and returns the rest and the idle ones.

@@ -92,6 +92,7 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 			return err
 		}
 	}
+	configs := properties{}
 	for _, c := range a.values["config"] {
 		key, value, ok := strings.Cut(c, "=")
 		if !ok {
@@ -100,9 +101,10 @@ func createTopic(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		if err := config.CheckAmbiguous(key, value); err != nil {
 			return err
 		}
-		cfg := kmsg.NewCreateTopicsRequestTopicConfig()
-		cfg.Name, cfg.Value = key, &value
-		t.Configs = append(t.Configs, cfg)
+		a.put(configs, "config", key, value)
+	}
+	for _, key := range slices.Sorted(maps.Keys(configs)) {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: new(configs[key])})
 	}
 	if strings.ContainsAny(t.Topic, "._") {
 		a.print("WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could collide. To avoid issues " +
@@ -170,7 +172,24 @@ func selectedTopics(ctx context.Context, a *aliasCall, l *admin.Client, must boo
 	if len(topics) == 0 && must && !a.has("if-exists") {
 		return nil, toolError("Topic '%s' does not exist as expected", pattern)
 	}
+	if must && !a.has("if-exists") {
+		warnOfUnmatched(a, pattern, topics)
+	}
 	return topics, nil
+}
+
+// warnOfUnmatched names the elements of a list such as a,b or a|b that have selected no topic.
+func warnOfUnmatched(a *aliasCall, list string, selected []kmsg.MetadataResponseTopic) {
+	if strings.ContainsAny(list, "([{") { // a separator between brackets ends no element
+		return
+	}
+	for element := range strings.FieldsFuncSeq(list, func(r rune) bool { return r == ',' || r == '|' }) {
+		re, err := topicPattern(element)
+		matches := func(t kmsg.MetadataResponseTopic) bool { return re.MatchString(*t.Topic) }
+		if err == nil && !slices.ContainsFunc(selected, matches) {
+			a.s.Warn("%q in --topic matches no topic", element)
+		}
+	}
 }
 
 // topicPattern is a pattern of topics as Kafka's tools take it: commas stand for "or".
