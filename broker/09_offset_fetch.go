@@ -3,6 +3,9 @@ package broker
 import (
 	"cmp"
 	"errors"
+	"maps"
+	"slices"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -35,7 +38,7 @@ func (h *groupAPI) offsetFetch(c *protocol.Call, req *kmsg.OffsetFetchRequest) {
 	}
 	resp.Groups = make([]kmsg.OffsetFetchResponseGroup, 0, len(req.Groups))
 	var whole repeatLimiter[string]
-	f := offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset])}
+	f := h.newOffsetFetch(c, im)
 	for i := range req.Groups {
 		q := &req.Groups[i]
 		if !checkNameLengths(c, q.Group) {
@@ -78,7 +81,7 @@ func (h *groupAPI) fetchSingleGroupOffsets(c *protocol.Call, im *metadata.Image,
 	for i, t := range req.Topics {
 		q.Topics[i] = kmsg.OffsetFetchRequestGroupTopic{Topic: t.Topic, Partitions: t.Partitions}
 	}
-	g := h.fetchGroupOffsets(offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset])}, req, &q)
+	g := h.fetchGroupOffsets(h.newOffsetFetch(c, im), req, &q)
 	resp.ErrorCode = g.ErrorCode
 	for _, t := range g.Topics {
 		out := kmsg.OffsetFetchResponseTopic{Topic: t.Topic, Partitions: make([]kmsg.OffsetFetchResponseTopicPartition, len(t.Partitions))}
@@ -114,13 +117,24 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 			return
 		}
 		for i := range q.Topics {
-			f.addTopicResults(&q.Topics[i], func(name string, p int32) (group.Offset, bool) { return g.Offset(name, p) })
+			f.addTopicResults(&q.Topics[i], func(t *metadata.Topic, name string, p int32) (group.Offset, bool) {
+				return f.offsetOf(g, t, name, p)
+			})
 		}
 	})
-	if err = cmp.Or(err, fenced); err == nil {
+	err = cmp.Or(err, fenced)
+	if err == nil && f.lacking != nil {
+		err = h.confirmSizes(f.sync, f.lacking)
+	}
+	if err == nil && f.reset != nil {
+		read := slices.Collect(maps.Keys(f.reset))
+		_, err = h.groups.Await(q.Group, &group.FetchReset{ClientID: c.ClientID(), Partitions: read})
+	}
+	if err == nil {
 		f.adjustForLostRecords(h.groups)
 		return out
 	}
+	out.Topics = nil
 	out.ErrorCode = c.Explain("", offsetFetchCode(err), err)
 	if !errors.Is(err, errGroupDenied) {
 		h.ensureOffsetsTopic()
@@ -128,7 +142,7 @@ func (h *groupAPI) fetchGroupOffsets(f offsetFetch, req *kmsg.OffsetFetchRequest
 	if version < 2 {
 		f.failed = out.ErrorCode
 		for i := range q.Topics {
-			f.addTopicResults(&q.Topics[i], func(string, int32) (group.Offset, bool) { return group.Offset{}, false })
+			f.addTopicResults(&q.Topics[i], nil)
 		}
 	}
 	return out
@@ -142,6 +156,7 @@ type offsetFetch struct {
 	version int16
 	out     *kmsg.OffsetFetchResponseGroup
 	again   *repeatLimiter[groupOffset] // tracks repeated partitions across the whole request
+	sync    func() error                // brings the metadata up to date, once in a request
 	failed  int16                       // if not 0, the error code for every partition
 	// unstable reports whether a partition has a pending transactional commit. It is nil if the client does not require
 	// stable offsets.
@@ -149,15 +164,81 @@ type offsetFetch struct {
 	// noted holds the offsets in the answer that may point past records which the partition has
 	// lost.
 	noted map[group.TopicPartition]group.Offset
+
+	// The rest is about partitions that the request names, as a consumer's does.
+
+	owed    map[*metadata.Topic][]group.CommittedOffset
+	lacking map[*metadata.Topic]bool              // followed topics that lack one of the partitions
+	starts  map[group.TopicPartition]group.Offset // those that stand for the log start
+	reset   map[group.TopicPartition]bool         // see group.Offset.AwaitsFetch
+}
+
+func (h *groupAPI) newOffsetFetch(c *protocol.Call, im *metadata.Image) offsetFetch {
+	once := sync.OnceValue(func() error { return h.groups.SyncImage(c.Ctx()) })
+	return offsetFetch{call: c, image: im, again: new(repeatLimiter[groupOffset]), sync: once}
+}
+
+// offsetOf finds the offset of a partition that the request names. t is nil for an unknown topic.
+func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p int32) (group.Offset, bool) {
+	o, ok := g.Offset(name, p)
+	ok = ok && coordinator.Current(t, &o)
+	if !ok && t != nil && g.Follows(t) {
+		if int(p) >= len(t.Partitions) {
+			putNew(&f.lacking, t, true)
+		}
+		if _, known := f.owed[t]; !known {
+			putNew(&f.owed, t, g.OwedOffsets(t, 0))
+		}
+		byIndex := func(o group.CommittedOffset, p int32) int { return cmp.Compare(o.Partition, p) }
+		if i, found := slices.BinarySearchFunc(f.owed[t], p, byIndex); found {
+			o, ok = f.owed[t][i].Offset, true
+		}
+	}
+	switch tp := (group.TopicPartition{Topic: name, Partition: p}); {
+	case ok && o.Origin == group.NewPartition:
+		putNew(&f.starts, tp, o)
+	case ok && o.AwaitsFetch():
+		putNew(&f.reset, tp, true)
+	}
+	return o, ok
+}
+
+// putNew sets an entry of a map that is made on first use.
+func putNew[K comparable, V any](m *map[K]V, key K, value V) {
+	if *m == nil {
+		*m = map[K]V{}
+	}
+	(*m)[key] = value
+}
+
+// confirmSizes makes the client ask again if one of the topics has grown. It may have heard of a
+// new partition before this broker, and would take "no offset" as a reason to begin at the end.
+func (h *groupAPI) confirmSizes(syncImage func() error, topics map[*metadata.Topic]bool) error {
+	err := syncImage()
+	for t := range topics {
+		if now, ok := h.set.Image().TopicByID(t.ID); ok && len(now.Partitions) > len(t.Partitions) {
+			return coordinator.ErrLoading
+		}
+	}
+	return err
 }
 
 // adjustForLostRecords handles partitions that have lost records. It replaces each committed offset
-// in f.noted with the offset at which the group should resume after the loss.
+// in f.noted with the offset at which the group should resume after the loss, and each one in
+// f.starts with the log start.
 func (f *offsetFetch) adjustForLostRecords(groups *coordinator.Coordinator) {
+	var starts map[group.TopicPartition]int64
+	if f.starts != nil {
+		starts = groups.LogStarts(f.call.Ctx(), f.starts)
+	}
 	for _, t := range f.out.Topics {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if o, ok := f.noted[group.TopicPartition{Topic: t.Topic, Partition: p.Partition}]; ok {
+			tp := group.TopicPartition{Topic: t.Topic, Partition: p.Partition}
+			if start, ok := starts[tp]; ok && p.ErrorCode == codeNone {
+				p.Offset = start
+			}
+			if o, ok := f.noted[tp]; ok {
 				p.Offset = groups.Resume(p.Partition, &o)
 			}
 		}
@@ -182,6 +263,11 @@ func (f *offsetFetch) listAllOffsets(g *group.Group) {
 			}
 			offsets = offsets[1:]
 		}
+		if exists {
+			for _, o := range g.OwedOffsets(now, 0) {
+				t.Partitions = append(t.Partitions, f.resultIfStable(name, o.Partition, &o.Offset))
+			}
+		}
 		if len(t.Partitions) > 0 && (exists || f.version < 10) && f.guard.allows(f.call, acl.Describe, acl.Topic, name) {
 			f.out.Topics = append(f.out.Topics, t)
 		}
@@ -190,7 +276,7 @@ func (f *offsetFetch) listAllOffsets(g *group.Group) {
 
 // addTopicResults builds the results for the requested partitions of one topic.
 func (f *offsetFetch) addTopicResults(
-	q *kmsg.OffsetFetchRequestGroupTopic, offset func(string, int32) (group.Offset, bool),
+	q *kmsg.OffsetFetchRequestGroupTopic, offset func(*metadata.Topic, string, int32) (group.Offset, bool),
 ) {
 	t := kmsg.NewOffsetFetchResponseGroupTopic()
 	t.Topic, t.TopicID = q.Topic, q.TopicID
@@ -213,7 +299,7 @@ func (f *offsetFetch) addTopicResults(
 		a.ErrorCode = failed
 		if failed == codeNone {
 			a = f.resultIfStable(t.Topic, p, nil)
-			if o, ok := offset(t.Topic, p); ok && coordinator.Current(now, &o) {
+			if o, ok := offset(now, t.Topic, p); ok {
 				if o.Metadata != "" && f.omitsRepeatedOffset(t.Topic, p, o.Metadata) {
 					continue
 				}
@@ -244,10 +330,7 @@ func (f *offsetFetch) resultIfStable(
 		return a
 	}
 	if o != nil && o.UnseenEpoch != 0 {
-		if f.noted == nil {
-			f.noted = map[group.TopicPartition]group.Offset{}
-		}
-		f.noted[group.TopicPartition{Topic: topic, Partition: index}] = *o
+		putNew(&f.noted, group.TopicPartition{Topic: topic, Partition: index}, *o)
 	}
 	return f.partitionResult(index, o)
 }

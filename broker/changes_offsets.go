@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // Kafka's protocol has no request that resets a group. A tool sends the same OffsetCommit as a
@@ -42,17 +43,13 @@ func (ch *Changes) watchCommit(c *protocol.Call, id string, r *group.Commit, rep
 		l := changeList{call: c}
 		a, _ := answer.(*group.CommitAnswer)
 		for i, o := range r.Offsets {
-			code, from := codeOf(err), ""
+			code, from := codeOf(err), int64(-1)
 			if err == nil && a.Replaced != nil {
-				code = codeOf(a.Errs[i])
-				if a.Replaced[i] >= 0 {
-					from = fmt.Sprint(" from ", a.Replaced[i])
-				}
+				code, from = codeOf(a.Errs[i]), a.Replaced[i]
 			} else if r.ResetIf != group.AlwaysReset {
 				break
 			}
-			l.add(code, ofGroup("group-reset", id, o.Topic, "got new offsets"),
-				fmt.Sprintf("partition %d%s to %d", o.Partition, from, o.Offset))
+			l.add(code, ofGroup("group-reset", id, o.Topic, "got new offsets"), describeMove(o.Partition, from, o.Offset))
 		}
 		if err == nil {
 			ch.commits.add(c, id)
@@ -60,6 +57,21 @@ func (ch *Changes) watchCommit(c *protocol.Call, id string, r *group.Commit, rep
 		ch.record(&l)
 		reply(answer, err)
 	}
+}
+
+func resetLive(l *changeList, q private.ResetGroupRequest, a private.GroupReset) {
+	for i, from := range a.Replaced {
+		o := q.Offsets[i]
+		l.add(codeNone, ofGroup("group-reset", q.Group, o.Topic, "got new offsets by a live reset"),
+			describeMove(o.Partition, from, o.Offset))
+	}
+}
+
+func describeMove(partition int32, from, to int64) string {
+	if from < 0 {
+		return fmt.Sprintf("partition %d to %d", partition, to)
+	}
+	return fmt.Sprintf("partition %d from %d to %d", partition, from, to)
 }
 
 // recentCommits knows which connections have lately committed for a group without being members.

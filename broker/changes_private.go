@@ -26,6 +26,7 @@ func addPrivateDescribers(all map[int16]describer) {
 	describePrivate(all, private.Prune, pruned)
 	describePrivate(all, private.DismissLosses, dismissedLosses)
 	describePrivate(all, private.DismissGroupLosses, dismissedGroupLosses)
+	describePrivate(all, private.ResetGroup, resetLive)
 	describePrivate(all, private.Revoke, revoked)
 	describePrivate(all, private.CreateMirror, createdMirror)
 	describePrivate(all, private.ChangeMirror, changedMirror)

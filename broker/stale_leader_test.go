@@ -22,7 +22,10 @@ import (
 )
 
 // serveClients gives a node of a cell a group coordinator and a port for clients, and connects to it.
-func (n *cellNode) serveClients() *client {
+func (n *cellNode) serveClients() *client { return n.serveClientsWith(nil) }
+
+// serveClientsWith also gives new partitions offsets, unless syncImage is nil.
+func (n *cellNode) serveClientsWith(syncImage func(context.Context) error) *client {
 	t := n.c.t
 	sub, im := n.c.subscribe(), n.c.image()
 	for topic := range im.Topics() {
@@ -30,7 +33,11 @@ func (n *cellNode) serveClients() *client {
 	}
 	groups := coordinator.New(coordinator.Options{
 		BrokerID: n.id, Set: n.set, Subscribe: func() replica.Subscription { return sub },
-		Config: config.Groups{RetentionCheck: time.Hour, CommitTimeout: time.Minute, LoadBufferBytes: 1 << 16},
+		Config: config.Groups{
+			RetentionCheck: time.Hour, CommitTimeout: time.Minute, LoadBufferBytes: 1 << 16,
+			NewPartitionsFromStart: syncImage != nil,
+		},
+		Sync: syncImage,
 	})
 	o := Options{ID: n.id, Set: n.set, Dirs: n.dirs, Groups: groups, Admin: noAdmin{}}
 	srv, err := protocol.NewServer(protocol.ServerOptions{
@@ -62,6 +69,38 @@ func (c *client) offsetFetchCode() int16 {
 
 func (c *client) heartbeatCode() int16 {
 	return c.ask(&kmsg.HeartbeatRequest{Group: "g", MemberID: "m"}).(*kmsg.HeartbeatResponse).ErrorCode
+}
+
+func TestOffsetFetchDoesNotMissAPartitionThatTheCoordinatorLacks(t *testing.T) {
+	c := newCell(t, 1, cellOptions{})
+	c.topic(coordinator.Topic, nil, 1)
+	c.topic("t", nil, 1)
+	topic, _ := c.image().Topic("t")
+	var syncs atomic.Int32
+	cl := c.nodes[1].serveClientsWith(func(ctx context.Context) error {
+		switch syncs.Add(1) {
+		case 1:
+			return context.DeadlineExceeded
+		case 3:
+			c.apply(metadata.CreatePartitions{ID: topic.ID, Count: 1, New: [][]metadata.BrokerID{{1}}})
+		}
+		return c.nodes[1].set.WaitApplied(ctx, c.image().Index())
+	})
+	c.until("the coordinator answers", func() bool { return cl.offsetFetchCode() == codeNone })
+	cl.ask(&kmsg.OffsetCommitRequest{Version: 7, Group: "g", Generation: -1, Topics: []kmsg.OffsetCommitRequestTopic{
+		{Topic: "t", Partitions: make([]kmsg.OffsetCommitRequestTopicPartition, 1)},
+	}})
+	for i, want := range []struct {
+		code   int16
+		offset int64
+	}{{code: codeLoading}, {offset: -1}, {code: codeLoading}, {offset: 0}} {
+		got := cl.ask(&kmsg.OffsetFetchRequest{
+			Version: 7, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{1}}},
+		}).(*kmsg.OffsetFetchResponse)
+		if got.ErrorCode != want.code || want.code == codeNone && got.Topics[0].Partitions[0].Offset != want.offset {
+			t.Errorf("answer %d is %+v, want %+v", i, got, want)
+		}
+	}
 }
 
 func TestUnconfirmedCoordinatorRefusesGroupCalls(t *testing.T) {

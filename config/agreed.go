@@ -54,6 +54,7 @@ var compared = []Compared{
 	{ScopeBroker, "delegation.token.max.lifetime.ms", false},
 	{ScopeBroker, "transaction.max.timeout.ms", false},
 	{ScopeBroker, "group.share.delivery.count.limit", false},
+	{ScopeBroker, "karst.group.new.partitions.from.start", false},
 	{ScopeBroker, "karst.flush.interval.ms", false},
 	{ScopeBroker, "karst.backup.interval.ms", false},
 }

@@ -187,6 +187,8 @@ type Groups struct {
 	// __consumer_offsets is created; see Groups.Replicas.
 	ReplicationFactor int16
 	Codec             int8 // offsets.topic.compression.codec, by Kafka's number
+
+	NewPartitionsFromStart bool // karst.group.new.partitions.from.start
 }
 
 // Replicas returns the replication factor of __consumer_offsets: the configured one, capped at the number of brokers.

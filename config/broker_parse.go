@@ -273,6 +273,8 @@ func (p *brokerParser) groups() Groups {
 		LoadBufferBytes:  int(p.int32("offsets.load.buffer.size")),
 		Partitions:       p.int32("offsets.topic.num.partitions"),
 		SegmentBytes:     max(p.int32("offsets.topic.segment.bytes"), minSegmentBytes),
+
+		NewPartitionsFromStart: p.bool("karst.group.new.partitions.from.start"),
 	}
 	const codec, factor = "offsets.topic.compression.codec", "offsets.topic.replication.factor"
 	n := p.int32(codec)

@@ -55,7 +55,8 @@ func TestParseBrokerDefaults(t *testing.T) {
 		Groups: Groups{
 			MinSession: 6 * time.Second, MaxSession: 30 * time.Minute, InitialDelay: 3 * time.Second, MaxSize: 1<<31 - 1,
 			MaxMetadataBytes: 4096, Retention: 7 * 24 * time.Hour, RetentionCheck: 10 * time.Minute, CommitTimeout: 5 * time.Second,
-			LoadBufferBytes: 5 << 20, Partitions: 50, SegmentBytes: 100 << 20, ReplicationFactor: 3,
+			NewPartitionsFromStart: true,
+			LoadBufferBytes:        5 << 20, Partitions: 50, SegmentBytes: 100 << 20, ReplicationFactor: 3,
 		},
 		Share: Share{
 			MaxSessions: 2000, Partitions: 50, ReplicationFactor: 3, MinISR: 2, SegmentBytes: 100 << 20, LoadBufferBytes: 5 << 20,

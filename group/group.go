@@ -52,6 +52,8 @@ package group
 
 import (
 	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
 )
 
 // Now is one reading of the wall clock and the monotonic clock.
@@ -68,6 +70,8 @@ type Config struct {
 	MaxSize           int             // group.max.size, in members
 	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
 	Kinds             map[Type]Loader // the types that are served besides Classic
+	// Image returns the current metadata without blocking. If it is nil, new partitions get no offsets.
+	Image func() *metadata.Image
 }
 
 // DefaultConfig returns Kafka's defaults.
@@ -124,22 +128,24 @@ type Group struct {
 	kind   membershipRunner  // the members, if the group is not classic
 	active attendance        // up to date
 	logged attendance        // according to the committed records
+	topics followedTopics
+	reset  resetState
 }
 
 // storedMembership is the group's membership according to the committed records.
 type storedMembership struct {
 	exists  bool
-	meta    Metadata
-	typ     Type // of the newest record that is no tombstone
+	meta    *Metadata // nil unless it exists
+	typ     Type      // of the newest record that is no tombstone
 	records keptRecords
 }
 
 func (s *storedMembership) apply(r Record) {
 	switch r := r.(type) {
 	case *MetadataRecord:
-		s.exists, s.meta = false, Metadata{}
+		s.exists, s.meta = false, nil
 		if r.Metadata != nil {
-			s.exists, s.meta, s.typ = true, *r.Metadata, Classic
+			s.exists, s.meta, s.typ = true, r.Metadata, Classic
 		}
 	case *KindRecord:
 		s.records.set(r.Key, r.Value)
@@ -181,6 +187,9 @@ func (g *Group) Apply(r Record) {
 // time of the failover does not make them expire.
 func (g *Group) Resume(now Now) {
 	g.kind.load(now, &g.stored)
+	if g.conf.Image != nil {
+		g.topics = followedTopics{counts: g.loggedCounts(), stale: true}
+	}
 	g.active = attendance{Activity: g.logged.Activity, present: g.logged.Joined}
 	g.attend(now)
 }
@@ -208,6 +217,10 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 	g.attend(now)
 	defer g.attend(now)
 	s := &step{now: now, ticket: t}
+	if sync, ok := r.(*Sync); ok && g.keepsOldPosition(now, sync.MemberID) {
+		s.refuse(t, ErrIllegalGeneration)
+		return s.out
+	}
 	if g.kind.decide(s, r) {
 		return s.out
 	}
@@ -231,6 +244,10 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 		err = g.dropOffsets(s, r)
 	case *DismissLosses:
 		err = g.dismissLosses(s, r)
+	case *LiveReset:
+		err = g.liveReset(s, r)
+	case *FetchReset:
+		err = g.fetchReset(s, r)
 	case *Delete:
 		err = g.delete(s)
 	}
@@ -258,6 +275,7 @@ func (g *Group) Refused(now Now, w Write, err error) Decision {
 	s := &step{now: now}
 	if f := g.endWrite(w); f != nil {
 		g.failWrite(s, w, f, err)
+		g.topics.stale, g.topics.resumeAt = true, now.Mono+followPause
 		if f.kind {
 			g.kind.rollBack(s, w, err)
 		}
@@ -287,7 +305,7 @@ func (g *Group) Close(err error) []Reply {
 
 // Vacant reports whether the group has no stored state, no members and no writes in flight.
 func (g *Group) Vacant() bool {
-	return !g.exists() && len(g.writes.open) == 0 && len(g.pend.byProducer) == 0
+	return !g.exists() && !g.stored.exists && len(g.writes.open) == 0 && len(g.pend.byProducer) == 0
 }
 
 // exists reports whether clients can see the group. It is false while the group's tombstone is being written.
@@ -295,7 +313,7 @@ func (g *Group) exists() bool {
 	if g.kind.members != nil || len(g.class.members) > 0 || len(g.class.reserved) > 0 || g.class.state != Empty {
 		return true
 	}
-	return g.writes.deleting == 0 && (g.stored.exists || g.commit.count > 0)
+	return g.writes.deleting == 0 && (g.stored.exists && !g.stored.meta.onlyCounts() || g.commit.count > 0)
 }
 
 // step holds the time, the ticket and the output of one call to the state machine.

@@ -28,7 +28,7 @@ func (k *membershipRunner) load(now Now, st *storedMembership) {
 	if load := g.conf.Kinds[st.typ]; load != nil && st.records.Len() > 0 {
 		k.typ, k.members = st.typ, load(g.id, now, st.records.records())
 	} else if st.exists {
-		g.resumeClassic(now, &st.meta)
+		g.resumeClassic(now, st.meta)
 	}
 }
 
@@ -142,7 +142,7 @@ func (k *membershipRunner) createMembership(s *step, r *KindRequest, mismatch er
 	}
 	before := *k
 	st := &Step{Now: s.now, kind: k, ticket: s.ticket, records: k.discardMembership()}
-	if g.exists() || len(g.writes.open) > 0 {
+	if g.exists() || g.stored.exists || len(g.writes.open) > 0 {
 		st.records = append(st.records, &MetadataRecord{Group: g.id})
 	}
 	k.typ, k.members = r.Type, members

@@ -25,7 +25,7 @@ var recordTypes = map[int16]struct {
 	3: {Consumer, false, 6}, 11: {Share, false, 6}, 17: {Streams, false, 6}, // group epoch
 }
 
-const rankAssignmentEpoch = 2
+const rankAssignmentEpoch, rankGroupEpoch = 2, 6
 
 // Key names a record within its group.
 type Key struct {

@@ -72,10 +72,7 @@ func (g *Group) dismissLosses(s *step, r *DismissLosses) error {
 		if inFlight[o.TopicPartition] || g.Unstable(o.Topic, o.Partition) { // it would undo that commit
 			continue
 		}
-		f := &pendingWrite{held: []Reply{{Ticket: s.ticket}}, offsets: []TopicPartition{o.TopicPartition}}
-		g.write(s, f, &OffsetRecord{
-			Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: &o.Offset, Activity: g.active.Activity,
-		})
+		g.writeOffsets(s, []CommittedOffset{o})
 		return nil
 	}
 	return ErrDismissalPending

@@ -3,6 +3,7 @@ package group
 import (
 	"iter"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -13,6 +14,7 @@ type offsets struct {
 	commits  int64
 	lastMs   int64 // the newest commit time
 	missedMs int64 // the newest time of a loss
+	wasReset bool  // one has come from a live reset
 	byTopic  SmallMap[string, *topicOffsets]
 }
 
@@ -34,11 +36,12 @@ type offsetDetails struct {
 	expireTime int64
 	topicID    uuid.UUID
 	copied     bool
+	origin     Origin
 	missed     private.Missed
 }
 
 func (t *topicOffsets) pack(o *Offset) packedOffset {
-	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Missed}
+	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Origin, o.Missed}
 	if t.usual == nil || *t.usual != details {
 		t.usual = new(details)
 	}
@@ -49,6 +52,7 @@ func (p packedOffset) unpack() Offset {
 	return Offset{
 		Offset: p.offset, LeaderEpoch: p.leaderEpoch, Metadata: p.metadata, CommitTime: p.commitTime,
 		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied, Missed: p.missed,
+		Origin: p.origin,
 	}
 }
 
@@ -62,7 +66,10 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 	o.count -= t.byPartition.Len()
 	if v != nil {
 		t.byPartition.Set(tp.Partition, t.pack(v))
-		o.commits++
+		if v.Origin != NewPartition && v.Origin != ResetRead {
+			o.commits++
+		}
+		o.wasReset = o.wasReset || v.Origin == ResetUnread || v.Origin == ResetRead
 		o.lastMs, o.missedMs = max(o.lastMs, v.CommitTime), max(o.missedMs, v.Missed.LastMs)
 	} else {
 		t.byPartition.Delete(tp.Partition)
@@ -80,6 +87,18 @@ func (o *offsets) get(topic string, partition int32) (Offset, bool) {
 		}
 	}
 	return Offset{}, false
+}
+
+// newestIn returns the offset in a topic that was committed last, or nil.
+func (o *offsets) newestIn(t *metadata.Topic) (newest *Offset) {
+	if in := o.byTopic.Get(t.Name); in != nil {
+		for _, p := range in.byPartition.All() {
+			if v := p.unpack(); v.IsOf(t) && (newest == nil || v.CommitTime > newest.CommitTime) {
+				newest = new(v)
+			}
+		}
+	}
+	return newest
 }
 
 // all yields the offsets in no order.

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -27,7 +28,26 @@ type Offset struct {
 	Copied bool
 	// Missed is what the group has lost of the partition. It is stored only with a TopicID.
 	Missed private.Missed
+	// Origin is stored only with a TopicID.
+	Origin Origin
 }
+
+// IsOf reports whether the offset was committed for t, and not for a deleted topic of the same
+// name. t is nil if no topic has that name.
+func (o *Offset) IsOf(t *metadata.Topic) bool {
+	return o.TopicID.IsZero() || t != nil && o.TopicID == t.ID
+}
+
+// Origin says how an offset came about, or is 0 after an ordinary commit. The values are stored.
+type Origin int8
+
+// The origins of offsets.
+const (
+	NewPartition  Origin = iota + 1 // it stands for the log start of a partition that was added
+	ResetUnread                     // a LiveReset, which no member has fetched yet
+	ResetRead                       // a LiveReset that a member has fetched
+	UnnamedMember                   // a transaction that named no member, in a group with members
+)
 
 // CommittedOffset is an Offset with its partition.
 type CommittedOffset struct {
@@ -92,7 +112,7 @@ func (g *Group) commitOffsets(s *step, r *Commit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
-	if err := g.mayCommit(s, r); err != nil {
+	if err := g.guardReset(s.now, r, g.mayCommit(s, r)); err != nil {
 		return err
 	}
 	f, rs := g.commitRecords(s, r)
@@ -136,7 +156,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		v := &Offset{
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, ExpireTime: -1, TopicID: o.TopicID,
 			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
-			Missed: g.missedAfter(o, s.now.Wall),
+			Missed: g.missedAfter(o, s.now.Wall), Origin: r.origin,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send

@@ -19,12 +19,14 @@ const (
 // Tagged fields of an offset. Kafka and older releases skip all but the first. They need
 // version 4 of the value. tagUnseenEpoch is an int32: one more than the leader epoch of the record
 // before the offset. tagCopied is empty, and marks an offset that a mirror has written.
-// tagMissed is two int64: the number of lost records, and a time. See also TagActivity.
+// tagMissed is two int64: the number of lost records, and a time. tagOrigin is an int8. See also
+// TagActivity and TagCounts.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
 	tagCopied      = 101
 	tagMissed      = 103
+	tagOrigin      = 105
 )
 
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
@@ -57,6 +59,7 @@ type Metadata struct {
 	StateTime    int64  // when the state began, milliseconds since 1970; -1: not known
 	Members      []MemberRecord
 	Activity     private.Activity // stored only without Members
+	Counts       PartitionCounts
 }
 
 // MemberRecord is a member in Metadata.
@@ -161,15 +164,36 @@ func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 		dst[tags]++
 		dst = appendInt64(appendInt64(append(dst, tagMissed, 16), o.Missed.Records), o.Missed.LastMs)
 	}
+	if o.Origin != 0 {
+		dst[tags]++
+		dst = append(dst, tagOrigin, 1, byte(o.Origin))
+	}
 	return dst
 }
 
-// appendMetadata writes version 3, as Kafka 4.4 does. An Activity needs the tags of version 4.
+// appendTaggedMetadata writes version 4.
+func appendTaggedMetadata(dst []byte, m *Metadata) []byte {
+	w := codec.Writer(dst).Int16(4).String(m.ProtocolType).Int32(m.Generation)
+	w = w.Nullable(m.Protocol).Nullable(m.Leader).Int64(m.StateTime).Count(len(m.Members))
+	for _, r := range m.Members {
+		w = w.String(r.ID).Nullable(r.InstanceID).String(r.ClientID).String(r.ClientHost)
+		w = w.Millis(r.Rebalance).Millis(r.Session).Bytes(r.Subscription).Bytes(r.Assignment).Tags()
+	}
+	tags := [...]codec.Writer{TagCounts: m.Counts.encode()}
+	if m.storesActivity() {
+		tags[TagActivity] = appendActivity(nil, m.Activity)
+	}
+	return w.Tags(tags[:]...)
+}
+
+func (m *Metadata) storesActivity() bool {
+	return len(m.Members) == 0 && m.Activity != (private.Activity{})
+}
+
+// appendMetadata writes version 3, as Kafka 4.4 does, unless the record needs tagged fields.
 func appendMetadata(dst []byte, m *Metadata) []byte {
-	if len(m.Members) == 0 && m.Activity != (private.Activity{}) {
-		w := codec.Writer(dst).Int16(4).String(m.ProtocolType).Int32(m.Generation)
-		w = w.Nullable(m.Protocol).Nullable(m.Leader).Int64(m.StateTime).Count(0)
-		return appendActivity(append(w, 1, TagActivity, activitySize), m.Activity)
+	if m.storesActivity() || len(m.Counts) > 0 {
+		return appendTaggedMetadata(dst, m)
 	}
 	dst = appendInt16(dst, 3)
 	dst = appendString(dst, m.ProtocolType)

@@ -78,6 +78,8 @@ func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset,
 			o.Copied = true
 		case tag == TagActivity && !o.TopicID.IsZero():
 			*activity = decodeActivity(data)
+		case tag == tagOrigin && len(data) == 1 && !o.TopicID.IsZero():
+			o.Origin = Origin(data[0])
 		case tag == tagMissed && !o.TopicID.IsZero():
 			fields := codec.ReadTag(data)
 			o.Missed = private.Missed{Records: fields.Int64(), LastMs: fields.Int64()}
@@ -123,6 +125,8 @@ func decodeMetadata(value []byte) (*Metadata, error) {
 	v.Tags(func(tag uint64, data []byte) {
 		if tag == TagActivity && n == 0 {
 			m.Activity = decodeActivity(data)
+		} else if tag == TagCounts {
+			m.Counts = decodeCounts(data)
 		}
 	})
 	if v.Err != nil {

@@ -83,6 +83,8 @@ type Commit struct {
 	Retention   time.Duration // versions 2 to 4; negative: the broker's
 	Offsets     []CommitOffset
 	Reset       bool // it is known to come from a tool, and not from a consumer
+
+	origin Origin
 }
 
 // ResetIf says when a commit is a reset, whose answer has the offsets that it replaces.

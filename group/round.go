@@ -45,6 +45,7 @@ const (
 	CauseUnwritten Cause = "assignment could not be written"
 	CauseDowngrade Cause = "last member of the consumer protocol left"
 	CauseTopics    Cause = "subscriptions or topics changed"
+	CauseReset     Cause = "offsets were reset"
 	maxHistory           = 16
 	maxReasonBytes       = 255
 )
@@ -122,7 +123,7 @@ func (g *Group) maybeEndJoinPhase(s *step) {
 // rebalance timeout.
 func (g *Group) joinTimedOut(s *step) {
 	r := &g.class.round
-	if r.initial && r.newcomer && r.remaining > 0 {
+	if r.initial && (r.newcomer || g.awaitsMembers(s.now)) && r.remaining > 0 {
 		wait := min(g.conf.InitialDelay, r.remaining)
 		r.newcomer = false
 		r.remaining -= wait
@@ -151,6 +152,7 @@ func (g *Group) endJoinPhase(s *step) {
 		return
 	}
 	c.generation++
+	g.topics.stale = true
 	g.recordRebalance(s.now)
 	if len(c.members) == 0 {
 		c.protocol, c.leader = "", ""

@@ -29,3 +29,20 @@ func SubscribedTopics(metadata []byte) ([]string, error) {
 	}
 	return topics, nil
 }
+
+// ownedPartitions reads the partitions that a subscription claims, which it can from version 1 on.
+func ownedPartitions(metadata []byte) (owned []TopicPartition) {
+	r := codec.Reader{Rest: metadata}
+	if r.Int16() < 1 {
+		return nil
+	}
+	r.Strings() // the topics
+	r.Bytes()   // the assignor's data
+	for range r.Count(6) {
+		topic := r.String()
+		for _, p := range r.Int32s() {
+			owned = append(owned, TopicPartition{topic, p})
+		}
+	}
+	return owned
+}

@@ -8,10 +8,14 @@ import (
 // NextDeadline returns when to call Tick, on Now.Mono, or false if there is no deadline. The time may be early; Tick then
 // does nothing and the next deadline is exact.
 func (g *Group) NextDeadline() (time.Duration, bool) {
+	next, ok := g.class.wake, g.class.wake != never
 	if m := g.kind.members; m != nil {
-		return m.NextDeadline()
+		next, ok = m.NextDeadline()
 	}
-	return g.class.wake, g.class.wake != never
+	if at := g.topics.resumeAt; at != 0 && g.MustFollowTopics() && (!ok || at < next) {
+		return at, true
+	}
+	return next, ok
 }
 
 // Tick handles expired deadlines: of member ids handed to new members, of sessions, and of the sync

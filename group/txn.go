@@ -75,10 +75,17 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
-	if err := g.mayCommitInTxn(s, r); err != nil {
+	commit := &Commit{MemberID: r.MemberID, Generation: r.Generation, Offsets: r.Offsets, Retention: -1}
+	if err := g.guardReset(s.now, commit, g.mayCommitInTxn(s, r)); err != nil {
 		return err
 	}
-	f, rs := g.commitRecords(s, &Commit{Offsets: r.Offsets, Retention: -1})
+	if s.now.Mono < g.reset.holdUntil && g.pend.byProducer[r.Producer.ID] == nil {
+		return ErrResetting
+	}
+	if r.Generation < 0 && g.Members() > 0 {
+		commit.origin = UnnamedMember
+	}
+	f, rs := g.commitRecords(s, commit)
 	if len(rs) == 0 {
 		s.out.Replies = append(s.out.Replies, f.held...)
 		return nil
@@ -132,6 +139,7 @@ func (g *Group) EndTxn(producer int64, commit bool) {
 		g.pend.countUnstable([]TopicPartition{tp}, -1)
 	}
 	delete(g.pend.byProducer, producer)
+	g.topics.stale = g.topics.stale || !commit
 }
 
 // PendingProducers lists the producers whose open transaction has pending offsets in the group.

@@ -18,6 +18,16 @@ func (w *writesInFlight) partitionsInFlight() map[TopicPartition]bool {
 	return tps
 }
 
+// removesOffsets reports whether the tombstone of an offset or of the group is in flight.
+func (w *writesInFlight) removesOffsets() bool {
+	for _, f := range w.open {
+		if len(f.offsets) > 0 && f.records[len(f.records)-1].Tombstone() {
+			return true
+		}
+	}
+	return w.deleting != 0
+}
+
 // pendingWrite tracks the records of one decision until they are committed.
 type pendingWrite struct {
 	held    []Reply          // replies to send when the records are committed
@@ -35,6 +45,7 @@ func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 	if s.out.Write != 0 {
 		panic("group: a second write in one decision")
 	}
+	g.noteTopics(rs)
 	w := &g.writes
 	f.records = rs
 	w.last++
@@ -46,6 +57,34 @@ func (g *Group) write(s *step, f *pendingWrite, rs ...Record) {
 		w.deleting = w.last
 	}
 	s.out.Write, s.out.Records = w.last, rs
+}
+
+// addToWrite writes offsets, in the same batch as the step's other records if it has any.
+func (g *Group) addToWrite(s *step, more *pendingWrite, rs []Record) {
+	f := g.writes.open[s.out.Write]
+	if f == nil {
+		g.write(s, more, rs...)
+		return
+	}
+	g.noteTopics(rs)
+	f.held, f.offsets = append(f.held, more.held...), append(f.offsets, more.offsets...)
+	f.records = append(f.records, rs...)
+	s.out.Records = f.records
+}
+
+// writeOffsets stores offsets that no client has committed. The step's call gets the answer nil.
+func (g *Group) writeOffsets(s *step, offsets []CommittedOffset) {
+	f := &pendingWrite{}
+	if s.ticket != 0 {
+		f.held = []Reply{{Ticket: s.ticket}}
+	}
+	var rs []Record
+	for _, o := range offsets {
+		f.offsets = append(f.offsets, o.TopicPartition)
+		rs = append(rs, &OffsetRecord{Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: &o.Offset})
+	}
+	rs[0].(*OffsetRecord).Activity = g.active.toStore()
+	g.addToWrite(s, f, rs)
 }
 
 // Writing reports whether the group still waits for write w. See Refused.
@@ -88,6 +127,7 @@ func (g *Group) writeCommitted(s *step, id Write, f *pendingWrite) {
 	if f.delete && c.state == Empty && !g.stored.exists {
 		// The next request finds a new group.
 		c.generation, c.protocolType, c.since = 0, "", -1
+		g.reset = resetState{}
 	}
 }
 

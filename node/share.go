@@ -31,7 +31,7 @@ func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *brok
 		Logger: n.log, Failures: n.failures,
 		CreateTopic: func() { n.cluster.CreateLater(shareStateTopic(conf, len(n.cluster.Image().Brokers()))) },
 	})
-	o.ShareStates = states
+	o.ShareStates, o.Sync = states, n.syncImage
 	var groups *coordinator.Coordinator
 	queues := delivery.New(delivery.Options{
 		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.agreement.Stamp, Logger: n.log,
@@ -76,6 +76,11 @@ func (n *Node) createDeadLetterTopic(ctx context.Context, name string) error {
 	if err != nil && !errors.As(err, new(*metadata.TopicExistsError)) {
 		return err
 	}
+	return n.syncImage(ctx)
+}
+
+// syncImage waits until the local replicas follow all metadata that was committed before the call.
+func (n *Node) syncImage(ctx context.Context) error {
 	if err := n.quorum.Barrier(ctx); err != nil {
 		return err
 	}

@@ -205,6 +205,23 @@ func (g *Group) MayFetch(memberID string, epoch int32) error {
 	return errorForMember(m, g.Roster.MayFetch(memberID, epoch))
 }
 
+// ClientIDs implements group.Resettable.
+func (g *Group) ClientIDs() (ids []string) {
+	for _, m := range g.Members() {
+		ids = append(ids, m.ClientID)
+	}
+	return ids
+}
+
+// ClassicSubscription implements group.Resettable.
+func (g *Group) ClassicSubscription(memberID string) []byte {
+	m, err := g.findClassic(memberID, "")
+	if err != nil {
+		return nil
+	}
+	return m.Data.classic.protocols[0].Metadata
+}
+
 // errorForMember translates an error for a classic member into one that the classic protocol has.
 func errorForMember(m *member, err error) error {
 	if m.Data.classic != nil && errors.Is(err, group.ErrStaleEpoch) {

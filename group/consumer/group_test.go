@@ -259,9 +259,11 @@ func TestRefusedUpgradeLeavesTheClassicGroupAlone(t *testing.T) {
 	} {
 		r, _ := start(t, c.setting)
 		r.classicGroup(c.protocolType, c.assignment)
+		r.drain()
+		before := len(r.log)
 		r.ask(r.request(joining("m", "a")), c.want)
 		r.ask(&group.Heartbeat{MemberID: "c0", Generation: 7}, nil)
-		r.equal(fmt.Sprint(r.g.Type(), len(r.log)), "classic 1")
+		r.equal(fmt.Sprint(r.g.Type(), len(r.log)-before), "classic 0")
 	}
 }
 

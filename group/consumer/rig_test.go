@@ -40,6 +40,7 @@ func newRig(t testing.TB, settings config.GroupConfig) *rig {
 	r.waiting = map[group.Ticket]func(group.Answer, error){}
 	cluster := Cluster{Image: func() *metadata.Image { return r.im }, Config: func(string) *config.GroupConfig { return &r.settings }}
 	r.conf.InitialDelay, r.conf.MinSession, r.conf.Kinds = 0, 0, map[group.Type]group.Loader{group.Consumer: cluster.Load}
+	r.conf.Image = cluster.Image
 	r.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{1}}})
 	r.g = r.load()
 	return r
@@ -94,6 +95,11 @@ func (r *rig) take(d group.Decision) {
 	if d.Write != 0 {
 		r.queue = append(r.queue, d)
 	}
+	if r.g.MustFollowTopics() {
+		if more := r.g.FollowTopics(r.now); more.Write != 0 {
+			r.queue = append(r.queue, more)
+		}
+	}
 	if d.Job != nil {
 		r.jobs = append(r.jobs, d.Job)
 	}
@@ -129,7 +135,11 @@ func (r *rig) commitWrite() {
 	d := shift(&r.flight)
 	r.log = append(r.log, d.Records...)
 	for _, record := range d.Records {
-		r.g.Apply(record)
+		if d.Producer != nil {
+			r.g.ApplyTxn(d.Producer.ID, record)
+		} else {
+			r.g.Apply(record)
+		}
 	}
 	r.take(r.g.Committed(r.now, d.Write))
 }

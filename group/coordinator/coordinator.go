@@ -65,6 +65,8 @@ type Options struct {
 	// Remote measures offsets in partitions that another broker leads and returns the results in order. Missing results
 	// count as unknown. It may be nil.
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
+	// Sync waits until Set has all metadata that was committed before the call. It may be nil.
+	Sync func(context.Context) error
 }
 
 // Coordinator coordinates the groups of this broker. It has one shard for each partition of
@@ -85,6 +87,7 @@ type Coordinator struct {
 	backlog  ShareBacklog
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
+	sync     func(context.Context) error
 	start    time.Time // the origin of the monotonic time that groups are given
 
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
@@ -122,7 +125,10 @@ func New(o Options) *Coordinator {
 		backlog: o.ShareBacklog, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
-	c.failures = o.Failures
+	c.failures, c.sync = o.Failures, o.Sync
+	if o.Config.NewPartitionsFromStart {
+		c.groups.Image = o.Set.Image
+	}
 	c.settings = NewSettings(o.BrokerID, o.Static)
 	c.groups.Kinds = c.groupLoaders()
 	c.shards.Store(&[]*shard{})
@@ -202,12 +208,27 @@ func (c *Coordinator) Call(id string, r group.Request, done Done) {
 			s.fillLogStarts(id, commit.Offsets)
 		}
 	}
+	if reset, ok := r.(*group.LiveReset); ok {
+		c.fillUnseenEpochs(reset.Offsets)
+	}
 	if err == nil {
 		err = s.call(id, r, nil, done)
 	}
 	if err != nil {
 		done(nil, err)
 	}
+}
+
+// Await is Call for a request that waits for one write at most, and so for
+// offsets.commit.timeout.ms.
+func (c *Coordinator) Await(id string, r group.Request) (answer group.Answer, _ error) {
+	done := make(chan error, 1)
+	c.Call(id, r, func(a group.Answer, err error) {
+		answer = a
+		done <- err
+	})
+	err := <-done
+	return answer, err
 }
 
 // View calls f with a group. f must not modify it or block. On an error, which is one of Call's, f is not called. A group

@@ -34,6 +34,7 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 			return fmt.Errorf("follow the metadata: %w", err)
 		}
 		var deleted []string
+		var grown []*metadata.Topic
 		for _, t := range delta.Topics {
 			switch {
 			case t.Name == Topic:
@@ -41,12 +42,19 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 				c.reconcileShards(ctx, wg, topic)
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Name)
+			case t.Before != nil && len(t.After.Partitions) > len(t.Before.Partitions):
+				grown = append(grown, t.Before)
 			}
 		}
 		if c.lacksLog(topic) {
 			c.reconcileShards(ctx, wg, topic)
 		}
 		c.dropOffsetsOfTopics(deleted)
+		if len(grown) > 0 {
+			for _, s := range *c.shards.Load() {
+				s.followTopics(grown)
+			}
+		}
 	}
 }
 
@@ -138,7 +146,7 @@ func (c *Coordinator) dropOffsetsOfTopics(names []string) {
 // the same name. now is nil if no topic has that name. The check is needed because the tombstones
 // of dropOffsetsOfTopics can be lost in a failover or a power failure.
 func Current(now *metadata.Topic, o *group.Offset) bool {
-	return o.TopicID.IsZero() || now != nil && o.TopicID == now.ID
+	return o.IsOf(now)
 }
 
 // dropOrphanedOffsets removes offsets of deleted topics after a load. It is for the offsets that

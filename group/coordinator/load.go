@@ -68,6 +68,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 		return err
 	}
 	s.activate(l.groups)
+	s.followTopics(nil)
 	s.dropOrphanedOffsets()
 	s.c.metrics.observeLoad(time.Since(began), l.records)
 	if l.damaged > 0 {

@@ -140,10 +140,10 @@ func (s *shard) call(id string, r group.Request, guard *producer.TxnGuard, done 
 	t := s.mu.tickets
 	s.mu.calls[t] = done
 	var out outbox
-	d := e.Decide(now, t, r)
+	d, at := e.Decide(now, t, r), len(s.mu.queue)
 	out = s.applyDecisionLocked(out, e, d)
 	if d.Producer != nil {
-		s.mu.queue[len(s.mu.queue)-1].txn = &txnWrite{producer: *d.Producer, guard: guard}
+		s.mu.queue[at].txn = &txnWrite{producer: *d.Producer, guard: guard}
 	}
 	s.updateDeadlineLocked()
 	s.mu.Unlock()
@@ -210,8 +210,9 @@ func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision)
 	for _, r := range d.Replies {
 		out = s.replyLocked(out, r)
 	}
-	if d.Write != 0 {
-		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, caller: d.Caller, records: d.Records})
+	s.queueLocked(e, d)
+	if e.MustFollowTopics() {
+		s.queueLocked(e, e.FollowTopics(s.c.now()))
 	}
 	if d.Job != nil {
 		out = append(out, outgoingAnswer{done: func(group.Answer, error) { s.runJob(e, d.Job) }})
@@ -229,6 +230,12 @@ func (s *shard) applyDecisionLocked(out outbox, e *groupEntry, d group.Decision)
 	}
 	s.mu.due.set(e, when)
 	return out
+}
+
+func (s *shard) queueLocked(e *groupEntry, d group.Decision) {
+	if d.Write != 0 {
+		s.mu.queue = append(s.mu.queue, write{of: e, id: d.Write, caller: d.Caller, records: d.Records})
+	}
 }
 
 func (s *shard) replyLocked(out outbox, r group.Reply) outbox {

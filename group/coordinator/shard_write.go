@@ -172,6 +172,7 @@ func sizeOf(rs []group.Record) int {
 				continue
 			}
 			n += len(r.Metadata.ProtocolType) + len(r.Metadata.Protocol) + len(r.Metadata.Leader)
+			n += frame * len(r.Metadata.Counts)
 			for i := range r.Metadata.Members {
 				m := &r.Metadata.Members[i]
 				n += frame + len(m.ID) + len(m.InstanceID) + len(m.ClientID) + len(m.ClientHost) + len(m.Subscription) + len(m.Assignment)

@@ -32,7 +32,8 @@ func (r *Roster[K, D]) Retarget(
 	s *group.Step, m *Member[K, D], interval time.Duration, plan Plan[K, D], then func(*group.Step) error,
 ) error {
 	age := s.Now.Wall - r.targetTime // negative if the clock was set back
-	if r.Epoch == r.TargetEpoch || r.assigning || r.targetTime != 0 && age >= 0 && age < interval.Milliseconds() {
+	early := r.targetTime != 0 && age >= 0 && age < interval.Milliseconds() || s.AwaitsMembers()
+	if r.Epoch == r.TargetEpoch || r.assigning || early {
 		return then(s)
 	}
 	r.assigning = true
@@ -77,13 +78,13 @@ func (r *Roster[K, D]) setTarget(s *group.Step, epoch int32, members []*Member[K
 
 func (r *Roster[K, D]) saveTargetEpoch(s *group.Step) { r.putTargetEpoch(s, r.targetTime) }
 
-// SaveActivity writes the record that holds the group's activity again.
+// SaveActivity writes the record that holds the group's activity and partition counts again.
 func (r *Roster[K, D]) SaveActivity(s *group.Step) {
 	r.putTargetEpoch(s, cmp.Or(r.targetTime, r.emptySince))
 }
 
 func (r *Roster[K, D]) putTargetEpoch(s *group.Step, atMs int64) {
-	tags := [...]codec.Writer{group.TagActivity: s.Activity()}
+	tags := [...]codec.Writer{group.TagActivity: s.Activity(), group.TagCounts: s.Counts()}
 	if atMs != 0 {
 		tags[0] = codec.Writer{}.Int64(atMs)
 	}

@@ -317,6 +317,14 @@ func (r *Roster[K, D]) Remove(s *group.Step, members ...*Member[K, D]) {
 	}
 }
 
+// RemoveAll removes all members for a reset of the offsets, and returns the group epoch before.
+func (r *Roster[K, D]) RemoveAll(s *group.Step) int32 {
+	epoch := r.Epoch
+	r.history.begin(s.Now, group.CauseReset, "")
+	r.Remove(s, r.Members()...)
+	return epoch
+}
+
 // Touch renews a member's session.
 func (r *Roster[K, D]) Touch(now group.Now, m *Member[K, D]) {
 	m.requests++

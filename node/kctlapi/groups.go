@@ -2,9 +2,11 @@ package kctlapi
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/karstlog/karst/broker"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol"
@@ -64,13 +66,47 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupRequest) private.Done {
 	err := h.o.Guard.Caller(c).Require(acl.Read, acl.Group, q.Group)
 	if err == nil {
-		done := make(chan error, 1) // the coordinator answers within offsets.commit.timeout.ms
-		h.o.Groups.Call(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs}, func(_ group.Answer, err error) {
-			done <- err
-		})
-		err = <-done
+		_, err = h.o.Groups.Await(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
 	}
 	return private.Done{Failure: broker.PrivateFailure(err)}
+}
+
+func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q private.ResetGroupRequest) private.GroupReset {
+	var answer group.Answer
+	r, err := h.checkReset(c, q)
+	if err == nil {
+		answer, err = h.o.Groups.Await(q.Group, r)
+	}
+	if err != nil {
+		return private.GroupReset{Failure: broker.PrivateFailure(err)}
+	}
+	return private.GroupReset{Replaced: answer.(*group.CommitAnswer).Replaced}
+}
+
+// checkReset refuses the whole request if one of its offsets may not be committed.
+func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*group.LiveReset, error) {
+	who, im := h.o.Guard.Caller(c), h.o.Set.Image()
+	if err := who.Require(acl.Read, acl.Group, q.Group); err != nil {
+		return nil, err
+	}
+	r := &group.LiveReset{DryRun: q.DryRun, Expected: map[group.TopicPartition]int64{}}
+	for _, o := range q.Offsets {
+		if err := who.Require(acl.Read, acl.Topic, o.Topic); err != nil {
+			return nil, err
+		}
+		t, ok := im.Topic(o.Topic)
+		switch {
+		case !ok || o.Partition < 0 || int(o.Partition) >= len(t.Partitions):
+			return nil, &replica.UnknownPartitionError{Topic: o.Topic, Partition: o.Partition}
+		case o.Offset < 0:
+			return nil, fmt.Errorf("%w: offset %d is negative", group.ErrInvalidRequest, o.Offset)
+		case o.Expected != nil:
+			r.Expected[group.TopicPartition{Topic: o.Topic, Partition: o.Partition}] = *o.Expected
+		}
+		r.Offsets = append(r.Offsets,
+			group.CommitOffset{Topic: o.Topic, TopicID: t.ID, Partition: o.Partition, Offset: o.Offset, LeaderEpoch: -1})
+	}
+	return r, nil
 }
 
 // GroupLags returns the route that answers with the lags which measure finds. It is separate from

@@ -85,6 +85,7 @@ func (h *Handlers) APIs() []protocol.API {
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
 		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DismissGroupLosses.QueueCall(w, private.Done{Failure: busy}, h.dismissGroupLosses),
+		private.ResetGroup.QueueCall(w, private.GroupReset{Failure: busy}, h.resetGroup),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
 		private.DescribeWriters.QueueCall(w, private.Writers{Failure: busy}, h.describeWriters),
 		private.DescribeSegments.QueueCall(w, private.Segments{Failure: busy}, h.describeSegments),

@@ -10,7 +10,31 @@ var (
 	Measure = Method[MeasureRequest, Measured]{10021}
 	// DismissGroupLosses is answered by the group's coordinator, from level 6 on.
 	DismissGroupLosses = Method[DismissGroupRequest, Done]{10085}
+	// ResetGroup is answered by the group's coordinator. Releases up to level 5 lack it.
+	ResetGroup = Method[ResetGroupRequest, GroupReset]{10086}
 )
+
+// ResetGroupRequest removes a group's members and commits offsets, in one step. It must be repeated
+// while it fails with UNSTABLE_OFFSET_COMMIT.
+type ResetGroupRequest struct {
+	Group   string        `json:"group"`
+	Offsets []ResetOffset `json:"offsets"`
+	DryRun  bool          `json:"dry_run"`
+}
+
+// ResetOffset is the new offset of one partition.
+type ResetOffset struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Expected  *int64 `json:"expected,omitempty"` // nothing changes if another offset is committed
+}
+
+// GroupReset has the offsets before, in the order of the request; -1 means none.
+type GroupReset struct {
+	Replaced []int64 `json:"replaced"`
+	Failure
+}
 
 // DismissGroupRequest dismisses the losses of a group that were noticed up to a time.
 type DismissGroupRequest struct {

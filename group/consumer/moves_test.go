@@ -1,0 +1,332 @@
+package consumer
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/roster"
+)
+
+// app is one static consumer of the topic t, which begins with two partitions.
+type app struct {
+	*rig
+	way, member string
+	epoch       int32
+}
+
+func newApp(t *testing.T, way string) *app {
+	a := &app{way: way, epoch: -1, rig: newRig(t, config.GroupConfig{Consumer: config.ConsumerGroup{
+		Assignors: []string{"uniform"}, Membership: config.Membership{MaxSize: 10, SessionTimeout: time.Hour},
+	}})}
+	a.grow("t", 2)
+	return a
+}
+
+func eachSubscriber(t *testing.T, test func(*testing.T, *app)) {
+	for _, way := range []string{"classic", "consumer", "regex"} {
+		t.Run(way, func(t *testing.T) {
+			a := newApp(t, way)
+			a.join()
+			test(t, a)
+		})
+	}
+}
+
+func (a *app) settle() {
+	for a.drain(); len(a.queue) > 0; {
+		a.drain()
+	}
+}
+
+func (a *app) expect(want error, q group.Request) (answer group.Answer) {
+	a.t.Helper()
+	got := errors.New("no answer")
+	a.send(q, func(r group.Answer, err error) { answer, got = r, err })
+	a.settle()
+	if !errors.Is(got, want) {
+		a.t.Fatalf("%+v: %v, want %v", q, got, want)
+	}
+	return answer
+}
+
+func (a *app) join() {
+	if a.way == "classic" {
+		j := a.expect(nil, &group.Join{
+			Fresh: fmt.Sprint(a.tickets), InstanceID: "i", ClientID: "app", Session: 30 * time.Minute,
+			ProtocolType: "consumer", Protocols: a.subscription([]string{"t"}, nil, -1),
+		}).(*group.JoinAnswer)
+		a.member, a.epoch = j.MemberID, j.Generation
+		a.expect(nil, &group.Sync{MemberID: a.member, Generation: a.epoch})
+		return
+	}
+	h := &Heartbeat{
+		Caller: roster.Caller{MemberID: "m", InstanceID: "i"}, ClientID: "app", Topics: []string{"t"},
+		Owned: roster.Partitions{},
+	}
+	if a.way == "regex" {
+		h.Topics, h.Regex = nil, new("t.*")
+	}
+	a.member, a.epoch = "m", a.expect(nil, a.request(h)).(*HeartbeatAnswer).Epoch
+}
+
+// reload gives the group a new coordinator, which reads the bytes of the log.
+func (a *app) reload() {
+	for i, r := range a.log {
+		var err error
+		if a.log[i], err = group.DecodeRecord(group.AppendKey(nil, r), group.AppendValue(nil, r)); err != nil {
+			a.t.Fatal(err)
+		}
+	}
+	a.failOver()
+	a.settle()
+}
+
+// addPartition tells the group of a new partition, and leaves its write in the queue.
+func (a *app) addPartition() {
+	before, _ := a.im.Topic("t")
+	a.grow("t", 1)
+	a.g.TopicGrew(before)
+	a.take(group.Decision{})
+}
+
+func (a *app) at(offset int64) []group.CommitOffset {
+	t, _ := a.im.Topic("t")
+	return []group.CommitOffset{{Topic: "t", TopicID: t.ID, Offset: offset}}
+}
+
+func (a *app) commit(offset int64) *group.Commit {
+	return &group.Commit{
+		MemberID: a.member, InstanceID: "i", Generation: a.epoch, KnowsEpochs: true, Retention: -1, Offsets: a.at(offset),
+	}
+}
+
+func (a *app) inTxn(producer, offset int64) *group.TxnCommit {
+	return &group.TxnCommit{
+		Producer: group.Producer{ID: producer}, MemberID: a.member, Generation: a.epoch, Offsets: a.at(offset),
+	}
+}
+
+func (a *app) has(want string) {
+	a.t.Helper()
+	a.settle()
+	var got []string
+	for _, o := range a.g.Offsets() {
+		got = append(got, fmt.Sprint(o.Partition, "@", o.Offset.Offset))
+	}
+	if strings.Join(got, " ") != want {
+		a.t.Fatalf("the offsets are %v, want %s", got, want)
+	}
+}
+
+func TestSubscriberGetsTheStartOfNewPartitions(t *testing.T) {
+	eachSubscriber(t, func(_ *testing.T, a *app) {
+		a.grow("t", 1) // the coordinator is down
+		a.reload()
+		a.has("2@0")
+		a.addPartition()
+		a.reload() // the write is lost
+		a.has("2@0 3@0")
+		a.addPartition()
+		a.refuseWrite()
+		a.has("2@0 3@0")
+		a.pass(time.Minute)
+		a.has("2@0 3@0 4@0")
+	})
+}
+
+func TestStoppedGroupGetsTheStartOfNewPartitionsOnce(t *testing.T) {
+	a := newApp(t, "")
+	image := a.conf.Image
+	a.conf.Image = nil // as with an older release
+	a.expect(nil, a.commit(7))
+	committed := a.now.Wall
+	a.grow("t", 1)
+	a.conf.Image = image
+	a.reload()
+	a.has("0@7")
+
+	a.pass(time.Hour)
+	a.grow("t", 2)
+	a.reload()
+	a.has("0@7 3@0 4@0")
+	a.expect(nil, &group.DeleteOffsets{Partitions: []group.TopicPartition{{Topic: "t", Partition: 4}}})
+	a.reload()
+	a.has("0@7 3@0")
+
+	a.take(a.g.Expire(a.now, 0, group.Term{Oldest: committed}))
+	a.addPartition()
+	a.has("")
+	a.reload()
+	if !a.g.Vacant() {
+		t.Error("something is left of an expired group")
+	}
+}
+
+func TestNewPartitionKeepsACommitInFlight(t *testing.T) {
+	a := newApp(t, "")
+	a.expect(nil, a.commit(7))
+	early := a.commit(5)
+	early.Offsets[0].Partition = 2
+	a.send(early, func(group.Answer, error) {})
+	a.addPartition()
+	a.has("0@7 2@5")
+}
+
+func TestRecreatedTopicHasNoNewPartitions(t *testing.T) {
+	a := newApp(t, "")
+	a.expect(nil, a.commit(7))
+	a.apply(metadata.DeleteTopic{ID: a.at(0)[0].TopicID})
+	a.grow("t", 4)
+	a.reload()
+	a.addPartition()
+	a.has("0@7")
+}
+
+func TestCopiedGroupGetsNewPartitionsOnlyAfterTheMirror(t *testing.T) {
+	a := newApp(t, "")
+	copied := a.commit(7)
+	copied.Offsets[0].Copied = true
+	a.expect(nil, copied)
+	grown := &metadata.Topic{ID: copied.Offsets[0].TopicID, Name: "t", Partitions: make([]metadata.Partition, 3)}
+	for want, copying := range []*metadata.Copy{{}, nil} {
+		grown.Partitions[0].Copying = copying
+		if got := a.g.OwedOffsets(grown, 0); len(got) != want {
+			t.Errorf("with the copy %v: %+v", copying, got)
+		}
+	}
+}
+
+func TestNoLateCommitUndoesALiveReset(t *testing.T) {
+	eachSubscriber(t, func(t *testing.T, a *app) {
+		late, first := group.ErrUnknownMember, []group.TopicPartition{{Topic: "t"}}
+		if a.way == "classic" {
+			late = group.ErrIllegalGeneration
+		}
+		old, oldTxn := a.commit(90), a.inTxn(1, 90)
+		nobody := &group.Commit{Generation: -1, Retention: -1, Offsets: a.at(90)}
+		unnamed := &group.TxnCommit{Generation: -1, Offsets: a.at(90)}
+		a.expect(nil, old)
+		a.send(&group.LiveReset{Offsets: a.at(50)}, func(group.Answer, error) {})
+		if len(a.queue) != 1 || a.g.Members() > 0 {
+			t.Fatalf("%d writes leave %d members", len(a.queue), a.g.Members())
+		}
+		a.expect(late, nobody) // while the reset is being written
+		a.join()
+		a.expect(late, old)
+		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+		a.reload()
+		a.expect(group.ErrUnknownMember, a.commit(90))
+		a.expect(group.ErrUnknownMember, oldTxn)
+		a.expect(late, nobody)
+		a.join()
+		a.expect(nil, &group.FetchReset{ClientID: "a tool", Partitions: first})
+		a.expect(late, a.commit(90))
+		a.expect(late, a.inTxn(1, 90))
+		a.expect(nil, &group.FetchReset{ClientID: "app", Partitions: first})
+		a.reload()
+		a.expect(late, unnamed)
+		a.expect(late, a.commit(49))
+		a.has("0@50")
+		a.expect(nil, a.commit(51))
+		a.expect(nil, a.commit(3))
+
+		a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+		a.join()
+		a.pass(5 * time.Minute)
+		a.expect(nil, a.commit(4)) // a consumer that never fetches offsets
+	})
+}
+
+func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
+	eachSubscriber(t, func(_ *testing.T, a *app) {
+		reset := &group.LiveReset{Offsets: a.at(5)}
+		a.expect(nil, a.inTxn(1, 90))
+		a.expect(group.ErrResetWaits, reset)
+		a.expect(group.ErrResetting, a.inTxn(2, 92))
+		a.expect(nil, a.inTxn(1, 91))
+		a.g.EndTxn(1, true)
+		a.expect(group.ErrResetting, a.inTxn(1, 92))
+		a.pass(time.Minute) // the user has given up
+		a.expect(nil, a.inTxn(1, 92))
+		a.g.EndTxn(1, true)
+		a.expect(group.ErrOffsetMoved,
+			&group.LiveReset{Offsets: a.at(5), Expected: map[group.TopicPartition]int64{{Topic: "t"}: 4}})
+		a.has("0@92")
+		a.expect(nil, reset)
+		a.has("0@5")
+	})
+}
+
+func TestLiveResetIsRefusedWhereItCannotWork(t *testing.T) {
+	joins := func(client, kind, protocol string) func(*app) {
+		return func(a *app) {
+			a.expect(nil, &group.Join{ClientID: client, ProtocolType: kind, Protocols: []group.Protocol{{Name: protocol}}})
+		}
+	}
+	for why, prepare := range map[string]func(*app){
+		"Kafka Streams":         joins("c", "consumer", "stream"),
+		"Kafka Connect":         joins("c", "connect", "sessioned"),
+		"connectors":            joins("connector-consumer-s3-0", "consumer", "range"),
+		"no consumers":          joins("c", "sr", "v0"),
+		"without being members": func(a *app) { a.expect(nil, a.commit(1)) },
+		"without naming a member": func(a *app) {
+			a.join()
+			a.expect(nil, &group.TxnCommit{Generation: -1, Offsets: a.at(1)})
+			a.reload()
+		},
+	} {
+		a := newApp(t, "classic")
+		prepare(a)
+		d := a.g.Decide(a.now, 99, &group.LiveReset{Offsets: a.at(5)})
+		if d.Write != 0 || !strings.Contains(fmt.Sprint(d.Replies), why) {
+			t.Errorf("%s: %+v", why, d)
+		}
+	}
+}
+
+func TestAssignmentAfterALiveResetWaitsForTheMembers(t *testing.T) {
+	for way, waiting := range map[string]group.State{"classic": group.PreparingRebalance, "consumer": group.Assigning} {
+		a := newApp(t, way)
+		a.conf.InitialDelay = time.Second
+		join := func(id string) {
+			q := a.request(joining(id, "t"))
+			if way == "classic" {
+				q = &group.Join{Fresh: id, ProtocolType: "consumer", Protocols: a.subscription(nil, nil, -1), Session: time.Minute}
+			}
+			a.send(q, func(group.Answer, error) {})
+			for range 2 {
+				a.settle()
+				a.pass(time.Second)
+			}
+		}
+		join("a")
+		join("b")
+		a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
+		for _, id := range []string{"a", "b"} {
+			join(id)
+			if got := a.g.State(); (got == waiting) != (id == "a") {
+				t.Errorf("%s: %v after %s has rejoined", way, got, id)
+			}
+		}
+	}
+}
+
+func TestMemberCannotKeepAPartitionThroughALiveReset(t *testing.T) {
+	a := newApp(t, "classic")
+	a.join()
+	a.expect(nil, &group.LiveReset{Offsets: a.at(5)})
+	q := &group.Join{Fresh: "x", ProtocolType: "consumer", Session: time.Minute}
+	for owned, want := range []error{group.ErrIllegalGeneration, nil} {
+		q.Protocols = a.subscription([]string{"t"}, roster.Partitions{a.at(0)[0].TopicID: {int32(owned)}}, 1)
+		j := a.expect(nil, q).(*group.JoinAnswer)
+		q.MemberID = j.MemberID
+		a.expect(want, &group.Sync{MemberID: j.MemberID, Generation: j.Generation})
+	}
+}

@@ -1,0 +1,255 @@
+package group
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// A consumer reads its committed offsets whenever it gets partitions. So a running application can
+// be moved by removing all members and storing the offsets, in one batch: the members rejoin, and
+// begin there.
+//
+// Removing a member does not yet stop its old position from coming back. A client may commit it
+// without a member id, or with the id that it has after rejoining. So a reset offset takes no commit
+// until a member has fetched it, and then only a member's commit that does not lie below it. These
+// two stages are stored as the offset's Origin, and thus hold on a new coordinator.
+
+const (
+	// resetFence ends both stages, for consumers that seek to positions of their own. It is the
+	// default of max.poll.interval.ms, within which work in flight has ended.
+	resetFence = 5 * time.Minute
+	// txnHold is how long after an attempt at a reset new transactions must wait to commit offsets.
+	// Otherwise a busy application would always have some pending.
+	txnHold = 2 * time.Second
+	// rejoinWait is how long the next assignment waits for the removed members, which is above the
+	// default heartbeat intervals. Otherwise the first one to return would get partitions that the
+	// others still read, and a late commit could decide where their next owner begins.
+	rejoinWait = 6 * time.Second
+)
+
+// The errors of a live reset.
+var (
+	ErrNoLiveReset = errors.New("it cannot be reset while it runs")
+	ErrResetWaits  = errors.New("an open transaction has offsets of the group")
+	ErrResetting   = errors.New("the group's offsets are being reset")
+	ErrOffsetMoved = errors.New("the group's offset has moved")
+)
+
+// LiveReset removes all members and commits offsets. The answer is a *CommitAnswer. The caller
+// repeats it after ErrResetWaits, so a reset that was given up does not happen later.
+type LiveReset struct {
+	Offsets []CommitOffset
+	// Expected has the offsets that must still be the committed ones. It may be nil.
+	Expected map[TopicPartition]int64
+	DryRun   bool
+}
+
+// FetchReset says that a client is about to get offsets for which AwaitsFetch holds. The answer is
+// nil.
+type FetchReset struct {
+	ClientID   string
+	Partitions []TopicPartition
+}
+
+func (*LiveReset) isRequest()  {}
+func (*FetchReset) isRequest() {}
+
+// Resettable is a Membership that allows a LiveReset.
+type Resettable interface {
+	// RemoveAll removes the members, and returns an epoch that none of them has exceeded.
+	RemoveAll(s *Step) int32
+	ClientIDs() []string
+	// ClassicSubscription is nil unless the member uses the classic protocol.
+	ClassicSubscription(memberID string) []byte
+}
+
+// resetState is what a coordinator knows of live resets beyond the log.
+type resetState struct {
+	holdUntil  time.Duration // see txnHold
+	write      Write         // of the last reset
+	generation int32         // no member that it removed had a higher one
+	removed    int32         // their number
+	waitUntil  time.Duration // see rejoinWait
+}
+
+func (g *Group) awaitsMembers(now Now) bool {
+	return now.Mono < g.reset.waitUntil && g.Members() < int(g.reset.removed)
+}
+
+// AwaitsMembers reports whether the next assignment waits for members that a LiveReset has removed.
+func (s *Step) AwaitsMembers() bool { return s.kind.g.awaitsMembers(s.Now) }
+
+func (g *Group) liveReset(s *step, r *LiveReset) error {
+	if err := g.checkID(); err != nil {
+		return err
+	}
+	if why := g.whyNoLiveReset(); why != "" {
+		return fmt.Errorf("%w: %s", ErrNoLiveReset, why)
+	}
+	if r.DryRun || len(r.Offsets) == 0 {
+		s.answer(s.ticket, &CommitAnswer{})
+		return nil
+	}
+	fence := g.Members() > 0 || g.Writing(g.reset.write)
+	for _, o := range r.Offsets {
+		if g.Unstable(o.Topic, o.Partition) {
+			g.reset.holdUntil = s.now.Mono + txnHold
+			return ErrResetWaits
+		}
+		old, _ := g.Offset(o.Topic, o.Partition)
+		want, expected := r.Expected[TopicPartition{o.Topic, o.Partition}]
+		if expected && old.Offset != want && old.Offset != o.Offset { // the latter: a repeated request
+			return fmt.Errorf("%w from %d to %d in %s-%d", ErrOffsetMoved, want, old.Offset, o.Topic, o.Partition)
+		}
+		fence = fence || old.fenced(s.now) // the members of an earlier reset are not back yet
+	}
+	g.removeAllMembers(s)
+	commit := &Commit{Offsets: r.Offsets, Retention: -1, Reset: true, ResetIf: AlwaysReset}
+	if fence {
+		commit.origin = ResetUnread
+	}
+	f, rs := g.commitRecords(s, commit)
+	g.addToWrite(s, f, rs)
+	g.reset.write, g.reset.holdUntil = s.out.Write, 0
+	return nil
+}
+
+// whyNoLiveReset says why removing the members would not move the group, or would do harm.
+func (g *Group) whyNoLiveReset() string {
+	isConnector := func(id string) bool { return strings.HasPrefix(id, "connector-consumer-") }
+	switch protocol := g.ProtocolType(); {
+	case g.kind.typ == Share:
+		return "the members of a share group do not read committed offsets"
+	case g.kind.typ == Streams || g.class.supported["stream"] > 0:
+		return "it is a Kafka Streams application, whose state stores would not follow the offsets"
+	case protocol == "connect" || slices.ContainsFunc(g.clientIDs(), isConnector):
+		return "it belongs to Kafka Connect, whose connectors keep positions of their own"
+	case protocol != "" && protocol != consumerType:
+		return fmt.Sprintf("its members are no consumers, but have the protocol type %.100q", protocol)
+	case g.Members() == 0 && g.active.LastMs != 0 && !g.active.Joined:
+		return "its consumers commit without being members, so nothing makes them read new offsets"
+	}
+	for _, o := range g.commit.all() {
+		if o.origin == UnnamedMember && g.commit.lastMs-o.commitTime < resetFence.Milliseconds() {
+			return "its transactions commit offsets without naming a member, so a late one could undo the reset"
+		}
+	}
+	return ""
+}
+
+// clientIDs lists the client ids of the members that can have partitions.
+func (g *Group) clientIDs() (ids []string) {
+	if m, ok := g.kind.members.(Resettable); ok {
+		return m.ClientIDs()
+	}
+	for _, m := range g.class.members {
+		if !m.fresh {
+			ids = append(ids, m.client.id)
+		}
+	}
+	return ids
+}
+
+func (g *Group) removeAllMembers(s *step) {
+	if g.Members() == 0 {
+		return
+	}
+	g.reset.removed, g.reset.waitUntil = int32(g.Members()), s.now.Mono+rejoinWait
+	if m, ok := g.kind.members.(Resettable); ok {
+		g.kind.runStep(s, func(s *Step) error { g.reset.generation = m.RemoveAll(s); return nil })
+		return
+	}
+	c := &g.class
+	g.reset.generation = c.generation
+	clear(c.reserved) // a running rebalance must wait for nobody
+	c.round.initial, c.round.cause = false, rebalanceCause{kind: CauseReset}
+	g.removeAndRebalance(s, CauseReset, func(*member) bool { return true })
+}
+
+// fenced reports whether the offset is still guarded by the live reset that has written it.
+func (o *Offset) fenced(now Now) bool {
+	age := now.Wall - o.CommitTime
+	return (o.Origin == ResetUnread || o.Origin == ResetRead) && max(age, -age) < resetFence.Milliseconds()
+}
+
+// AwaitsFetch reports whether a FetchReset must succeed before a consumer gets the offset.
+func (o *Offset) AwaitsFetch() bool { return o.Origin == ResetUnread }
+
+// fetchReset tells members from tools by the client id, since a classic OffsetFetch names no member.
+func (g *Group) fetchReset(s *step, r *FetchReset) error {
+	var read []CommittedOffset
+	member, inFlight := slices.Contains(g.clientIDs(), r.ClientID), g.writes.partitionsInFlight()
+	for _, tp := range r.Partitions {
+		o, _ := g.Offset(tp.Topic, tp.Partition)
+		if !member || !o.AwaitsFetch() || !o.fenced(s.now) {
+			continue
+		}
+		if inFlight[tp] {
+			return ErrResetting
+		}
+		o.Origin = ResetRead
+		read = append(read, CommittedOffset{tp, o})
+	}
+	if len(read) == 0 {
+		s.answer(s.ticket, nil)
+	} else {
+		g.writeOffsets(s, read)
+	}
+	return nil
+}
+
+// keepsOldPosition reports whether a member has rejoined as the owner of a partition whose reset
+// offset nobody has fetched. With a cooperative assignor, franz-go does so if a commit tells it of
+// its removal, and would just read on. A failed SyncGroup makes every client drop its partitions.
+func (g *Group) keepsOldPosition(now Now, memberID string) bool {
+	if !g.commit.wasReset {
+		return false
+	}
+	var subscription []byte
+	if m, ok := g.kind.members.(Resettable); ok {
+		subscription = m.ClassicSubscription(memberID)
+	} else if m := g.class.members[memberID]; m != nil {
+		subscription = m.metadata(g.class.protocol)
+	}
+	return slices.ContainsFunc(ownedPartitions(subscription), func(tp TopicPartition) bool {
+		o, _ := g.Offset(tp.Topic, tp.Partition)
+		return o.AwaitsFetch() && o.fenced(now)
+	})
+}
+
+// guardReset refuses a commit that may hold a position from before a live reset. refusal is the
+// result of checking the commit's member.
+func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
+	if refusal != nil {
+		// The first error would end a static member that has rejoined, and after the second one
+		// clients repeat the commit with their new epoch.
+		misleads := errors.Is(refusal, ErrFencedInstance) || errors.Is(refusal, ErrStaleEpoch)
+		if misleads && r.Generation > 0 && r.Generation <= g.reset.generation {
+			return g.lateCommitError(r.MemberID)
+		}
+		return refusal
+	}
+	if r.Reset || r.ResetIf == AlwaysReset {
+		return nil
+	}
+	late := func(o CommitOffset) bool {
+		old, _ := g.Offset(o.Topic, o.Partition)
+		return old.fenced(now) && (old.AwaitsFetch() || r.Generation < 0 || o.Offset < old.Offset)
+	}
+	if g.Writing(g.reset.write) || g.commit.wasReset && slices.ContainsFunc(r.Offsets, late) {
+		return g.lateCommitError(r.MemberID)
+	}
+	return nil
+}
+
+// lateCommitError returns the error with which a client drops a commit, and keeps its member id.
+func (g *Group) lateCommitError(memberID string) error {
+	err := ErrIllegalGeneration
+	if m, ok := g.kind.members.(Resettable); ok && m.ClassicSubscription(memberID) == nil {
+		err = ErrUnknownMember
+	}
+	return fmt.Errorf("%w: the group's offsets were reset", err)
+}
