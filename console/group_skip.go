@@ -1,7 +1,6 @@
 package console
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"net/http"
@@ -64,12 +63,10 @@ func skipPage(v *visit, detail *readmodel.GroupDetail) error {
 	}
 	leadWithSkip(v, skip)
 	if g.Members > 0 {
-		v.Note(page.Warn, fmt.Sprintf("The group has %s, and its offsets can be changed only while it has none. "+
-			"Stop its consumers, reload this page, skip the record, and start them again.",
+		v.Note(page.Warn, fmt.Sprintf("The group has %s. Stop its consumers first, or skip the record while they run.",
 			humanize.Count(int64(g.Members), "member")))
-	} else {
-		skipForm(v, r.Topic.Topic, skip)
 	}
+	skipForm(v, r.Topic.Topic, skip, v.wantsLive(g, liveSkip))
 	if v.redirect != "" || v.Format() != "" {
 		return nil
 	}
@@ -92,16 +89,20 @@ func leadWithSkip(v *visit, s groupops.Skip) {
 	v.Tile("New offset", page.ID(s.To()))
 }
 
-func skipForm(v *visit, t *metadata.Topic, s groupops.Skip) {
+func skipForm(v *visit, t *metadata.Topic, s groupops.Skip, live bool) {
 	f := page.Form{
 		Title: "Skip this record", Danger: true,
-		Help: "Consumers that choose their partitions themselves are no members of the group. Stop those too.",
+		Help: "Consumers that choose their partitions themselves are no members of the group. Stop those.",
+	}
+	change := s.Change(v.ops(), live)
+	if live && !v.offerLive(&f, liveSkip, change) {
+		return
 	}
 	v.plannedAction(f, fmt.Sprintln(t.ID, s.Partition, s.Committed, s.Record), func() (ops.Change, error) {
 		v.redirect = addressByID("/group", s.Group)
 		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
 			s.Record, s.Partition, s.Topic, s.To())
-		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, v.ops()) }}, nil
+		return change, nil
 	})
 }
 

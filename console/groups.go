@@ -194,7 +194,7 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 		page.Field{Name: "to", Label: "Move to", Options: []string{"oldest", "newest", "offset", "time", "shift"}},
 		page.Field{Name: "at", Label: "Offset, time or shift", Hint: "42, -2h, 2026-01-31, -100"})
 	if g.Members > 0 {
-		v.Note(page.Warn, "The group has members. Stop them before you reset its offsets.")
+		v.Note(page.Warn, "The group has members. Stop them first, or reset it while they run.")
 	}
 	if v.param("to") == "" {
 		return nil
@@ -217,13 +217,40 @@ func resetPage(v *visit, detail *readmodel.GroupDetail) error {
 		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
 	}
 	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag", rows)
-	if len(rows) > 0 && g.Members == 0 {
-		v.action(page.Form{
-			Title: "Apply reset", Open: true, Danger: true, Help: "Nothing has changed yet. This commits all the new offsets of the preview.",
-			Fields: []page.Field{{Name: "plan", Type: "hidden", Value: plan.String()}},
-		}, func() (ops.Change, error) { return applyReset(v, g) })
+	if len(rows) == 0 {
+		return nil
+	}
+	f := page.Form{
+		Title: "Apply reset", Open: true, Danger: true, Fields: []page.Field{hiddenField("plan", plan.String())},
+		Help: "Nothing has changed yet. This commits all the new offsets of the preview.",
+	}
+	live := v.wantsLive(g, liveReset)
+	if !live || v.offerLive(&f, liveReset, groupops.CommitLive(v.ops(), g.ID, moves)) {
+		v.action(f, func() (ops.Change, error) { return applyReset(v, g, live) })
 	}
 	return nil
+}
+
+// The titles of the forms that move a group while it has members.
+const liveReset, liveSkip = "Reset while it runs", "Skip while it runs"
+
+// wantsLive reports whether a page shows its live form. That stays valid if the members have just
+// left, as those do that crash on a record.
+func (v *visit) wantsLive(g readmodel.Group, title string) bool {
+	return g.Members > 0 || v.input("do") == title
+}
+
+// offerLive turns f into the form of a live change, or says why the coordinator would refuse that.
+func (v *visit) offerLive(f *page.Form, title string, ch ops.Change) bool {
+	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
+	if v.input("do") == title { // the change itself reports a refusal
+		return true
+	}
+	err := ch.Rehearse(v.ctx)
+	if err != nil {
+		v.Note(page.Warn, "Stop the consumers, and reload this page: "+err.Error()+".")
+	}
+	return err == nil
 }
 
 // planReset plans an offset reset for the chosen partitions of the topics that the user may see. A
@@ -281,7 +308,7 @@ func resetTarget(to, at string) (string, error) {
 	return "", invalid("%q is not a position.", to)
 }
 
-func applyReset(v *visit, g readmodel.Group) (ops.Change, error) {
+func applyReset(v *visit, g readmodel.Group, live bool) (ops.Change, error) {
 	var moves []groupops.OffsetMove
 	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
 		var tp ops.TopicPartition
@@ -295,5 +322,8 @@ func applyReset(v *visit, g readmodel.Group) (ops.Change, error) {
 		groupops.AsShare(moves)
 	}
 	v.redirect = addressByID("/group", g.ID)
+	if live {
+		return groupops.CommitLive(v.ops(), g.ID, moves), nil
+	}
 	return groupops.Commit(v.ops(), moves), nil
 }

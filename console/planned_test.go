@@ -142,9 +142,17 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	if !strings.Contains(body, "read-only") || strings.Contains(body, `"seen"`) || strings.Contains(body, `id="record"`) {
 		t.Errorf("a console that is read-only and hides records shows %s", body)
 	}
-	member := connect(t, g.broker.Bootstrap(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
+	member := connect(t, g.broker.Bootstrap(), kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit(),
+		kgo.HeartbeatInterval(100*time.Millisecond))
 	member.PollFetches(t.Context())
 	g.answers(409, skipping, form, "The group has 1 member", "Nothing was changed")
+	g.expectOffset(2)
+
+	g.answers(200, skipping, g.planned(skipping, "Skip while it runs"), "offset 2 in partition 0 of t was skipped")
+	g.expectOffset(3)
+	const reset = "/group/reset?name=g&to=offset&at=2"
+	g.await(200, reset, "Work in flight can repeat") // once the member is back
+	g.post(200, reset, "do=Reset while it runs&plan=t 0 2")
 	g.expectOffset(2)
 
 	g.post(200, "/topic?name=t", "do=Delete records&confirm=t&partition=0&before=3")

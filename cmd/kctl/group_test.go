@@ -63,7 +63,6 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.client(kgo.ConsumerGroup("busy"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
 	w.says("group wait busy --state Stable", 0)
 	w.says("group import --yes --file "+w.file("a,t,0,5\nbusy,t,0,5\n"), exit.Precondition, "busy has members", "!done")
-	w.says("kafka-consumer-groups --reset-offsets --all-groups --all-topics --to-latest --execute", 1, "inactive")
 	w.says("group delete-offsets busy --topic t --yes", exit.Precondition, "failed", "!done")
 	w.hasOffsets("a", "1 1")
 	w.hasOffsets("busy", "1 1")
@@ -71,6 +70,44 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.says("group import --yes --file "+w.file("a,t,0,99999\na,t,1,5,-1,"+strings.Repeat("m", 5000)), exit.Failed,
 		"99999 is beyond the end +done", "METADATA_TOO_LARGE.*failed")
 	w.hasOffsets("a", "10 1")
+	w.says("kafka-consumer-groups --reset-offsets --all-groups --all-topics --to-latest --execute", 1, "inactive")
+	w.hasOffsets("a", "10 10")
+
+	misspelt := w.file("a,t,0,5\naa,t,1,5\n")
+	w.says("group import a --file "+misspelt, 0, `left out 1 row of group "aa", the first in line 2`)
+	w.says("group import --file "+misspelt, 0, `"aa" of line 2 .* misspelt`, `!"a" of`)
+
+	w.says("group reset busy --to 3 --live", 0, "planned", "Work in flight can repeat")
+	w.hasOffsets("busy", "1 1")
+	w.says("group reset busy --to 3 --live --yes", 0, "done")
+	w.hasOffsets("busy", "3 3")
+	w.says("events", 0, "busy got new offsets by a live reset.*partition 0 from 1 to 3")
+	w.says("group reset a --to 3 --live", exit.Precondition, "without being members")
+}
+
+func TestLiveResetNeedsReadOnTheGroupAndItsTopics(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Setting("authorizer.class.name", "karst"),
+		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
+	const reset = "group reset g --topic t --to start --allow-new-topics --live --yes"
+	const onlyDescribe = "kafka-acls --add --allow-principal User:ANONYMOUS --operation Describe "
+	w.says(reset, 0, "done")
+	w.says(onlyDescribe+"--topic t", 0)
+	w.says(reset, exit.Denied, "TOPIC_AUTHORIZATION_FAILED", "!done")
+	w.says(onlyDescribe+"--group g", 0)
+	w.says(reset, exit.Denied, "GROUP_AUTHORIZATION_FAILED", "!done")
+}
+
+func TestConsumerBeginsANewPartitionAtItsTrimmedStart(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.commit("g", "t", 0)
+	w.says("topic add-partitions t --to 2 --yes", 0)
+	w.fill("t", "v", 0, 10)
+	w.says("topic trim t --before-offset 1:4 --yes", 0)
+	w.says("group describe g", 0, "Has lost 4 records")
+	cl := w.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NoResetOffset()))
+	if got := cl.PollRecords(t.Context(), 1); got.Err() != nil || got.Records()[0].Offset != 4 {
+		t.Error(got.Err(), got.Records())
+	}
 }
 
 func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {

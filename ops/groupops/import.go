@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -50,6 +51,22 @@ func (f OffsetsFile) Of(group string) (map[ops.TopicPartition]SavedOffset, error
 	return out, nil
 }
 
+// WarnOfOthers names the rows that an import for these groups leaves out, since their group may be
+// misspelt.
+func (f OffsetsFile) WarnOfOthers(c ops.Client, groups []string) {
+	others := maps.Clone(f)
+	delete(others, "")
+	for _, group := range groups {
+		if f[group] == nil { // it gets all rows
+			return
+		}
+		delete(others, group)
+	}
+	for _, name := range slices.Sorted(maps.Keys(others)) {
+		c.Warn("left out %s of group %q, the first in line %d", humanize.Count(len(f[name]), "row"), name, f[name][0].Line)
+	}
+}
+
 // PlanImport checks the groups' rows against the logs. It returns all rows, and an error for each that cannot be imported.
 func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []string) ([]OffsetMove, error) {
 	topics := map[string]bool{}
@@ -72,6 +89,9 @@ func PlanImport(ctx context.Context, c ops.Client, file OffsetsFile, groups []st
 		have, err := CommittedOffsets(ctx, c, group)
 		if err != nil {
 			return nil, err
+		}
+		if own := file[group]; len(have) == 0 && own != nil {
+			c.Warn("group %q of line %d has no offsets here, so it is new or misspelt", group, own[0].Line)
 		}
 		for _, tp := range ops.SortedPlaces(rows) {
 			m := newMove(group, tp, have, rows[tp].Offset)

@@ -57,7 +57,7 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 		}
 		q := private.DismissGroupRequest{Group: group, ThroughMs: all.LastMs}
 		done, err := private.DismissGroupLosses.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
-		return fault.About("group "+group, cmp.Or(err, done.Err()))
+		return fault.About("group "+group, cmp.Or(err, fault.Kafka(done.Code, &done.Reason)))
 	}
 	return ops.Change{
 		Word: group, Losses: ops.Loses("the report of " + humanize.Count(all.Records, "lost record")),

@@ -91,9 +91,10 @@ func ResumeOffsets(ctx context.Context, c ops.Client, group string,
 
 // retryCoordinator retries while no coordinator is available, for example while the offsets topic is being created.
 func retryCoordinator(ctx context.Context, do func() error) error {
-	starting := func(err error) bool {
-		return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
-			errors.Is(err, kerr.NotCoordinator)
-	}
-	return ops.Retry{Retriable: starting, Pause: 50 * time.Millisecond}.Do(ctx, do)
+	return ops.Retry{Retriable: lacksCoordinator, Pause: 50 * time.Millisecond}.Do(ctx, do)
+}
+
+func lacksCoordinator(err error) bool {
+	return errors.Is(err, kerr.CoordinatorNotAvailable) || errors.Is(err, kerr.CoordinatorLoadInProgress) ||
+		errors.Is(err, kerr.NotCoordinator)
 }

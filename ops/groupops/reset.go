@@ -23,6 +23,7 @@ type OffsetMove struct {
 	End      int64 // of the log; 0 if it is unknown
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
+	expected *int64 // a live reset fails if another offset is committed
 	// restored says that the move counts as a change even if the offset stays the same, because it
 	// comes from a file or belongs to a share group.
 	restored bool

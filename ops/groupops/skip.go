@@ -95,6 +95,16 @@ func (s Skip) Apply(ctx context.Context, c ops.Client) error {
 	return fault.About("the new offset was committed, but is not confirmed", s.expect(ctx, c, s.To()))
 }
 
+// Change makes the skip with Apply or, if live, while the group's consumers run.
+func (s Skip) Change(c ops.Client, live bool) ops.Change {
+	if !live {
+		return ops.Change{Apply: func(ctx context.Context) error { return s.Apply(ctx, c) }}
+	}
+	move := MoveTo(s.Group, s.TopicPartition, s.To())
+	move.expected = &s.Committed
+	return CommitLive(c, s.Group, []OffsetMove{move})
+}
+
 func (s Skip) expect(ctx context.Context, c ops.Client, want int64) error {
 	now, err := s.committedNow(ctx, c)
 	if err == nil && now != want {

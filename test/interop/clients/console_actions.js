@@ -109,7 +109,7 @@ async function skip(page, kit) {
   await follow(page, "Skip a record");
   await submit(page, "Preview", { topic: ["hostile"], partition: "0" });
   await shows(page, page.url(), "will skip the record at offset 0", hostile[0], "The group has 1 member");
-  assert.equal(await page.locator(".opened").count(), 0);
+  await shows(page, page.url(), "Skip while it runs", "Work in flight can repeat");
   await inspect(page, "skip-members");
 
   await consumer.disconnect();

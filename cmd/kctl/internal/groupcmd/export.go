@@ -98,7 +98,8 @@ func groupImportCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "[GROUP]",
 		Description: cmdline.Describe("Reads what export writes, or Kafka's csv (topic,partition,offset or group,topic,partition,offset), "+
 			"also with headings and as spreadsheets save it. "+
-			"With GROUP, only that group changes: it gets its own rows if the file names it, else a copy of all rows.\n\n"+
+			"With GROUP, only that group changes: it gets its own rows if the file names it, else a copy of all rows. "+
+			"A warning names the rows that are left out, and the file's groups that are new.\n\n"+
 			"Offsets outside a partition's log are moved to its start or end, with a note. Nothing changes if a partition does not exist or a "+
 			"group has members.",
 			"kctl group import --file offsets.jsonl",
@@ -131,6 +132,7 @@ func groupImport(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 		return nil, err
 	}
 	defer closeClient()
+	file.WarnOfOthers(l.Ops(), groups)
 	moves, err := groupops.PlanImport(ctx, l.Ops(), file, groups)
 	if err != nil {
 		return moves, err

@@ -77,19 +77,20 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 		Name:      "reset",
 		Usage:     "move the offsets of a group; a dry run unless --yes is given",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("The group must have no members: stop its consumers first. Without --topic it moves every partition "+
+		Description: cmdline.Describe("Stop the group's consumers first, or add --live. Without --topic it moves every partition "+
 			"that the group has an offset of. "+
 			"Offsets outside of what a partition holds are moved to its start or end, and that is noted.\n\n"+
 			"Targets (--to): "+groupops.TargetGrammar+".",
 			"kctl group reset billing --to start",
 			"kctl group reset billing --to @-1h --topic orders:0,1 --yes",
-			"kctl group reset billing --to -100 --yes",
+			"kctl group reset billing --to -100 --live --yes",
 			"kctl group reset billing-copy --to group:billing --allow-new-topics --yes"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "to", Usage: "`TARGET`, see above"},
 			&cli.StringSliceFlag{Name: "topic", Usage: "only `TOPIC[:P,P]`; repeatable"},
 			&cli.BoolFlag{Name: "all-topics", Usage: "every partition that the group has an offset of (the default)"},
 			&cli.BoolFlag{Name: "allow-new-topics", Usage: "also partitions that the group has no offset of"},
+			&cli.BoolFlag{Name: "live", Usage: "while the consumers run: they rejoin, and work in flight can repeat"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, moveColumns(), groupReset),
 	})
@@ -127,7 +128,14 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if isShareGroupCommand(c) {
 		groupops.AsShare(moves)
 	}
-	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
+	change := groupops.Commit(l.Ops(), moves)
+	if c.Bool("live") {
+		change = groupops.CommitLive(l.Ops(), r.Group, moves)
+	}
+	_, err = l.Run(c, change)
+	if err == nil && c.Bool("live") {
+		s.Warn("%s", groupops.LiveEffect)
+	}
 	return moves, err
 }
 
@@ -145,6 +153,7 @@ func offsetsToCopy(ctx context.Context, l *admin.Client, r groupops.Reset) (map[
 		if err != nil {
 			return nil, err
 		}
+		file.WarnOfOthers(l.Ops(), []string{r.Group})
 		rows, err := file.Of(r.Group)
 		to := map[ops.TopicPartition]int64{}
 		for tp, row := range rows {

@@ -23,7 +23,9 @@ func ShareCommand(s *ui.Session) *cli.Command {
 			arguments[i] = "kctl " + shareNoun + " " + c.Name + a
 		}
 		c.Description = cmdline.Describe(about, arguments...)
-		c.Flags = slices.DeleteFunc(c.Flags, func(f cli.Flag) bool { return f.Names()[0] == "type" || f.Names()[0] == "history" })
+		c.Flags = slices.DeleteFunc(c.Flags, func(f cli.Flag) bool {
+			return slices.Contains([]string{"type", "history", "live"}, f.Names()[0])
+		})
 		return c
 	}
 	return &cli.Command{

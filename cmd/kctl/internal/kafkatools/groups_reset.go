@@ -31,10 +31,44 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 			"You should add the --dry-run option explicitly if you are scripting this command and want to keep " +
 			"the current default behavior without prompting.")
 	}
-	all, err := t.planResets(ctx, a, l, names, target, topics)
-	if err != nil {
-		return err
+	several := len(names) > 1 || a.has("all-groups")
+	var file groupops.OffsetsFile
+	if a.has("from-file") {
+		if file, err = offsetsfile.Read(a.s, a.value("from-file")); err != nil {
+			return err
+		}
+		if names, err = groupsInFile(a, file, names); err != nil {
+			return err
+		}
+		file.WarnOfOthers(l.Ops(), names)
 	}
+	var idle []string // like Kafka's tool, skip the groups that run, and reset the others
+	skipped := exit.Each(names, func(group string) error {
+		err := refuseActiveGroup(ctx, a, l, group)
+		if err == nil {
+			idle = append(idle, group)
+		}
+		return err
+	})
+	if len(idle) == 0 && skipped != nil {
+		return skipped
+	}
+	var all []groupops.OffsetMove
+	if file != nil {
+		all, err = groupops.PlanImport(ctx, l.Ops(), file, idle)
+	} else {
+		all, err = t.planResets(ctx, a, l, idle, target, topics)
+	}
+	if err == nil {
+		err = t.makeResets(ctx, a, l, all, several)
+	}
+	return exit.AllOf(skipped, err)
+}
+
+// makeResets commits the moves if it is asked to, and prints them.
+func (t groupTool) makeResets(ctx context.Context, a *aliasCall, l *admin.Client, all []groupops.OffsetMove,
+	severalGroups bool,
+) (err error) {
 	if t.kind == groupops.Share {
 		groupops.AsShare(all)
 	}
@@ -48,7 +82,7 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 		all = slices.DeleteFunc(all, func(m groupops.OffsetMove) bool { return m.Status == "failed" })
 	}
 	if a.has("export") {
-		return exit.AllOf(err, exportMoves(a, all, len(names) > 1 || a.has("all-groups")))
+		return exit.AllOf(err, exportMoves(a, all, severalGroups))
 	}
 	a.print("")
 	lines := [][]string{{"GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"}}
@@ -64,21 +98,6 @@ func (t groupTool) resetOffsets(ctx context.Context, a *aliasCall, l *admin.Clie
 func (t groupTool) planResets(
 	ctx context.Context, a *aliasCall, l *admin.Client, names []string, target string, topics topicChoice,
 ) (all []groupops.OffsetMove, err error) {
-	var file groupops.OffsetsFile
-	if a.has("from-file") {
-		if file, err = offsetsfile.Read(a.s, a.value("from-file")); err != nil {
-			return nil, err
-		}
-		if names, err = groupsInFile(a, file, names); err != nil {
-			return nil, err
-		}
-	}
-	if err := exit.Each(names, func(group string) error { return refuseActiveGroup(ctx, a, l, group) }); err != nil {
-		return nil, err
-	}
-	if file != nil {
-		return groupops.PlanImport(ctx, l.Ops(), file, names)
-	}
 	r := groupops.Reset{Target: target, AllowNew: true}
 	for _, r.Group = range names {
 		r.Only, err = admin.ParseTopicPartitions(topics(r.Group))

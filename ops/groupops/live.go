@@ -1,0 +1,94 @@
+package groupops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// LiveEffect says what a live reset does to an application. Every plan shows it.
+const LiveEffect = "The members are removed, rejoin by themselves, and go on at the committed offsets. " +
+	"Work in flight can repeat, in all of the group's partitions."
+
+// CommitLive is Commit for one group whose consumers run: its coordinator removes the members and
+// stores the offsets in one step. All moves succeed or fail together.
+func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
+	return ops.Validated(func(ctx context.Context, dry bool) error {
+		q := private.ResetGroupRequest{Group: group, DryRun: dry}
+		for _, m := range moves {
+			q.Offsets = append(q.Offsets,
+				private.ResetOffset{Topic: m.Topic, Partition: m.Partition, Offset: m.To, Expected: m.expected})
+		}
+		a, err := resetLive(ctx, c, q)
+		for i := range moves {
+			switch m := &moves[i]; {
+			case err != nil:
+				m.Status = ops.Failed
+			case dry:
+				m.Status = ops.Planned
+			default:
+				m.Status = ops.Done
+				if i < len(a.Replaced) && a.Replaced[i] >= 0 { // the members have committed since the plan
+					m.From = &a.Replaced[i]
+				}
+			}
+		}
+		return err
+	}, nil)
+}
+
+// resetLive repeats the request while the coordinator changes or waits for transactions. A reset
+// that happens twice only repeats more work.
+func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (a private.GroupReset, _ error) {
+	waited, unsure := false, false
+	again := func(err error) bool {
+		return lacksCoordinator(err) || ops.LostBroker(err) || errors.Is(err, kerr.UnstableOffsetCommit)
+	}
+	retry := ops.Retry{Retriable: again, Pause: 50 * time.Millisecond}
+	if deadline, ok := ctx.Deadline(); ok { // so that the last attempt gets its answer
+		retry.Timeout = time.Until(deadline) * 9 / 10
+	}
+	err := retry.Do(ctx, func() (err error) {
+		found := c.Admin.FindGroupCoordinators(ctx, q.Group)[q.Group]
+		if found.Err != nil {
+			return found.Err
+		}
+		a, err = private.ResetGroup.Call(ctx, c.Kafka.Broker(int(found.NodeID)), q)
+		err = cmp.Or(err, fault.Kafka(a.Code, &a.Reason))
+		waited = errors.Is(err, kerr.UnstableOffsetCommit)
+		unsure = unsure || !q.DryRun && !waited && (again(err) || ctx.Err() != nil)
+		return err
+	})
+	const stop = "stop its consumers, and reset it without --live"
+	about := "group " + q.Group
+	switch {
+	case err == nil:
+		return a, nil
+	case unsure:
+		return a, &fault.Error{
+			Text: "it is unknown whether " + about + " was reset", Err: err,
+			Advice: "`kctl group describe " + humanize.ShellWord(q.Group) + "` shows its offsets",
+		}
+	case fault.IsUnsupported(err):
+		text := about + ": its coordinator is older than Karst 0.6.0, or is not Karst, and cannot reset a running group"
+		return a, &fault.Error{Kind: fault.Precondition, Text: text, Advice: stop}
+	case errors.Is(err, kerr.NonEmptyGroup):
+		return a, &fault.Error{Kind: fault.Precondition, Text: about + ": " + a.Reason, Advice: stop}
+	case errors.Is(err, kerr.InvalidRequest):
+		return a, &fault.Error{Kind: fault.Conflict, Text: about + " was not reset: " + a.Reason}
+	case waited:
+		return a, &fault.Error{
+			Kind: fault.Timeout, Text: about + " was not reset: " + a.Reason,
+			Advice: "`kctl txn list` shows the transactions; a longer --timeout waits for them",
+		}
+	}
+	return a, fault.About(about, err)
+}
