@@ -1,0 +1,62 @@
+package process
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
+	testkit.SlowParallel(t)
+	released := proc.ReleasedAt(t, 5)
+	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
+	b := c.Broker(1)
+	restart := func(binary string) {
+		b.Stop()
+		b.SetBinary(binary)
+		b.Start()
+	}
+	has := func(group, want string) {
+		t.Helper()
+		got := c.MustKctl("group", "export", group, "-o", "go={{.partition}}@{{.offset}}")
+		if strings.Join(strings.Fields(got), " ") != want {
+			t.Fatalf("%s has %q, want %s", group, got, want)
+		}
+	}
+	b.SetBinary(released)
+	c.Start()
+	c.MustShell("kctl topic create t -p 1 && seq 9 | kctl produce t && echo t,0,4 | kctl group import stopped --yes")
+	c.MustShell("kctl topic add-partitions t --to 2 --yes")
+	member, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumerGroup("running"), kgo.ConsumeTopics("t"),
+		kgo.DisableAutoCommit())
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer member.Close()
+	c.MustShell("kctl group wait running --state Stable")
+	const live = "kctl group reset running --topic t:0 --to 2 --allow-new-topics --live --yes"
+	c.MustShell(live + " 2>&1 | grep 'older than Karst 0.6.0'")
+
+	restart(proc.Binary(t))
+	has("stopped", "0@4")
+	c.MustShell("kctl topic add-partitions t --to 3 --yes && " + live)
+	c.MustShell("kctl group wait running --state Stable --timeout 1m")
+	restart(released)
+	has("stopped", "0@4 2@0")
+	has("running", "0@2 2@0")
+	if strings.Contains(b.Log(), "unreadable group records") {
+		t.Error(b.Log())
+	}
+
+	c.MustShell("kctl topic add-partitions t --to 4 --yes") // as if the coordinator were down
+	restart(proc.Binary(t))
+	has("stopped", "0@4 2@0 3@0")
+	b.AddSettings("karst.group.new.partitions.from.start=false")
+	restart(proc.Binary(t))
+	c.MustShell("kctl topic add-partitions t --to 5 --yes")
+	has("stopped", "0@4 2@0 3@0")
+}
