@@ -70,7 +70,7 @@ type Config struct {
 	MaxSize           int             // group.max.size, in members
 	MaxMetadataLength int             // offset.metadata.max.bytes; Kafka counts UTF-16 units
 	Kinds             map[Type]Loader // the types that are served besides Classic
-	// Image returns the current metadata without blocking. If it is nil, new partitions get no offsets.
+	// Image returns the current metadata without blocking. nil: new partitions get no offsets.
 	Image func() *metadata.Image
 }
 

@@ -13,7 +13,7 @@ import (
 // begin there.
 //
 // Removing a member does not yet stop its old position from coming back. A client may commit it
-// without a member id, or with the id that it has after rejoining. So a reset offset takes no commit
+// without a member id, or with its new one after rejoining. So a reset offset takes no commit
 // until a member has fetched it, and then only a member's commit that does not lie below it. These
 // two stages are stored as the offset's Origin, and thus hold on a new coordinator.
 
@@ -178,7 +178,7 @@ func (o *Offset) fenced(now Now) bool {
 // AwaitsFetch reports whether a FetchReset must succeed before a consumer gets the offset.
 func (o *Offset) AwaitsFetch() bool { return o.Origin == ResetUnread }
 
-// fetchReset tells members from tools by the client id, since a classic OffsetFetch names no member.
+// fetchReset tells members from tools by the client id: a classic OffsetFetch names no member.
 func (g *Group) fetchReset(s *step, r *FetchReset) error {
 	var read []CommittedOffset
 	member, inFlight := slices.Contains(g.clientIDs(), r.ClientID), g.writes.partitionsInFlight()

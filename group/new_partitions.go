@@ -75,7 +75,7 @@ type followedTopics struct {
 	resumeAt time.Duration // on Now.Mono; until then nothing is written. 0: no pause
 }
 
-// MustFollowTopics reports whether the driver has to call FollowTopics. It asks after each decision.
+// MustFollowTopics reports whether the driver must call FollowTopics. It asks after each decision.
 func (g *Group) MustFollowTopics() bool { return g.topics.stale && g.conf.Image != nil }
 
 // TopicGrew says that partitions were added to a topic, which looked like before until then.

@@ -161,6 +161,13 @@ func (e *examples) arrange(line string) (undo func()) {
 		e.says("group reset billing --to end --yes", 0)
 	case has(`-g billing|console-consumer.*--group`):
 		e.fill("orders", "new", 1)
+	case has(`group reset.*--live`):
+		leave := e.members(1)
+		e.says("group wait billing --state Stable", 0)
+		return func() {
+			e.says("group wait billing --state Stable", 0) // a member that is still joining cannot leave
+			leave()
+		}
 	case has(`--members 3`):
 		return e.members(3)
 	case has(`txn commit`):

@@ -77,7 +77,8 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 		Name:      "reset",
 		Usage:     "move the offsets of a group; a dry run unless --yes is given",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Stop the group's consumers first, or add --live. Without --topic it moves every partition "+
+		Description: cmdline.Describe("Stop the group's consumers first, or add --live. "+
+			"Without --topic it moves every partition "+
 			"that the group has an offset of. "+
 			"Offsets outside of what a partition holds are moved to its start or end, and that is noted.\n\n"+
 			"Targets (--to): "+groupops.TargetGrammar+".",
