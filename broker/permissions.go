@@ -131,7 +131,8 @@ var permissions = map[int16]apiPermissions{
 	10013: {"KarstDismissLosses", permissionSet{acl.Cluster: acl.Alter}},
 	10020: {"KarstDescribeGroups", permissionSet{acl.Cluster: acl.Describe}},
 	10085: {"KarstDismissGroupLosses", permissionSet{acl.Cluster: acl.Describe}},
-	10086: {"KarstResetGroup", permissionSet{acl.Cluster: acl.Describe}},
+	// Its handler enforces this row.
+	10086: {"KarstResetGroup", permissionSet{acl.Group: acl.Read, acl.Topic: acl.Read}},
 	10030: {"KarstCheckAcl", permissionSet{acl.Cluster: acl.Describe}},
 	10044: {"KarstGroupLags", permissionSet{acl.Cluster: acl.Describe}},
 	10050: {"KarstRevoke", permissionSet{acl.Cluster: acl.Alter}},

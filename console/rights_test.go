@@ -277,7 +277,11 @@ func (g guarded) call(name, key, body string) (int, string) {
 		Status int   `json:"status"` // of the schema registry
 	}
 	_ = json.Unmarshal(answer[5:], &failure) // another answer is no refusal
-	if failure.Code == kerr.ClusterAuthorizationFailed.Code || failure.Status == http.StatusForbidden {
+	denials := []int16{kerr.ClusterAuthorizationFailed.Code}
+	if key == "10086" {
+		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
+	}
+	if slices.Contains(denials, failure.Code) || failure.Status == http.StatusForbidden {
 		return http.StatusForbidden, ""
 	}
 	return http.StatusOK, string(answer[5:])
@@ -293,6 +297,9 @@ func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 			body := `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`
 			if key == "10065" { // its groups are objects
 				body = `{}`
+			}
+			if key == "10086" {
+				body = `{"group":"public","offsets":[{"topic":"public"}],"dry_run":true}`
 			}
 			row.try(t, key, func(name string) (int, string) { return g.call(name, key, body) })
 		}

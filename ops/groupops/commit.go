@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -36,8 +37,8 @@ func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
 func hasMembers(group string, cause error) error {
 	return &fault.Error{
 		Kind: fault.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed", Err: cause,
-		Advice: "stop its consumers first; `kctl group members " + group + "` lists them, " +
-			"`kctl group wait " + group + " --state Empty` waits" +
+		Advice: "stop its consumers first; `kctl group members " + humanize.ShellWord(group) + "` lists them, " +
+			"`kctl group wait " + humanize.ShellWord(group) + " --state Empty` waits" +
 			"; `kctl group reset --live` moves a consumer group while it runs",
 	}
 }
