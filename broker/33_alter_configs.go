@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"math"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,7 +17,8 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted ones return to their defaults.
+// AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted ones return to
+// their defaults, except those that Karst chooses for a topic (see controller.LeftOut).
 func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()
@@ -142,13 +144,33 @@ func (a *adminAPI) applyConfigChanges(
 	if len(once) == 0 {
 		return errs
 	}
+	before := a.admin.View()
 	for i, err := range a.admin.AlterConfigs(ctx, once, validateOnly) {
 		errs[rows[i]] = err
 	}
 	if !validateOnly {
 		a.awaitApplied(ctx)
+		a.warnOfLowerMinISR(before, once)
 	}
 	return errs
+}
+
+// warnOfLowerMinISR logs the topics whose min.insync.replicas has fallen because it was unset. The
+// response has no place for a warning.
+func (a *adminAPI) warnOfLowerMinISR(before controller.View, changes []controller.ConfigChange) {
+	after := a.admin.View()
+	for _, c := range changes {
+		_, set := after.Image.Configs(c.Resource)["min.insync.replicas"]
+		if set || c.Resource.Type != metadata.ResourceTopic {
+			continue
+		}
+		topic := c.Resource.Name
+		from, to := controller.MinISR(before, topic, math.MaxInt16), controller.MinISR(after, topic, math.MaxInt16)
+		if to < from {
+			a.log.Warn("min.insync.replicas was unset, so fewer replicas acknowledge a record",
+				"topic", topic, "from", from, "to", to)
+		}
+	}
 }
 
 func configReplacements(req *kmsg.AlterConfigsRequest) []controller.ConfigChange {

@@ -52,6 +52,7 @@ type adminAPI struct {
 	guard  *Guard
 	quotas *Quotas
 	groups config.Groups
+	log    *slog.Logger
 
 	changes       *Changes
 	checkSettings func(*metadata.Image, metadata.SetConfigs) error
@@ -65,7 +66,8 @@ type adminAPI struct {
 
 func newAdminAPI(o Options) *adminAPI {
 	return &adminAPI{
-		id: o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
+		log: o.Logger,
+		id:  o.ID, set: o.Set, admin: o.Admin, autoCreate: o.Topics.AutoCreate, deleteEnabled: o.Topics.DeleteEnable,
 		maxDescribe: o.Topics.MaxDescribePartitions, level: o.Level, groups: o.GroupConfig, guard: o.Guard, quotas: o.Quotas,
 		checkSettings: o.CheckSettings, changes: o.Changes,
 	}

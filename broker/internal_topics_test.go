@@ -51,9 +51,10 @@ func TestClientsCannotDestroyCommittedOffsets(t *testing.T) {
 	} {
 		want(t, fmt.Sprint(kind, " cleanup.policy"), alter(w, offsetsTopic, op(kind, "cleanup.policy", value)).ErrorCode, 40)
 	}
+	// The policy stays, or the next change would be refused.
 	replace := kmsg.NewPtrAlterConfigsRequest()
 	replace.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: offsetsTopic}}
-	want(t, "AlterConfigs without the policy", ask[*kmsg.AlterConfigsResponse](w, 2, replace).Resources[0].ErrorCode, 40)
+	want(t, "AlterConfigs without the policy", ask[*kmsg.AlterConfigsResponse](w, 2, replace).Resources[0].ErrorCode, 0)
 	want(t, "another setting", alter(w, offsetsTopic, op(kmsg.IncrementalAlterConfigOpSet, "segment.ms", "600000")).ErrorCode, 0)
 
 	p := newTxnProducer(w, "x")

@@ -34,7 +34,7 @@ type ConfigChange struct {
 	Resource metadata.Resource
 	Ops      []ConfigOp
 	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
-	// goes back to its default.
+	// goes back to its default, or to the value that LeftOut gives it.
 	Replace bool
 	// MayRelease says that the client may take the schema registry's topic from it.
 	MayRelease bool
@@ -54,6 +54,9 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 	after := maps.Clone(before)
 	if after == nil || c.Replace {
 		after = map[string]string{}
+	}
+	if c.Replace && scope == config.ScopeTopic {
+		after = v.leftOut(c)
 	}
 	for name, level := range before {
 		if metadata.IsLevelSetting(name) {

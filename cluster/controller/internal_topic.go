@@ -51,7 +51,7 @@ func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
 	before := v.Image.Configs(r)
 	after := withInternalTopicPolicy(topic, before)
 	if !slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.Replicas) < safeFactor || Reassigning(&p) }) {
-		after = v.withDefaultMinISR(maps.Clone(after))
+		after = withDefaultMinISR(v.Layers(), maps.Clone(after))
 	}
 	c := configChangeCommand(r, before, after, v.Image.ConfigVersion(r))
 	return c, len(c.Set) > 0

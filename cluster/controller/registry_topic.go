@@ -61,7 +61,7 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 	}}, d)
 	c.Configs = withRegistrySettings(c.Configs)
 	if factor >= safeFactor {
-		c.Configs = v.withDefaultMinISR(c.Configs)
+		c.Configs = withDefaultMinISR(v.Layers(), c.Configs)
 	}
 	return c, err
 }
@@ -112,8 +112,7 @@ func ReleasesRegistryTopic(v View, c ConfigChange) bool {
 }
 
 // GuardRegistryTopic checks that a client's change of settings does not damage the registry's
-// topic. A change that replaces all settings keeps config.RegistryOwner, because the client may not
-// know that setting.
+// topic.
 func GuardRegistryTopic(v View, c metadata.SetConfigs, asked ConfigChange) (metadata.SetConfigs, error) {
 	if c.Resource.Type != metadata.ResourceTopic {
 		return c, nil
@@ -123,9 +122,6 @@ func GuardRegistryTopic(v View, c metadata.SetConfigs, asked ConfigChange) (meta
 	}
 	if !asked.MayRelease && ReleasesRegistryTopic(v, asked) {
 		return c, &OwnedError{Topic: c.Resource.Name, Refused: "it must keep " + config.RegistryOwner + "=true"}
-	}
-	if asked.Replace {
-		c.Delete = slices.DeleteFunc(c.Delete, func(name string) bool { return name == config.RegistryOwner })
 	}
 	if policy, set := c.Set[cleanupPolicy]; set && strings.TrimSpace(policy) != "compact" ||
 		slices.Contains(c.Delete, cleanupPolicy) {

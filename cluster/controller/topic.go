@@ -80,12 +80,11 @@ func (v View) WithChosenMinISR(t NewTopic, replicas int, configs map[string]stri
 	if !v.choosesReplication(t) || replicas < safeFactor {
 		return configs
 	}
-	return v.withDefaultMinISR(configs)
+	return withDefaultMinISR(v.Layers(), configs)
 }
 
 // withDefaultMinISR sets min.insync.replicas unless it is configured explicitly.
-func (v View) withDefaultMinISR(configs map[string]string) map[string]string {
-	l := v.Layers()
+func withDefaultMinISR(l config.Layers, configs map[string]string) map[string]string {
 	l.Topic = configs
 	if value, ok := l.TopicValue(minInsync); !ok || value.Source != config.SourceDefault {
 		return configs

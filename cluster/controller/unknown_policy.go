@@ -31,12 +31,14 @@ func HasUnknownPolicy(configs map[string]string) bool {
 	return !tiered && configs[unknownPolicyMark] == unlimited && maps.Equal(configs, WithUnknownPolicy(configs))
 }
 
+func isPolicySetting(name string) bool {
+	return name == cleanupPolicy || name == "retention.ms" || name == "retention.bytes"
+}
+
 // clearUnknownPolicy removes the "cleanup policy unknown" marker from the new settings, after, if
 // the operations set the policy explicitly, even to the values that it already had.
 func clearUnknownPolicy(before, after map[string]string, ops []ConfigOp) {
-	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool {
-		return op.Name == cleanupPolicy || op.Name == "retention.ms" || op.Name == "retention.bytes"
-	})
+	setsPolicy := slices.ContainsFunc(ops, func(op ConfigOp) bool { return isPolicySetting(op.Name) })
 	if setsPolicy && HasUnknownPolicy(before) {
 		delete(after, unknownPolicyMark)
 	}

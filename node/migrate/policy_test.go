@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
+
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
@@ -125,7 +127,11 @@ func TestStartNamesTopicsThatAnEarlierReleaseImported(t *testing.T) {
 	k.topic("old")
 	k.zooKeeper()
 	b := k.start(data)
-	_, err := b.adm.AlterTopicConfigsState(b.within(), nil, "old")
+	var unset []kadm.AlterConfig
+	for _, name := range []string{"cleanup.policy", "retention.ms", "retention.bytes"} {
+		unset = append(unset, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: name})
+	}
+	_, err := b.adm.AlterTopicConfigs(b.within(), unset, "old")
 	b.must(err)
 	_, err = b.adm.CreateTopic(b.within(), 1, 1, nil, "new")
 	b.must(err)

@@ -29,6 +29,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	var sent []ops.Alteration
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
 		mirrorops.WarnOfOverwrites(ctx, c, changes)
+		WarnOfWeakening(ctx, c, changes)
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
 		return ops.Partly(len(sent), err)

@@ -66,8 +66,8 @@ func (c cut) and(other cut) cut {
 // settings are described with their synonyms, which show the value that an unset uncovers.
 type settings = []kmsg.DescribeConfigsResponseResourceConfig
 
-// cutOf compares what one broker keeps of a topic before and after the changes.
-func cutOf(described settings, changes []ops.Alteration, topic string, broker int32) (c cut) {
+// layersOf returns the settings that one broker has for a topic after the changes.
+func layersOf(described settings, changes []ops.Alteration, topic string, broker int32) config.Layers {
 	type values = map[string]string
 	l := config.Layers{Topic: values{}, Broker: values{}, ClusterDefault: values{}, Static: values{}}
 	bySource := map[kmsg.ConfigSource]values{
@@ -81,7 +81,6 @@ func cutOf(described settings, changes []ops.Alteration, topic string, broker in
 			}
 		}
 	}
-	before := policyOf(l)
 	own := []ops.Resource{ops.TopicResource(topic), ops.BrokerResource(broker), ops.BrokerDefaults()}
 	for _, a := range changes {
 		layer := bySource[a.Resource.Source()]
@@ -93,7 +92,13 @@ func cutOf(described settings, changes []ops.Alteration, topic string, broker in
 			layer[a.Key] = *a.To
 		}
 	}
-	after := policyOf(l)
+	return l
+}
+
+// cutOf compares what one broker keeps of a topic before and after the changes.
+func cutOf(described settings, changes []ops.Alteration, topic string, broker int32) (c cut) {
+	before := policyOf(layersOf(described, nil, topic, broker))
+	after := policyOf(layersOf(described, changes, topic, broker))
 	if after.ms.below(before.ms) {
 		c.ms = after.ms
 	}

@@ -242,6 +242,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 	for _, loss := range configops.Losses(ctx, l.Ops(), changes) { // Kafka's tool does not ask
 		a.s.Warn("%s", loss)
 	}
+	configops.WarnOfWeakening(ctx, l.Ops(), changes)
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, ops.AlterResource(r, changes))
 	if err := ops.CheckLevel(ctx, l.Ops(), req); err != nil {

@@ -1,0 +1,57 @@
+package configops
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+// protections are the settings that Karst chooses so that acknowledged records survive.
+var protections = []string{"min.insync.replicas", "karst.durability", "unclean.leader.election.enable"}
+
+// anyBroker stands for the broker that happened to describe a topic.
+const anyBroker = -1
+
+// LeftOut is controller.LeftOut for a client. It counts with the brokers' defaults as they will be
+// after the planned changes.
+func LeftOut(ctx context.Context, c ops.Client, topic string, replicas int, named []string, planned []ops.Alteration,
+) (map[string]string, error) {
+	described, err := describeTopic(ctx, c, topic)
+	l := layersOf(described, planned, "", anyBroker)
+	return controller.LeftOut(l, topic, replicas, named), fault.About("topic "+topic, err)
+}
+
+// WarnOfWeakening names the protections that topics lose by an unset. Call it before the change.
+func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+	for _, a := range changes {
+		if !isTopic(a.Resource) || a.To != nil || !slices.Contains(protections, a.Key) {
+			continue
+		}
+		described, err := describeTopic(ctx, c, a.Resource.Name)
+		if err != nil {
+			c.Warn("%s: it is unknown whether unsetting %s weakens it: %s", a.Resource, a.Key, fault.Text(err))
+			continue
+		}
+		was, is := layersOf(described, nil, "", anyBroker), layersOf(described, changes, a.Resource.Name, anyBroker)
+		before, _ := was.TopicValue(a.Key) // they all exist
+		after, _ := is.TopicValue(a.Key)
+		if harm := after.Option.Weaker(after.Value, before.Value); harm != "" {
+			c.Warn("%s: unsetting %s changes it from %s to %s, so %s", a.Resource, a.Key, before.Value, after.Value, harm)
+		}
+	}
+}
+
+func describeTopic(ctx context.Context, c ops.Client, topic string) (settings, error) {
+	req := ops.TopicResource(topic).Describe(nil)
+	req.IncludeSynonyms = true
+	resp, err := req.RequestWith(ctx, c.Kafka)
+	if err != nil || len(resp.Resources) == 0 {
+		return nil, cmp.Or(err, fault.ErrNoAnswer)
+	}
+	r := resp.Resources[0]
+	return r.Configs, fault.Kafka(r.ErrorCode, r.ErrorMessage)
+}
