@@ -6,6 +6,7 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/delegation"
 )
 
@@ -31,6 +32,7 @@ func (h *accountsAPI) apis() []protocol.API {
 		protocol.Route(0, 1, h.alterQuotas),
 		protocol.Route(0, 0, h.describeUsers),
 		protocol.Route(0, 0, h.alterUsers),
+		private.CheckPassword.Route(h.checkPassword),
 	}
 }
 

@@ -10,7 +10,9 @@ import (
 )
 
 func TestEveryAPIThatChangesSomethingIsInTheHistory(t *testing.T) {
-	changesNothing := []string{"UpdateFeatures", "KarstCheckStore", "KarstVerifyBackup", "KarstNotifyTest"}
+	changesNothing := []string{
+		"UpdateFeatures", "KarstCheckStore", "KarstVerifyBackup", "KarstNotifyTest", "KarstCheckPassword",
+	}
 	all := describers()
 	for key, row := range permissions {
 		for _, op := range row.needs {

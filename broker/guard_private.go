@@ -63,6 +63,13 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 	if d.ACL != nil {
 		answer.ACL = d.ACL.String()
 	}
+	if h.guard.hasAuthorizer() {
+		me := aclRequestOf(c.Identity(), acl.Alter, acl.Cluster, acl.ClusterName)
+		answer.Asker = &private.Asker{
+			Principal: me.Principal, Groups: me.Groups, Host: me.Host,
+			SuperUser: h.guard.Decide(me).Reason == acl.SuperUser, AllowIfNoACL: h.guard.Policy.AllowIfNoACL,
+		}
+	}
 	private.CheckACL.Reply(c, answer)
 }
 

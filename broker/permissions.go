@@ -134,6 +134,7 @@ var permissions = map[int16]apiPermissions{
 	// Its handler enforces this row.
 	10086: {"KarstResetGroup", permissionSet{acl.Group: acl.Read, acl.Topic: acl.Read}},
 	10030: {"KarstCheckAcl", permissionSet{acl.Cluster: acl.Describe}},
+	10031: {"KarstCheckPassword", permissionSet{acl.Cluster: acl.Alter}},
 	10044: {"KarstGroupLags", permissionSet{acl.Cluster: acl.Describe}},
 	10050: {"KarstRevoke", permissionSet{acl.Cluster: acl.Alter}},
 	10090: {"KarstListEvents", permissionSet{acl.Cluster: acl.Describe}},

@@ -2,6 +2,7 @@ package private
 
 import (
 	"encoding/json"
+	"net/netip"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
@@ -33,6 +34,37 @@ type ACLDecision struct {
 	// not count. GroupsWait says that only their Deny rules count, until the cluster level rises.
 	ReadsGroups bool `json:"reads_groups,omitempty"`
 	GroupsWait  bool `json:"groups_wait,omitempty"`
+	// Asker is nil without an authorizer, and in the answers of releases up to 0.5.0.
+	Asker *Asker `json:"asker,omitempty"`
+	Failure
+}
+
+// Asker is the caller as the authorizer sees it. With it, a client can work out what other ACLs
+// would allow it.
+type Asker struct {
+	Principal    string     `json:"principal"`
+	Groups       []string   `json:"groups,omitempty"`
+	Host         netip.Addr `json:"host"`
+	SuperUser    bool       `json:"super_user,omitempty"`
+	AllowIfNoACL bool       `json:"allow_if_no_acl,omitempty"`
+}
+
+// CheckPassword asks whether a stored SCRAM credential has a certain password, which Kafka's
+// protocol tells only by a login. A first call learns the salt, and a second one sends the proof.
+// Neither the password nor a key travels. Releases up to 0.5.0 do not have it.
+var CheckPassword = Method[PasswordQuestion, PasswordAnswer]{10031}
+
+// PasswordQuestion names a credential. Proof is the hash of its StoredKey (RFC 5802).
+type PasswordQuestion struct {
+	User      string `json:"user"`
+	Mechanism int8   `json:"mechanism"`
+	Proof     []byte `json:"proof,omitempty"`
+}
+
+// PasswordAnswer is the answer to CheckPassword.
+type PasswordAnswer struct {
+	Salt    []byte `json:"salt"`
+	Matches bool   `json:"matches"`
 	Failure
 }
 
