@@ -1,5 +1,5 @@
-// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl` and
-// kafka-acls.
+// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl`, `kctl apply`
+// and kafka-acls.
 package aclrules
 
 import (

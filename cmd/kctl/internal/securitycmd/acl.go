@@ -117,9 +117,9 @@ func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	for i, x := range r.resources {
+	for i, x := range r.Resources {
 		if x.Pattern == acl.Literal {
-			r.resources[i].Pattern = acl.Match
+			r.Resources[i].Pattern = acl.Match
 		}
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -128,7 +128,7 @@ func aclList(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	}
 	defer closeClient()
 	have, err := l.ACLs(ctx)
-	selected := have.Select(r.selects)
+	selected := have.Select(r.Selects)
 	l.WarnOfIdleACLs(ctx, selected)
 	return aclRows(selected, ""), err
 }
@@ -138,7 +138,7 @@ func aclCreate(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	wanted, err := r.bindings()
+	wanted, err := r.Bindings()
 	if err != nil {
 		return nil, err
 	}
@@ -165,7 +165,7 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	if len(r.allow)+len(r.deny)+len(r.either)+len(r.resources) == 0 {
+	if !r.NamesPrincipal() && len(r.Resources) == 0 {
 		return nil, exit.Usagef("name a principal or a resource whose ACLs to delete")
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
@@ -177,7 +177,7 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	selected, err := have.ToDelete(r.selects)
+	selected, err := have.ToDelete(r.Selects)
 	if err != nil {
 		return nil, unlessAbsent(c, err)
 	}
@@ -231,7 +231,7 @@ func parseAccessQuery(args []string) (q private.ACLQuestion, err error) {
 	}
 	op, err := aclrules.ParseEnum("operation", args[1], acl.Read, acl.TwoPhaseCommit)
 	kind, name, _ := strings.Cut(args[2], ":")
-	t := resourceFlags[strings.ToLower(kind)]
+	t := aclrules.ResourceFlags[strings.ToLower(kind)]
 	switch {
 	case strings.EqualFold(kind, "cluster"):
 		t, name = acl.Cluster, acl.ClusterName

@@ -21,7 +21,7 @@ func bindingsOf(t *testing.T, flags string) (rows []string) {
 			if err != nil {
 				return err
 			}
-			all, err := r.bindings()
+			all, err := r.Bindings()
 			for _, b := range all {
 				rows = append(rows, fmt.Sprint(b.Permission, b.Operation, b.Type, b.Pattern)+" "+b.Name+" "+b.Principal)
 			}

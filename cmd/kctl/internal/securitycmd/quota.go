@@ -2,9 +2,7 @@ package securitycmd
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 
@@ -78,50 +76,6 @@ func parseEntity(c *cli.Context, required bool) (ops.QuotaEntity, error) {
 	return e, nil
 }
 
-// quotaKeys maps the short names to Kafka's.
-var quotaKeys = map[string]string{
-	"produce": "producer_byte_rate", "consume": "consumer_byte_rate", "request": "request_percentage",
-	"mutation": "controller_mutation_rate", "connections": "connection_creation_rate",
-}
-
-func quotaKey(name string) (string, error) {
-	for short, key := range quotaKeys {
-		if name == short || name == key {
-			return key, nil
-		}
-	}
-	return "", exit.Usagef("unknown quota %q; choose from %s", name, strings.Join(slices.Sorted(maps.Keys(quotaKeys)), ", "))
-}
-
-func isByteRate(key string) bool { return strings.HasSuffix(key, "_byte_rate") }
-
-// parseLimit reads a positive limit. A rate without a period is per second.
-func parseLimit(key, text string) (float64, error) {
-	amount, period, _ := strings.Cut(text, "/")
-	if key == quotaKeys["request"] && period == "" {
-		amount = strings.TrimSuffix(amount, "%")
-	}
-	rate, err := units.ParseRate(amount + "/" + cmp.Or(period, "s"))
-	limit := rate.RecordsPerSecond
-	if isByteRate(key) {
-		limit = math.Round(cmp.Or(rate.BytesPerSecond, limit))
-	}
-	if err != nil || limit <= 0 {
-		return 0, exit.Usagef("%s=%s: want a limit above 0, such as %s", key, text, formatLimit(key, 100))
-	}
-	return limit, nil
-}
-
-func formatLimit(key string, limit float64) string {
-	switch {
-	case isByteRate(key) && limit < math.MaxInt64:
-		return units.FormatSize(int64(limit)) + "/s"
-	case key == quotaKeys["request"]:
-		return fmt.Sprint(limit, "%")
-	}
-	return fmt.Sprint(limit, "/s")
-}
-
 type quotaRow struct {
 	entity      ops.QuotaEntity
 	key, status string
@@ -137,7 +91,7 @@ func quotaColumns() []output.Column[quotaRow] {
 		{Key: "quota", Doc: "Kafka's name of the quota", Value: func(r quotaRow) any { return r.key }},
 		{
 			Key: "limit", Right: true, Doc: "bytes, partitions or connections per second, or percent",
-			Value: func(r quotaRow) any { return r.limit }, Text: func(r quotaRow) string { return formatLimit(r.key, r.limit) },
+			Value: func(r quotaRow) any { return r.limit }, Text: func(r quotaRow) string { return units.FormatQuota(r.key, r.limit) },
 		},
 	}
 }
@@ -174,9 +128,9 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	limits := map[string]float64{}
 	for _, arg := range c.Args().Slice() {
 		name, text, _ := strings.Cut(arg, "=")
-		key, err := quotaKey(name)
+		key, err := units.QuotaKey(name)
 		if err == nil {
-			limits[key], err = parseLimit(key, text)
+			limits[key], err = units.ParseQuota(key, text)
 		}
 		if err != nil {
 			return nil, err
@@ -199,7 +153,7 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	}
 	keys := c.Args().Slice()
 	for i, name := range keys {
-		if keys[i], err = quotaKey(name); err != nil {
+		if keys[i], err = units.QuotaKey(name); err != nil {
 			return nil, err
 		}
 	}
