@@ -56,6 +56,7 @@ var special = map[string]struct{ why, missing string }{
 	"bench consume":     {"its load is the measurement", "nope --records 1"},
 	"bench tail":        {"its load is the measurement", "nope --duration 10ms"},
 	"bench e2e":         {"its load is the measurement", "nope --records 1"},
+	"export":            {why: "it prints a file for kctl apply"},
 	"metrics rules":     {why: "it prints a file in another program's format"},
 	"metrics dashboard": {why: "it prints a file in another program's format"},
 	"completion":        {why: "it prints a file in another program's format"},

@@ -2,6 +2,8 @@ package main
 
 import (
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -32,9 +34,75 @@ func TestApplyReadsAllOfItsInput(t *testing.T) {
 	w.says("apply --prune -f "+file, 0, "nothing to change")
 	w.says("config get topic t --changed", 0, "retention.ms +86400000", "segment.ms +86400000", "segment.bytes +8388608")
 	w.says("apply -f "+file+" more.yaml", exit.Usage, "too many arguments")
-	w.says("apply -f more.yaml -f "+file, exit.Usage, "more than once")
+	w.says("apply -f more.yaml -f "+file, exit.Usage, "more.yaml: no such file")
 	w.says("apply -f "+w.file("topics:\n- name: u\n  replicas: 3"), exit.Usage,
 		"line 3: no such field replicas; there are name, partitions, replication_factor, configs")
 	w.says("kafka-configs --alter --topic t --topic u --add-config retention.ms=5", 1, "one entity")
 	w.says("kafka-topics --create --topic u --topic v", 1, "multiple arguments")
+}
+
+func TestLeavingASettingOutKeepsKarstsChoice(t *testing.T) {
+	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
+	prune := "apply --prune -f " + w.file("topics: [{name: t}, {name: explicit, replication_factor: 3}]")
+	w.says(prune, 0, "explicit gets min.insync.replicas=1")
+	w.says(prune+" --dry-run --detailed-exitcode", 0, "nothing to change")
+	w.says("topic alter t -c min.insync.replicas=3", 0)
+	w.says(prune, 0, "set +min.insync.replicas +3 +2 +done")
+
+	_, err := w.adm.AlterTopicConfigsState(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("77777")}}, "t")
+	w.check(err)
+	w.until("the change shows", func() bool {
+		return strings.Contains(w.says("config get topic t --changed", 0, "min.insync.replicas +2"), "77777")
+	})
+	w.says("config unset topic t min.insync.replicas", 0, "warning: .*from 2 to 1")
+
+	w.says("topic create old", 0)
+	prune = "apply --prune -f " + w.file("topics: [{name: old}, {name: new}]\n"+
+		"configs: [{resource: broker default, set: {min.insync.replicas: 3}}]")
+	w.says(prune, 0, "old +unset +min.insync.replicas", "!unsetting")
+	w.says(prune, 0, "nothing to change")
+}
+
+func TestApplyAndExportAccess(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	password := s.file("first-secret\n")
+	prune := "apply --prune -f " + s.file("users: [{name: app, password: '@"+password+"'}]") + " -f " + s.file(`
+topics: [{name: orders}, {name: hidden}]
+acls: [{allow: app, role: consumer, topic: orders, group: billing}]
+quotas: [{user: app, set: {consume: 1MiB/s}}]`)
+	s.says(prune+" --dry-run --detailed-exitcode", exit.Changes, "user app +create .*planned")
+	s.says(prune, 0, "acl User:app +create +Read Group.*done", "1048576 +done", "!-secret")
+	s.says(prune, 0, "nothing to change")
+	s.check(os.WriteFile(password, []byte("second-secret"), 0o600))
+	s.says(prune, 0, "user app +set +password.*done", "!unknown")
+	s.logsIn("app", "second-secret", true, true)
+
+	s.says("acl create --deny app --deny other --op read --topic hidden", 0)
+	s.says("quota set --user app --client-id batch produce=5", 0)
+	s.says("quota set --user other produce=5", 0)
+	s.says("apply --prune -f "+s.file("users: [{name: app}]"), 0, "nothing to change", `acls: \[\]`, `quotas: \[\]`)
+	s.says("apply -f "+s.file("{topics: [{name: no}], users: [{name: new}]}"), exit.Usage, "needs a password", "!done")
+	s.says(prune, 0, "delete .*Deny +wider access +done", "warning: .*Deny", "batch +unset", "!User:other|user=other")
+
+	s.says("config set group billing consumer.session.timeout.ms=50000", 0)
+	s.says("config set broker 1 listener.name.ssl.ssl.key.password=third-secret", 0)
+	exported := s.says("export", 0, "User:other", "group billing", "keep:", "!-secret", "!warning")
+	s.says("apply --prune -f "+s.file(exported), 0, "nothing to change", "!warning")
+	app := s.as("app", "second-secret")
+	app.says("export", 0, "# Not exported: .topic orders", "not exported: ACLs", "not exported: topics", "!hidden")
+
+	s.says("acl create --allow app --op describe --cluster", 0)
+	app.says("apply --dry-run -f "+s.file("users: [{name: app, password: '@"+password+"'}]"), 0, "password +unknown")
+}
+
+func TestApplyWarnsBeforeItLocksTheCallerOut(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=true")
+	users := "apply --prune -f " + s.file("users: [{name: boss, password: '@"+s.file("secret")+"'}]") + " -f "
+	boss := s.as("boss", "secret")
+	s.says(users+s.file("acls: [{allow: boss, role: admin}]"), 0, "!locks you out")
+	boss.says(users+s.file("acls: [{allow: boss, op: alter, cluster: true}]"), 0, "!locks you out", "Topic.*to everybody")
+	heir := s.file("acls: [{allow: heir, role: admin}]\nusers: [{name: heir, password: '@" + s.file("new") + "'}]")
+	boss.says(users+heir+" --dry-run", 0, "locks you out: User:boss")
+	boss.says(users+heir, 0, "locks you out", "!failed")
+	s.as("heir", "new").says(users+heir, 0, "nothing to change")
 }

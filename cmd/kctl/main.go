@@ -64,7 +64,7 @@ func commands(s *ui.Session) []*cli.Command {
 		),
 		cmdline.Under("The cluster",
 			servecmd.Command(s), clustercmd.Command(s), clustercmd.BrokerCommand(s), partitioncmd.Command(s),
-			configcmd.Command(s), applycmd.Command(s),
+			configcmd.Command(s), applycmd.Command(s), applycmd.ExportCommand(s),
 		),
 		cmdline.Under("Copies and backups", mirrorcmd.Command(s), backupcmd.Command(s), backupcmd.StoreCommand(s)),
 		cmdline.Under("Access",

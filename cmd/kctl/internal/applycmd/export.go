@@ -1,0 +1,226 @@
+package applycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+	"github.com/urfave/cli/v2"
+	"go.yaml.in/yaml/v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ExportCommand is `kctl export`.
+func ExportCommand(s *ui.Session) *cli.Command {
+	return cmdline.Special.Command(&cli.Command{
+		Name:  "export",
+		Usage: "print topics, settings, users, ACLs and quotas for kctl apply",
+		Description: cmdline.Describe("It prints no secret: users have no password, and secret settings are only named, "+
+			"under keep. Internal topics and that of the schema registry are left out. Warnings, and comments at the top "+
+			"of the file, say what your login could not see.",
+			"kctl export > exported.yaml",
+			"kctl export | kctl apply -f - --prune --dry-run"),
+		Flags:  admin.Flags(),
+		Action: func(c *cli.Context) error { return export(s, c) },
+	})
+}
+
+// exporter describes a cluster as a manifest.
+type exporter struct {
+	cluster
+	m    manifest
+	gaps []string // what the manifest lacks
+}
+
+func export(s *ui.Session, c *cli.Context) error {
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return err
+	}
+	defer l.Close()
+	e := &exporter{cluster: cluster{l.Ops(), c.Context}}
+	for _, section := range []struct {
+		name string
+		add  func(context.Context) error
+	}{
+		{"topics", e.addTopics},
+		{"the settings of brokers, groups and client metrics", e.addConfigs},
+		{"users", e.addUsers},
+		{"ACLs", e.addACLs},
+		{"quotas", e.addQuotas},
+	} {
+		ctx, cancel := e.limit()
+		err := e.unlessDenied(section.name, section.add(ctx))
+		cancel()
+		if err != nil {
+			return exit.About(section.name, err)
+		}
+	}
+	for _, gap := range e.gaps {
+		s.Warn("not exported: %s", ui.OneLine(gap))
+		fmt.Fprintf(s.Out, "# Not exported: %q\n", gap)
+	}
+	out := yaml.NewEncoder(s.Out)
+	out.SetIndent(2)
+	return errors.Join(out.Encode(e.m), out.Close())
+}
+
+// unlessDenied notes a missing permission as a gap, and returns any other error.
+func (e *exporter) unlessDenied(what string, err error) error {
+	if !fault.IsDenied(err) {
+		return err
+	}
+	e.gaps = append(e.gaps, what+", which this login may not describe")
+	return nil
+}
+
+// settingsOf returns false if the resource must be left out. An entry without its settings would
+// make --prune remove them.
+func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
+	own, err := e.ownSettings(r)
+	c := manifestConfig{Resource: text(r.String()), Set: map[string]yaml.Node{}}
+	for _, key := range slices.Sorted(maps.Keys(own)) {
+		o, _ := config.Lookup(r.Scope(), key)
+		if v := own[key]; v == nil || o.Hides(*v) || r.Shown(key, v) != v || properties.HoldsSecret(*v) {
+			c.Keep = append(c.Keep, key)
+		} else {
+			c.Set[key] = nodeOf(*v)
+		}
+	}
+	return c, err == nil, e.unlessDenied(r.String()+" with its settings", err)
+}
+
+func (e *exporter) addTopics(ctx context.Context) error {
+	whole, unknown := e.Survey(ctx)
+	states, err := e.topicStates()
+	if err != nil {
+		return err
+	}
+	seen := 0
+	for _, name := range slices.Sorted(maps.Keys(states)) {
+		t := states[name]
+		seen += int(t.partitions)
+		if t.internal {
+			continue
+		}
+		c, ok, err := e.settingsOf(ops.TopicResource(name))
+		if err != nil {
+			return err
+		}
+		if ok && c.Set[config.RegistryOwner].Value != "true" {
+			e.m.Topics = append(e.m.Topics, manifestTopic{name, t.partitions, int16(t.replicas), c.Set})
+		}
+	}
+	if unknown != nil {
+		e.gaps = append(e.gaps, "topics that this login may not describe, if there are any")
+	} else if hidden := whole.Partitions.Total - seen; hidden > 0 {
+		e.gaps = append(e.gaps, "topics that this login may not describe, with "+humanize.Count(hidden, "partition"))
+	}
+	return nil
+}
+
+// otherResources lists what has settings and is no topic.
+func (e *exporter) otherResources(ctx context.Context) ([]ops.Resource, error) {
+	live, err := e.Brokers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	all := []ops.Resource{ops.BrokerDefaults()}
+	for _, id := range live {
+		all = append(all, ops.BrokerResource(id))
+	}
+	req := kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{
+		int8(kmsg.ConfigResourceTypeBroker), int8(kmsg.ConfigResourceTypeGroupConfig),
+		int8(kmsg.ConfigResourceTypeClientMetrics),
+	}}
+	resp, err := req.RequestWith(ctx, e.Kafka)
+	if err != nil || resp.Version == 0 { // Apache Kafka before 4.1
+		e.gaps = append(e.gaps, "the settings of groups and client metrics, which the brokers did not list")
+		return all, ctx.Err()
+	}
+	for _, listed := range resp.ConfigResources {
+		r := ops.Resource{Kind: kmsg.ConfigResourceType(listed.Type), Name: listed.Name}
+		if r.Kind != kmsg.ConfigResourceTypeBroker {
+			all = append(all, r)
+		} else if !slices.Contains(all, r) {
+			e.gaps = append(e.gaps, "the settings of "+r.String()+", which is down")
+		}
+	}
+	return all, fault.Kafka(resp.ErrorCode, nil)
+}
+
+func (e *exporter) addConfigs(ctx context.Context) error {
+	all, err := e.otherResources(ctx)
+	if err != nil {
+		return err
+	}
+	slices.SortFunc(all, func(a, b ops.Resource) int { return cmp.Compare(a.String(), b.String()) })
+	for _, r := range all {
+		c, _, err := e.settingsOf(r)
+		if err != nil {
+			return err
+		}
+		if len(c.Set)+len(c.Keep) > 0 {
+			e.m.Configs = append(e.m.Configs, c)
+		}
+	}
+	return nil
+}
+
+func (e *exporter) addUsers(ctx context.Context) error {
+	users, err := e.Users(ctx)
+	for _, name := range slices.Sorted(maps.Keys(users)) {
+		e.m.Users = append(e.m.Users, manifestUser{Name: text(writtenUser(name))})
+	}
+	return err
+}
+
+func (e *exporter) addACLs(ctx context.Context) error {
+	all, err := e.ACLs(ctx)
+	if errors.Is(err, kerr.SecurityDisabled) {
+		return nil
+	}
+	heads, alike := ops.ACLs{}, map[acl.Binding][]acl.Binding{}
+	for _, b := range all.Sorted() {
+		head := b
+		head.Operation = acl.All
+		heads[head], alike[head] = true, append(alike[head], b)
+	}
+	order := heads.Sorted()
+	slices.SortStableFunc(order, func(a, b acl.Binding) int { return cmp.Compare(a.Principal, b.Principal) })
+	for _, head := range order {
+		if entry, ok := aclEntry(alike[head]); ok {
+			e.m.ACLs = append(e.m.ACLs, entry)
+		} else {
+			e.gaps = append(e.gaps, fmt.Sprintf("the ACLs %v, which a manifest cannot express", alike[head]))
+		}
+	}
+	return err
+}
+
+func (e *exporter) addQuotas(ctx context.Context) error {
+	quotas, err := e.Quotas(ctx, nil)
+	for _, q := range quotas {
+		if entry, ok := quotaEntry(q); ok {
+			e.m.Quotas = append(e.m.Quotas, entry)
+		} else {
+			e.gaps = append(e.gaps, fmt.Sprintf("the quota of %s, which a manifest cannot express", q.Entity))
+		}
+	}
+	return err
+}

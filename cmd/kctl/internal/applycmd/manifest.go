@@ -1,0 +1,259 @@
+package applycmd
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops"
+)
+
+// manifest is one document that apply reads, or that export writes. A field is a yaml.Node where
+// an empty value must not pass for an absent one.
+type manifest struct {
+	Topics  []manifestTopic  `yaml:"topics,omitempty"`
+	Configs []manifestConfig `yaml:"configs,omitempty"`
+	Users   []manifestUser   `yaml:"users,omitempty"`
+	ACLs    []manifestACL    `yaml:"acls,omitempty"`
+	Quotas  []manifestQuota  `yaml:"quotas,omitempty"`
+}
+
+type manifestTopic struct {
+	Name              string               `yaml:"name"`
+	Partitions        int32                `yaml:"partitions"`
+	ReplicationFactor int16                `yaml:"replication_factor"`
+	Configs           map[string]yaml.Node `yaml:"configs,omitempty"`
+}
+
+type manifestConfig struct {
+	Resource text                 `yaml:"resource"` // "broker default", "broker 1", "group billing"
+	Set      map[string]yaml.Node `yaml:"set,omitempty"`
+	Keep     []string             `yaml:"keep,omitempty"` // settings that --prune leaves, such as secrets
+}
+
+// wanted is what all manifests ask for together. Entries for one resource are merged; otherwise
+// --prune would let one remove what another sets.
+type wanted struct {
+	topics    []manifestTopic
+	resources []ops.Resource // the keys of settings, in the order of the files
+	settings  map[ops.Resource]map[string]string
+	kept      map[ops.Resource][]string
+	passwords map[string]string    // by user; an empty one stays as it is
+	acls      ops.ACLs             // nil if no manifest has the section
+	quotas    map[string]ops.Quota // by entityKey; likewise
+}
+
+// reader gathers manifests.
+type reader struct {
+	wanted
+	s       *ui.Session
+	file    string          // that is being read
+	files   int             // that were found
+	visited map[string]bool // real paths
+	claims  map[string]claim
+}
+
+// claim says which file has given a value first.
+type claim struct{ file, value string }
+
+func readManifests(s *ui.Session, paths ...string) (*wanted, error) {
+	if len(paths) == 0 || slices.Contains(paths, "") {
+		return nil, exit.Usagef("missing -f FILE")
+	}
+	r := &reader{s: s, visited: map[string]bool{}, claims: map[string]claim{}}
+	r.settings, r.kept = map[ops.Resource]map[string]string{}, map[ops.Resource][]string{}
+	r.passwords = map[string]string{}
+	for _, path := range paths {
+		before := r.files
+		if err := r.readPath(path, true); err != nil {
+			return nil, err
+		}
+		if r.files == before {
+			return nil, exit.Usagef("%s has no .yaml, .yml or .json file", path)
+		}
+	}
+	return &r.wanted, nil
+}
+
+// readPath reads a file or a directory once, however many names or links lead to it.
+func (r *reader) readPath(path string, named bool) error {
+	info, err := os.Stat(path) // if it fails, so does the reading
+	isDir := err == nil && info.IsDir() && path != "-"
+	isManifest := slices.Contains([]string{".yaml", ".yml", ".json"}, strings.ToLower(filepath.Ext(path)))
+	if err == nil && !isDir && !named && !isManifest {
+		r.s.Say("skipped %s, which is no .yaml, .yml or .json file", path)
+		return nil
+	}
+	absolute, _ := filepath.Abs(path)
+	real, _ := filepath.EvalSymlinks(absolute) // a pipe has none
+	real = cmp.Or(real, path)
+	if r.visited[real] {
+		r.files++
+		return nil
+	}
+	r.visited[real] = true
+	if !isDir {
+		return r.readFile(path)
+	}
+	entries, err := os.ReadDir(path)
+	for _, e := range entries {
+		if err == nil && !strings.HasPrefix(e.Name(), ".") { // such as .git and .kctl.yaml
+			err = r.readPath(filepath.Join(path, e.Name()), false)
+		}
+	}
+	return err
+}
+
+func (r *reader) readFile(file string) error {
+	r.file, r.files = file, r.files+1
+	content, err := r.s.ReadText(file)
+	if err != nil {
+		return err
+	}
+	documents, err := textfile.YAML[manifest](content)
+	if err != nil && bytes.Contains(content, []byte(": @")) {
+		err = fmt.Errorf("%w; put @FILE into quotes", err)
+	}
+	entries := 0
+	for _, m := range documents {
+		entries += len(m.Topics) + len(m.Configs) + len(m.Users) + len(m.ACLs) + len(m.Quotas)
+		err = cmp.Or(err, r.add(m))
+	}
+	if err == nil && entries == 0 {
+		r.s.Warn("%s names no topic and no settings, users, ACLs or quotas", ui.InputName(file))
+	}
+	return ui.BadInput(file, err)
+}
+
+func (r *reader) add(m manifest) error {
+	if m.ACLs != nil && r.acls == nil {
+		r.acls = ops.ACLs{}
+	}
+	if m.Quotas != nil && r.quotas == nil {
+		r.quotas = map[string]ops.Quota{}
+	}
+	return cmp.Or(addEach("topics", m.Topics, r.addTopic), addEach("configs", m.Configs, r.addConfig),
+		addEach("users", m.Users, r.addUser), addEach("acls", m.ACLs, r.addACL), addEach("quotas", m.Quotas, r.addQuota))
+}
+
+func addEach[T any](section string, entries []T, add func(T) error) error {
+	for i, e := range entries {
+		if err := add(e); err != nil {
+			return fmt.Errorf("entry %d of %s: %w", i+1, section, err)
+		}
+	}
+	return nil
+}
+
+// claim refuses a value for something to which an earlier entry has given another.
+func (r *reader) claim(what, value string) error {
+	if first, twice := r.claims[what]; twice && first.value != value {
+		return fmt.Errorf("%s is given twice, with different values; it is also in %s", what, ui.InputName(first.file))
+	}
+	r.claims[what] = claim{r.file, value}
+	return nil
+}
+
+func (r *reader) addTopic(t manifestTopic) error {
+	resource := ops.TopicResource(t.Name)
+	switch first, twice := r.claims[resource.String()]; {
+	case t.Name == "":
+		return errors.New("every topic needs a name of its own")
+	case twice:
+		return fmt.Errorf("every topic needs a name of its own, and %q is also in %s", t.Name, ui.InputName(first.file))
+	case t.Partitions < 0 || t.ReplicationFactor < 0:
+		return fmt.Errorf("%s: partitions and replication_factor are at least 1", resource)
+	}
+	r.topics, r.claims[resource.String()] = append(r.topics, t), claim{file: r.file}
+	return r.addSettings(resource, t.Configs)
+}
+
+func (r *reader) addConfig(c manifestConfig) error {
+	kind, name, _ := strings.Cut(string(c.Resource), " ")
+	resource, _, err := admin.ParseResource([]string{strings.ToLower(kind), name})
+	if err != nil {
+		return fmt.Errorf("resource %q: want %s", c.Resource, admin.ResourceUsage)
+	}
+	r.kept[resource] = append(r.kept[resource], c.Keep...)
+	return r.addSettings(resource, c.Set)
+}
+
+func (r *reader) addSettings(of ops.Resource, values map[string]yaml.Node) error {
+	if r.settings[of] == nil {
+		r.settings[of], r.resources = map[string]string{}, append(r.resources, of)
+	}
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		list, ok := textsOf(values[key])
+		if !ok {
+			return fmt.Errorf(`%s: %s: want a value or a list of values; "" is the empty one, `+
+				"and --prune unsets the settings that are not named", of, key)
+		}
+		value := strings.Join(list, ",")
+		if err := config.CheckAmbiguous(key, value); err != nil {
+			return fmt.Errorf("%s: %w", of, err)
+		}
+		if err := r.claim(of.String()+": "+key, ops.Canonical(of.Scope(), key, value)); err != nil {
+			return err
+		}
+		r.settings[of][key] = ops.ConfigText(of.Scope(), key, value)
+	}
+	return nil
+}
+
+// textsOf reads a value or a list of values. It refuses nulls and maps, which would silently become
+// empty values.
+func textsOf(n yaml.Node) (texts []string, ok bool) {
+	n = *cmp.Or(n.Alias, &n)
+	items := []*yaml.Node{&n}
+	if n.Kind == yaml.SequenceNode {
+		items = n.Content
+	}
+	for _, item := range items {
+		var s string
+		if item.ShortTag() == "!!null" || item.Decode(&s) != nil {
+			return nil, false
+		}
+		texts = append(texts, s)
+	}
+	return texts, true
+}
+
+// text is a string that is read back exactly as it was written. The YAML library's own choice of
+// style loses some white space.
+type text string
+
+// MarshalYAML is part of yaml.Marshaler.
+func (t text) MarshalYAML() (any, error) { return nodeOf(string(t)), nil }
+
+var needsNoQuotes = pattern.Lazy(`^-?\w([\w.:*/,= -]*[\w*])?$`)
+
+// nodeOf is the reverse of textsOf.
+func nodeOf(texts ...string) (n yaml.Node) {
+	if len(texts) > 1 {
+		n.Kind, n.Style = yaml.SequenceNode, yaml.FlowStyle
+		for _, s := range texts {
+			n.Content = append(n.Content, new(nodeOf(s)))
+		}
+		return n
+	}
+	n.SetString(texts[0])
+	n.Style = yaml.DoubleQuotedStyle
+	if needsNoQuotes().MatchString(texts[0]) && !strings.EqualFold(texts[0], "null") {
+		n.Tag, n.Style = "", 0
+	}
+	return n
+}

@@ -1,0 +1,276 @@
+package applycmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
+	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/security/acl"
+)
+
+type manifestUser struct {
+	Name     text      `yaml:"name"`
+	Password yaml.Node `yaml:"password,omitempty"`
+}
+
+func (r *reader) addUser(u manifestUser) error {
+	name := strings.TrimPrefix(string(u.Name), userPrefix)
+	if name == "" {
+		return errors.New("the name is missing")
+	}
+	if u.Password.IsZero() {
+		if _, known := r.passwords[name]; !known {
+			r.passwords[name] = ""
+		}
+		return nil
+	}
+	what := "the password of user " + name
+	password, err := r.resolve(u.Password)
+	if err != nil {
+		return fmt.Errorf("%s: %w", what, err)
+	}
+	r.passwords[name] = password
+	return r.claim(what, password)
+}
+
+const userPrefix = "User:"
+
+// resolve returns the password that env:NAME or @FILE stands for. No error quotes any other value.
+func (r *reader) resolve(n yaml.Node) (password string, err error) {
+	reference, _ := oneText(n) // anything else is refused below
+	variable, isVariable := strings.CutPrefix(reference, "env:")
+	file, isFile := strings.CutPrefix(reference, "@")
+	switch {
+	case isVariable:
+		password = r.s.Getenv(variable)
+	case isFile && filepath.IsAbs(file):
+		password, err = r.s.ReadPassword(file)
+	case isFile:
+		password, err = r.s.ReadPassword(filepath.Join(filepath.Dir(r.file), file))
+	default:
+		return "", errors.New(`want env:NAME or "@FILE"; the password itself does not belong in a manifest`)
+	}
+	if err == nil && strings.TrimSpace(password) == "" {
+		err = fmt.Errorf("%s is empty or not set", reference)
+	}
+	return password, err
+}
+
+func oneText(n yaml.Node) (string, bool) {
+	if texts, _ := textsOf(n); len(texts) == 1 {
+		return texts[0], true
+	}
+	return "", false
+}
+
+// manifestACL has the flags of `kctl acl create`. Each takes a value or a list.
+type manifestACL struct {
+	Allow      yaml.Node `yaml:"allow,omitempty"`
+	Deny       yaml.Node `yaml:"deny,omitempty"`
+	Principal  yaml.Node `yaml:"principal,omitempty"`
+	Role       yaml.Node `yaml:"role,omitempty"`
+	Op         yaml.Node `yaml:"op,omitempty"`
+	Topic      yaml.Node `yaml:"topic,omitempty"`
+	Group      yaml.Node `yaml:"group,omitempty"`
+	TxnID      yaml.Node `yaml:"txn_id,omitempty"`
+	Token      yaml.Node `yaml:"token,omitempty"`
+	TokenOwner yaml.Node `yaml:"token_owner,omitempty"`
+	Cluster    yaml.Node `yaml:"cluster,omitempty"`
+	Host       yaml.Node `yaml:"host,omitempty"`
+	Prefix     bool      `yaml:"prefix,omitempty"`
+	Exact      bool      `yaml:"exact,omitempty"`
+}
+
+func (a *manifestACL) byFlag() map[string]*yaml.Node {
+	return map[string]*yaml.Node{
+		"allow": &a.Allow, "deny": &a.Deny, "principal": &a.Principal, "role": &a.Role, "op": &a.Op, "host": &a.Host,
+		"topic": &a.Topic, "group": &a.Group, "txn-id": &a.TxnID, "token": &a.Token, "token-owner": &a.TokenOwner,
+	}
+}
+
+// flagsAsFields rewrites a message about flags.
+var flagsAsFields = strings.NewReplacer(" --", " ", "txn-id", "txn_id", "token-owner", "token_owner",
+	"repeat the flag", "write a list with an item")
+
+// bindings refuses an empty field: without a host or a resource, a rule can cover all of them.
+func (a *manifestACL) bindings() (all []acl.Binding, _ error) {
+	given, fields := map[string][]string{}, a.byFlag()
+	for _, flag := range slices.Sorted(maps.Keys(fields)) {
+		given[flag], _ = textsOf(*fields[flag])
+		if !fields[flag].IsZero() && (len(given[flag]) == 0 || slices.Contains(given[flag], "")) {
+			return nil, fmt.Errorf("%s: want a value or a list of values, and none empty", flagsAsFields.Replace(flag))
+		}
+	}
+	is := aclrules.Switches{Prefix: a.Prefix, Exact: a.Exact}
+	if !a.Cluster.IsZero() && (a.Cluster.Decode(&is.Cluster) != nil || !is.Cluster) {
+		return nil, errors.New("cluster: write true, or leave the field out")
+	}
+	rules, err := aclrules.Parse(func(flag string) []string { return given[flag] }, is)
+	if err == nil {
+		all, err = rules.Bindings()
+	}
+	if err != nil {
+		return nil, errors.New(flagsAsFields.Replace(err.Error()))
+	}
+	return all, nil
+}
+
+func (r *reader) addACL(a manifestACL) error {
+	all, err := a.bindings()
+	for _, b := range all {
+		r.acls[b] = true
+	}
+	return err
+}
+
+// aclEntry is the reverse of bindings, for sorted ACLs that differ only in their operations. It
+// returns false for those of a kind that only a newer Kafka knows.
+func aclEntry(same []acl.Binding) (manifestACL, bool) {
+	var operations []string
+	for _, b := range same {
+		operations = append(operations, b.Operation.String())
+	}
+	for _, exact := range []bool{false, true} {
+		a, b := manifestACL{Op: nodeOf(operations...), Exact: exact}, same[0]
+		a.Allow, a.Prefix = nodeOf(b.Principal), b.Pattern == acl.Prefixed
+		if b.Permission == acl.Deny {
+			a.Allow, a.Deny = a.Deny, a.Allow
+		}
+		if b.Host != acl.Wildcard {
+			a.Host = nodeOf(b.Host)
+		}
+		if b.Type == acl.Cluster {
+			a.Cluster = nodeOf("true")
+		}
+		for flag, t := range aclrules.ResourceFlags {
+			if t == b.Type {
+				*a.byFlag()[flag] = nodeOf(b.Name)
+			}
+		}
+		if back, _ := a.bindings(); slices.Equal(back, same) {
+			return a, true
+		}
+	}
+	return manifestACL{}, false
+}
+
+// manifestQuota has the flags and the limits of `kctl quota set`.
+type manifestQuota struct {
+	User            yaml.Node            `yaml:"user,omitempty"`
+	DefaultUser     bool                 `yaml:"default_user,omitempty"`
+	ClientID        yaml.Node            `yaml:"client_id,omitempty"`
+	DefaultClientID bool                 `yaml:"default_client_id,omitempty"`
+	IP              yaml.Node            `yaml:"ip,omitempty"`
+	DefaultIP       bool                 `yaml:"default_ip,omitempty"`
+	Set             map[string]yaml.Node `yaml:"set" required:"true"`
+}
+
+func (q *manifestQuota) fieldsOf(entityType string) (name *yaml.Node, isDefault *bool) {
+	switch entityType {
+	case "user":
+		return &q.User, &q.DefaultUser
+	case "ip":
+		return &q.IP, &q.DefaultIP
+	}
+	return &q.ClientID, &q.DefaultClientID
+}
+
+func (q *manifestQuota) entity() (ops.QuotaEntity, error) {
+	e := ops.QuotaEntity{}
+	for _, t := range ops.QuotaEntityTypes {
+		node, isDefault := q.fieldsOf(t)
+		name, ok := oneText(*node)
+		if t == "user" {
+			name = strings.TrimPrefix(name, userPrefix)
+		}
+		switch {
+		case node.IsZero() && *isDefault:
+			e[t] = nil
+		case node.IsZero():
+		case *isDefault || !ok || name == "" && t != "client-id": // a client may have no id
+			return nil, fmt.Errorf("give either one %s or default_%[1]s", strings.ReplaceAll(t, "-", "_"))
+		default:
+			e[t] = &name
+		}
+	}
+	if len(e) == 0 {
+		return nil, errors.New("missing user, client_id, ip or one of their defaults")
+	}
+	return e, nil
+}
+
+// entityKey tells entities apart whose names look like a default or like two parts.
+func entityKey(e ops.QuotaEntity) string {
+	quoted := maps.Clone(e)
+	for t, name := range e {
+		if name != nil {
+			quoted[t] = new(strconv.Quote(*name))
+		}
+	}
+	return quoted.String()
+}
+
+func (r *reader) addQuota(q manifestQuota) error {
+	e, err := q.entity()
+	if err != nil {
+		return err
+	}
+	id := entityKey(e)
+	if r.quotas[id].Values == nil {
+		r.quotas[id] = ops.Quota{Entity: e, Values: map[string]float64{}}
+	}
+	for _, name := range slices.Sorted(maps.Keys(q.Set)) {
+		key, err := units.QuotaKey(name)
+		if err != nil {
+			return err
+		}
+		value, _ := oneText(q.Set[name]) // an empty one is refused next
+		limit, err := units.ParseQuota(key, value)
+		if err = cmp.Or(err, r.claim(key+" of "+id, formatLimit(limit))); err != nil {
+			return err
+		}
+		r.quotas[id].Values[key] = limit
+	}
+	return nil
+}
+
+// quotaEntry is the reverse of addQuota. It returns false if a manifest cannot express the quota.
+func quotaEntry(of ops.Quota) (manifestQuota, bool) {
+	q := manifestQuota{Set: map[string]yaml.Node{}}
+	for t, name := range of.Entity {
+		node, isDefault := q.fieldsOf(t)
+		switch {
+		case name == nil:
+			*isDefault = true
+		case t == "user":
+			*node = nodeOf(writtenUser(*name))
+		default:
+			*node = nodeOf(*name)
+		}
+	}
+	for key, limit := range of.Values {
+		q.Set[key] = nodeOf(formatLimit(limit))
+	}
+	back := reader{wanted: wanted{quotas: map[string]ops.Quota{}}, claims: map[string]claim{}}
+	return q, back.addQuota(q) == nil && maps.Equal(back.quotas[entityKey(of.Entity)].Values, of.Values)
+}
+
+func formatLimit(limit float64) string { return strconv.FormatFloat(limit, 'f', -1, 64) }
+
+// writtenUser protects a name that itself begins with the prefix that reading takes away.
+func writtenUser(name string) string {
+	if strings.HasPrefix(name, userPrefix) {
+		return userPrefix + name
+	}
+	return name
+}

@@ -1,0 +1,107 @@
+package applycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops"
+)
+
+// cluster is a client with the command's context, which has no deadline.
+type cluster struct {
+	ops.Client
+	ctx context.Context
+}
+
+// limit returns the context for the requests about one resource. There may be thousands of
+// resources, so each gets the whole timeout.
+func (c cluster) limit() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(c.ctx, c.Timeout)
+}
+
+// plan holds the differences between the manifests and the cluster, and the changes that end them.
+type plan struct {
+	cluster
+	want  *wanted
+	prune bool
+
+	steps []step
+	parts []*part  // in the order in which they run
+	risks []string // losses of the parts together
+}
+
+// part is the change that makes some of the steps.
+type part struct {
+	ops.Change
+	// accepted is nil if the brokers take or refuse all of the part's steps together.
+	accepted func(step) bool
+	// access marks ACLs and users. Each relies on those before it, so a failure stops the rest.
+	access bool
+	status string // empty if it has not run
+}
+
+func (p *part) statusOf(s step) string {
+	if p.status == "" || p.accepted != nil && !p.accepted(s) {
+		return ops.Failed
+	}
+	return p.status
+}
+
+// change joins the parts. The files spell out what is lost, so a script is warned and not asked.
+func (p *plan) change(noWait bool) ops.Change {
+	all := ops.Validated(func(ctx context.Context, dry bool) error {
+		return p.run(ctx, ops.Runner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
+	}, func(context.Context) error { return nil }) // each part has been confirmed
+	all.Losses, all.Word, all.Ordered, all.Unbounded = p.losses, cmp.Or(p.parts[0].Word, "delete"), true, true
+	if slices.ContainsFunc(p.parts, func(x *part) bool { return x.access }) {
+		all.Word = "apply"
+	}
+	return all
+}
+
+func (p *plan) losses(ctx context.Context) (all []string, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
+	defer cancel()
+	for _, x := range p.parts {
+		if x.Losses == nil {
+			continue
+		}
+		lines, err := x.Losses(ctx)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, lines...)
+	}
+	return append(all, p.risks...), nil
+}
+
+// run confirms each part before the next one starts: a new topic must get the new defaults, and the
+// last parts may end the caller's access. It waits only once for a broker that lags, and gives up
+// once the cluster does not answer.
+func (p *plan) run(ctx context.Context, r ops.Runner) error {
+	var accessFailed, lags, silent bool
+	made := 0
+	err := exit.Each(p.parts, func(x *part) (err error) {
+		if silent || accessFailed && x.access {
+			return nil
+		}
+		x.Losses = nil // the user has seen them
+		x.status, err = r.Run(ctx, x.Change)
+		if x.status == ops.Unconfirmed || x.status == ops.Done && lags {
+			x.status, lags, r.NoWait = ops.Unconfirmed, true, true
+		}
+		if x.status != ops.Failed {
+			made++
+		}
+		silent = ctx.Err() != nil || x.status == ops.Failed && errors.Is(err, context.DeadlineExceeded)
+		if x.access && err != nil {
+			accessFailed = true
+			return exit.About("the changes of ACLs and users stopped here", err)
+		}
+		return err
+	})
+	return ops.Partly(made, err)
+}

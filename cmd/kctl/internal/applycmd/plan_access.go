@@ -1,0 +1,199 @@
+package applycmd
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// principals returns those that the sections users and acls name. Only they are pruned.
+func (w *wanted) principals() map[string]bool {
+	named := map[string]bool{}
+	for user := range w.passwords {
+		named[userPrefix+user] = true
+	}
+	for b := range w.acls {
+		named[b.Principal] = true
+	}
+	return named
+}
+
+// compareACLs returns the ACLs that the cluster lacks, and the others of the named principals.
+func (w *wanted) compareACLs(have ops.ACLs) ops.ACLReplacement {
+	named := w.principals()
+	return ops.ACLReplacement{
+		Have:   have,
+		Add:    w.acls.Select(func(b acl.Binding) bool { return !have[b] }),
+		Remove: have.Select(func(b acl.Binding) bool { return named[b.Principal] && !w.acls[b] }),
+	}
+}
+
+// warnOfUnpruned is for files without a section, whose entries may be in files that were not given.
+func (p *plan) warnOfUnpruned(section string, n int) {
+	if n > 0 {
+		p.Warn("no file has entries under %s, so the principals keep the %d that they have; `%[1]s: []` prunes them",
+			section, n)
+	}
+}
+
+func (p *plan) planQuotas() error {
+	named := p.want.principals()
+	if p.want.quotas == nil && (!p.prune || len(named) == 0) {
+		return nil
+	}
+	ctx, cancel := p.limit()
+	defer cancel()
+	all, err := p.Quotas(ctx, nil)
+	have, want := map[string]map[string]float64{}, map[string]ops.Quota{}
+	for _, q := range all {
+		have[entityKey(q.Entity)] = q.Values
+		if user := q.Entity["user"]; user != nil && named[userPrefix+*user] {
+			want[entityKey(q.Entity)] = ops.Quota{Entity: q.Entity}
+		}
+	}
+	if p.want.quotas == nil { // the caller then needs no permission for quotas
+		p.warnOfUnpruned("quotas", len(want))
+		return nil
+	}
+	maps.Copy(want, p.want.quotas)
+	for _, id := range slices.Sorted(maps.Keys(want)) {
+		p.planQuota(want[id], have[id])
+	}
+	return exit.About("quotas", err)
+}
+
+func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
+	changed := map[string]float64{}
+	if p.prune {
+		for key := range have {
+			changed[key] = 0
+		}
+	}
+	maps.Copy(changed, want.Values)
+	maps.DeleteFunc(changed, func(key string, limit float64) bool { return have[key] == limit })
+	if len(changed) == 0 {
+		return
+	}
+	x := &part{Change: p.QuotaChange(ops.Quota{Entity: want.Entity, Values: changed})}
+	p.parts = append(p.parts, x)
+	for _, key := range slices.Sorted(maps.Keys(changed)) {
+		s := step{resource: "quota " + want.Entity.String(), action: "unset", key: key, part: x}
+		if have[key] != 0 {
+			s.from = new(formatLimit(have[key]))
+		}
+		if changed[key] != 0 {
+			s.action, s.to = "set", new(formatLimit(changed[key]))
+		}
+		p.steps = append(p.steps, s)
+	}
+}
+
+// planAccess puts the users after the ACLs, so that no new user logs in before its Deny rules hold.
+// Only ACLs that lock the caller out wait for the users.
+func (p *plan) planAccess() error {
+	if p.want.acls == nil && len(p.want.passwords) == 0 {
+		return nil
+	}
+	ctx, cancel := p.limit()
+	defer cancel()
+	have, err := p.ACLs(ctx)
+	if err != nil && p.want.acls != nil {
+		return exit.About("ACLs", err)
+	}
+	r, caller := p.want.compareACLs(have), p.Caller(ctx)
+	if p.prune && p.want.acls == nil {
+		p.warnOfUnpruned("acls", len(r.Remove))
+	}
+	if !p.prune || p.want.acls == nil {
+		r.Remove = nil
+	}
+	p.risks = r.Risks(caller)
+	steps := r.Steps()
+	early := len(steps)
+	if r.LocksOut(caller) {
+		early = slices.IndexFunc(steps, func(s ops.ACLStep) bool { return s.Bindings[0].Type == acl.Cluster })
+	}
+	p.planACLs(steps[:early])
+	err = p.planUsers(ctx, caller)
+	p.planACLs(steps[early:])
+	return err
+}
+
+func (p *plan) planACLs(steps []ops.ACLStep) {
+	for _, s := range steps {
+		outcomes, rows := make([]error, len(s.Bindings)), map[step]int{}
+		x := &part{
+			Change: p.ACLChange(s.Bindings, s.Create, outcomes), access: true,
+			accepted: func(row step) bool { return outcomes[rows[row]] == nil },
+		}
+		p.parts = append(p.parts, x)
+		for i, b := range s.Bindings {
+			row := step{resource: "acl " + b.Principal, part: x}
+			row.key = fmt.Sprintf("%s %s:%s:%s from %s", b.Operation, b.Type, b.Pattern, b.Name, b.Host)
+			permission := new(b.Permission.String())
+			switch {
+			case s.Create:
+				row.action, row.to = "create", permission
+			case b.Permission == acl.Deny:
+				row.action, row.from, row.to = "delete", permission, new("wider access")
+			default:
+				row.action, row.from = "delete", permission
+			}
+			p.steps, rows[row] = append(p.steps, row), i
+		}
+	}
+}
+
+// planUsers leaves the caller for the end, because its new connections then need the new password.
+func (p *plan) planUsers(ctx context.Context, caller *private.Asker) error {
+	names := slices.Sorted(maps.Keys(p.want.passwords))
+	if len(names) == 0 {
+		return nil
+	}
+	have, err := p.Users(ctx, names...)
+	if err != nil {
+		return exit.About("users", err)
+	}
+	isCaller := func(name string) bool { return caller != nil && caller.Principal == userPrefix+name }
+	if i := slices.IndexFunc(names, isCaller); i >= 0 {
+		names = slices.Concat(names[:i], names[i+1:], names[i:i+1])
+	}
+	return exit.Each(names, func(name string) error { return p.planUser(name, have[name], isCaller(name)) })
+}
+
+func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) error {
+	password := p.want.passwords[name]
+	switch {
+	case password == "" && have == nil:
+		return exit.Usagef(`user %s does not exist, so it needs a password: env:NAME or "@FILE"`, name)
+	case password == "":
+		return nil
+	}
+	ctx, cancel := p.limit()
+	defer cancel()
+	s := step{resource: "user " + name, action: "create", key: "password", to: new("[hidden]")}
+	switch same, err := p.HasPassword(ctx, name, have, password); {
+	case same:
+		return nil
+	case err != nil:
+		p.Warn("it is unknown whether user %s has this password already, so it counts as a change: %s",
+			name, fault.Text(err))
+		s.action, s.from = "set", new("unknown")
+	case have != nil:
+		s.action, s.from = "set", s.to
+	}
+	if isCaller {
+		p.Warn("this sets your own password; your next login as %s needs it", name)
+	}
+	change := p.PasswordChange(name, have.Renewed(), func() (string, error) { return password, nil })
+	s.part = &part{Change: change, access: true}
+	p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)
+	return nil
+}

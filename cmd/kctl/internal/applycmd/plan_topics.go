@@ -1,0 +1,222 @@
+package applycmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/ops/partitionops"
+)
+
+// topicState is an existing topic, as it will be after its running moves.
+type topicState struct {
+	partitions             int32
+	replicas, mostReplicas int // of its first partition, and of any
+	internal               bool
+}
+
+// topicStates returns the topics that the caller may describe.
+func (c cluster) topicStates() (map[string]topicState, error) {
+	ctx, cancel := c.limit()
+	defer cancel()
+	topics, err := c.Topics(ctx, nil, true)
+	if err != nil {
+		return nil, err
+	}
+	moves, states := partitionops.KnownReassignments(ctx, c.Client), map[string]topicState{}
+	for i, t := range topics {
+		s := topicState{partitions: int32(len(t.Partitions)), internal: t.IsInternal}
+		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn(topics[i:i+1]), moves) {
+			s.replicas, s.mostReplicas = cmp.Or(s.replicas, len(p.Target())), max(s.mostReplicas, len(p.Target()))
+		}
+		states[*t.Topic] = s
+	}
+	return states, nil
+}
+
+// ownSettings returns what is set on the resource itself. A secret's value is nil.
+func (c cluster) ownSettings(r ops.Resource) (map[string]*string, error) {
+	ctx, cancel := c.limit()
+	defer cancel()
+	rows, err := c.ConfigRows(ctx, r, nil)
+	own := map[string]*string{}
+	for _, row := range ops.ChangedOnly(rows) {
+		if !metadata.IsLevelSetting(row.Key) {
+			own[row.Key] = row.Value
+		}
+	}
+	return own, err
+}
+
+func isTopic(r ops.Resource) bool { return r.Kind == kmsg.ConfigResourceTypeTopic }
+
+// topicPlan gathers the requests for topics and settings.
+type topicPlan struct {
+	*plan
+	have                        map[string]topicState
+	create                      []kmsg.CreateTopicsRequestTopic
+	grow                        []kmsg.CreatePartitionsRequestTopic
+	changes                     []ops.Alteration
+	creating, growing, altering part
+}
+
+func (p *plan) planTopicsAndSettings() error {
+	quiet, warnOfMoves := p.cluster, func() {}
+	quiet.Warn = func(format string, args ...any) { warnOfMoves = func() { p.Warn(format, args...) } }
+	have, err := quiet.topicStates()
+	if err != nil {
+		return err
+	}
+	t := &topicPlan{plan: p, have: have}
+	listed := map[string]bool{}
+	for _, topic := range p.want.topics {
+		listed[topic.Name] = true
+	}
+	var defaults, unlisted []ops.Resource
+	for _, r := range p.want.resources {
+		if !isTopic(r) {
+			defaults = append(defaults, r) // they come first, because they decide what a topic inherits
+		} else if !listed[r.Name] {
+			unlisted = append(unlisted, r)
+		}
+	}
+	err = exit.AllOf(exit.Each(defaults, t.planSettings), exit.Each(p.want.topics, t.planTopic),
+		exit.Each(unlisted, t.planSettings))
+	if err != nil {
+		warnOfMoves() // one that the caller cannot see may explain a wrong number of replicas
+	}
+	t.addParts()
+	return err
+}
+
+func (p *topicPlan) planCreate(t manifestTopic) {
+	req := kmsg.NewCreateTopicsRequestTopic()
+	req.Topic, req.NumPartitions, req.ReplicationFactor = t.Name, cmp.Or(t.Partitions, -1), cmp.Or(t.ReplicationFactor, -1)
+	r := ops.TopicResource(t.Name)
+	made := step{resource: r.String(), action: "create", key: "partitions", part: &p.creating}
+	if t.Partitions > 0 { // else num.partitions of the brokers
+		made.to = new(fmt.Sprint(t.Partitions))
+	}
+	p.steps = append(p.steps, made)
+	for _, k := range slices.Sorted(maps.Keys(p.want.settings[r])) {
+		v := p.want.settings[r][k]
+		req.Configs = append(req.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: k, Value: &v})
+		p.steps = append(p.steps, step{resource: r.String(), action: "set", key: k, to: &v, part: &p.creating})
+	}
+	p.create = append(p.create, req)
+}
+
+func (p *topicPlan) planTopic(t manifestTopic) error {
+	r := ops.TopicResource(t.Name)
+	switch old, exists := p.have[t.Name]; {
+	case !exists:
+		p.planCreate(t)
+		return nil
+	case old.partitions == 0:
+		return exit.About(r.String(), kerr.LeaderNotAvailable)
+	case t.Partitions > 0 && t.Partitions < old.partitions:
+		return &exit.Error{Status: exit.Precondition, Text: fmt.Sprintf(
+			"%s has %d partitions, the file says %d: partitions cannot be removed", r, old.partitions, t.Partitions)}
+	case t.ReplicationFactor > 0 && int(t.ReplicationFactor) != old.replicas:
+		return &exit.Error{
+			Status: exit.Precondition,
+			Text:   fmt.Sprintf("%s has %s, the file says %d", r, humanize.Count(old.replicas, "replica"), t.ReplicationFactor),
+			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
+		}
+	case t.Partitions > old.partitions:
+		p.grow = append(p.grow, kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: t.Partitions})
+		p.steps = append(p.steps, step{
+			resource: r.String(), action: "add-partitions", key: "partitions",
+			from: new(fmt.Sprint(old.partitions)), to: new(fmt.Sprint(t.Partitions)), part: &p.growing,
+		})
+	}
+	return p.planSettings(r)
+}
+
+func (p *topicPlan) planSettings(r ops.Resource) error {
+	own, err := p.ownSettings(r)
+	if err != nil {
+		return err
+	}
+	want := maps.Clone(p.want.settings[r])
+	named := slices.AppendSeq(slices.Clone(p.want.kept[r]), maps.Keys(want))
+	pruned := slices.DeleteFunc(slices.Sorted(maps.Keys(own)), func(k string) bool {
+		return !p.prune || slices.Contains(named, k)
+	})
+	if len(pruned) > 0 && isTopic(r) {
+		ctx, cancel := p.limit()
+		defer cancel()
+		chosen, err := configops.LeftOut(ctx, p.Client, r.Name, p.have[r.Name].mostReplicas, named, p.changes)
+		if err != nil {
+			return err
+		}
+		maps.Copy(want, chosen)
+	}
+	for _, k := range slices.Sorted(maps.Keys(want)) {
+		if own[k] == nil || ops.Canonical(r.Scope(), k, *own[k]) != ops.Canonical(r.Scope(), k, want[k]) {
+			p.alter("set", r.Set(want[k], k)[0], own[k])
+		}
+	}
+	for _, a := range r.Unset(pruned...) {
+		if _, stays := want[a.Key]; !stays {
+			p.alter("unset", a, own[a.Key])
+		}
+	}
+	return nil
+}
+
+func (p *topicPlan) alter(action string, a ops.Alteration, from *string) {
+	a.From = from
+	p.changes = append(p.changes, a)
+	p.steps = append(p.steps, step{
+		resource: a.Resource.String(), action: action, key: a.Key, from: from, to: a.Resource.Shown(a.Key, a.To),
+		part: &p.altering,
+	})
+}
+
+func (p *topicPlan) addParts() {
+	if len(p.changes) > 0 {
+		accept := p.addPart(&p.altering)
+		p.altering.Change = configops.Change(p.Client, p.changes, func(accepted []ops.Alteration) {
+			for _, a := range accepted {
+				accept(a.Resource)
+			}
+		})
+	}
+	if len(p.create) > 0 {
+		p.creating.Change = p.TopicCreation(p.create, judge(p.addPart(&p.creating)))
+	}
+	if len(p.grow) > 0 {
+		p.growing.Change = p.TopicGrowth(p.grow, judge(p.addPart(&p.growing)))
+	}
+}
+
+// addPart adds a part of which the brokers take or refuse each resource by itself.
+func (p *topicPlan) addPart(x *part) (accept func(ops.Resource)) {
+	accepted := map[string]bool{}
+	x.accepted = func(s step) bool { return accepted[s.resource] }
+	p.parts = append(p.parts, x)
+	return func(r ops.Resource) { accepted[r.String()] = true }
+}
+
+func judge(accept func(ops.Resource)) func(ops.TopicOutcome) error {
+	return func(t ops.TopicOutcome) error {
+		if errors.Is(t.Err, kerr.TopicAlreadyExists) { // created since the comparison, perhaps with other settings
+			return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
+		}
+		if t.Err == nil {
+			accept(ops.TopicResource(t.Topic))
+		}
+		return t.Failure()
+	}
+}

@@ -1,0 +1,100 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// ACLReplacement adds some ACLs to those that a cluster has, and removes others.
+type ACLReplacement struct {
+	Have        ACLs
+	Add, Remove []acl.Binding
+}
+
+// ACLStep is the input of one ACLChange.
+type ACLStep struct {
+	Bindings []acl.Binding
+	Create   bool
+}
+
+// Steps orders the replacement: new Deny rules, new Allow rules, old Allow rules, old Deny rules.
+// Wherever it stops, the ACLs then allow nothing that is denied both before and after, and all that
+// is allowed both times. The ACLs of the cluster resource come last, because they decide whether the
+// caller may go on.
+func (r ACLReplacement) Steps() (steps []ACLStep) {
+	for _, ofCluster := range []bool{false, true} {
+		pick := func(from []acl.Binding, p acl.Permission) []acl.Binding {
+			return slices.DeleteFunc(slices.Clone(from), func(b acl.Binding) bool {
+				return b.Permission != p || (b.Type == acl.Cluster) != ofCluster
+			})
+		}
+		add := ACLStep{append(pick(r.Add, acl.Deny), pick(r.Add, acl.Allow)...), true}
+		remove := ACLStep{append(pick(r.Remove, acl.Allow), pick(r.Remove, acl.Deny)...), false}
+		steps = append(steps, add, remove)
+	}
+	return slices.DeleteFunc(steps, func(s ACLStep) bool { return len(s.Bindings) == 0 })
+}
+
+func (r ACLReplacement) sets() (before, after *acl.Set) {
+	before = before.With(r.Have.Select(func(b acl.Binding) bool { return b.Check() == nil })...)
+	return before, before.With(r.Add...).Without(r.Remove...)
+}
+
+// LocksOut reports whether the caller can manage ACLs now, and cannot afterwards.
+func (r ACLReplacement) LocksOut(caller *private.Asker) bool {
+	if caller == nil || caller.SuperUser {
+		return false
+	}
+	before, after := r.sets()
+	policy := acl.Policy{AllowIfNoACL: caller.AllowIfNoACL}
+	return slices.ContainsFunc([]acl.Operation{acl.Alter, acl.Describe}, func(op acl.Operation) bool {
+		q := acl.Request{
+			Principal: caller.Principal, Groups: caller.Groups, Host: caller.Host,
+			Operation: op, Type: acl.Cluster, Name: acl.ClusterName,
+		}
+		return policy.Decide(before, q).Allowed && !policy.Decide(after, q).Allowed
+	})
+}
+
+// Risks names the effects that no single ACL shows. caller is nil if it is unknown.
+func (r ACLReplacement) Risks(caller *private.Asker) (lines []string) {
+	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }
+	switch {
+	case caller == nil && slices.ContainsFunc(slices.Concat(r.Add, r.Remove), ofCluster):
+		lines = append(lines, "the ACLs of the cluster change, and it is unknown whether that locks you out")
+	case r.LocksOut(caller):
+		lines = append(lines, "this locks you out: "+caller.Principal+" can then no longer manage ACLs, nor undo it")
+	}
+	if caller == nil || !caller.AllowIfNoACL {
+		return lines
+	}
+	_, after := r.sets()
+	policy := acl.Policy{AllowIfNoACL: true}
+	for _, b := range r.Remove {
+		q := acl.Request{Type: b.Type, Name: b.Name}
+		if b.Pattern == acl.Prefixed {
+			q.Name += "\x00" // a name that only prefixes cover
+		}
+		if policy.Decide(after, q).Reason == acl.DefaultAllow {
+			lines = append(lines, fmt.Sprintf("%s:%s:%s loses its last ACL, so allow.everyone.if.no.acl.found opens it "+
+				"to everybody", b.Type, b.Pattern, b.Name))
+		}
+	}
+	return slices.Compact(lines)
+}
+
+// Caller returns who the authorizer takes this client for, or nil if the broker does not tell.
+func (c Client) Caller(ctx context.Context) *private.Asker {
+	d, err := private.CheckACL.Call(ctx, c.Kafka, private.ACLQuestion{
+		Principal: acl.Everyone, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
+	})
+	if cmp.Or(err, d.Err()) != nil {
+		return nil
+	}
+	return d.Asker
+}
