@@ -18,7 +18,7 @@ func TestCommandsOfTheDocsRun(t *testing.T) {
 	testkit.Slow(t)
 	blocks := regexp.MustCompile("(?s)```sh\n(.*?)```|<!-- staging:\n(.*?)-->")
 	for page, prelude := range map[string]string{
-		"groups.md": "", "compatibility.md": "",
+		"groups.md": "", "compatibility.md": "", "jobs.md": "",
 		// Status 10 reports a finding, such as a topic with one replica.
 		"troubleshooting.md": `kctl() { command kctl "$@" || [ $? = 10 ]; }` + "\n",
 	} {
@@ -36,7 +36,12 @@ func TestCommandsOfTheDocsRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		testscript.Run(t, testscript.Params{Files: []string{script}, Setup: func(env *testscript.Env) error {
-			b := karsttest.Start(env.T().(testing.TB), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
+			options := []karsttest.Option{karsttest.Setting("group.initial.rebalance.delay.ms", "0")}
+			if page == "jobs.md" { // it creates ACLs
+				options = append(options, karsttest.Setting("authorizer.class.name", "karst"),
+					karsttest.Setting("super.users", "User:ANONYMOUS"))
+			}
+			b := karsttest.Start(env.T().(testing.TB), options...)
 			env.Setenv("KCTL_BOOTSTRAP_SERVER", b.Bootstrap()[0])
 			return nil
 		}})
