@@ -47,7 +47,11 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 	}
 	l.deed = "loses the records at offsets " + strings.Join(spans, ", ")
 	return rows, ops.Change{
-		Losses: (&planner{Client: c, topics: topics}).lines(l), Counted: true, Word: topic,
+		Losses: func(ctx context.Context) ([]string, error) {
+			lines, err := (&planner{Client: c, topics: topics}).lines(l)(ctx)
+			return append(lines, freedByTrim(ctx, c, topic, rows)), err
+		},
+		Counted: true, Word: topic,
 		Apply: func(ctx context.Context) error { return trim(ctx, c, rows) },
 	}, nil
 }
@@ -121,4 +125,24 @@ func trim(ctx context.Context, c ops.Client, rows []TrimRow) error {
 		}
 	}
 	return fault.All(errs...)
+}
+
+// freedByTrim says how much space a trim will free, and when.
+func freedByTrim(ctx context.Context, c ops.Client, topic string, rows []TrimRow) string {
+	starts := map[int32]int64{}
+	for _, r := range rows {
+		if r.NewStart > r.Start {
+			starts[r.Partition] = r.NewStart
+		}
+	}
+	const rule = "; a segment stays while it has a record that is kept"
+	switch freed, known := ops.FreedBytes(ctx, c, topic, starts, -1); {
+	case !known:
+		return "how much space this frees is unknown" + rule
+	case freed == 0:
+		return "this frees no space" + rule
+	default:
+		return "this frees " + humanize.Size(freed) +
+			" per replica after file.delete.delay.ms (default 1m), at once if the disk is nearly full"
+	}
 }

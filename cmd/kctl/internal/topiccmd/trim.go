@@ -1,8 +1,6 @@
 package topiccmd
 
 import (
-	"context"
-
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -10,7 +8,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/configops"
 )
@@ -71,33 +68,8 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 	if err != nil {
 		return nil, err
 	}
-	note := describeFreed(ctx, l.Ops(), c.Args().First(), rows)
-	if _, err = l.Run(c, ch); err == nil && note != "" {
-		s.Say("%s", note)
-	}
+	_, err = l.Run(c, ch)
 	return rows, err
-}
-
-// describeFreed says how much space a trim will free, and when. It is empty if nothing is trimmed.
-func describeFreed(ctx context.Context, c ops.Client, topic string, rows []trimRow) string {
-	starts := map[int32]int64{}
-	for _, r := range rows {
-		if r.NewStart > r.Start {
-			starts[r.Partition] = r.NewStart
-		}
-	}
-	const rule = "; a segment stays while it has a record that is kept"
-	switch freed, known := ops.FreedBytes(ctx, c, topic, starts, -1); {
-	case len(starts) == 0:
-		return ""
-	case !known:
-		return "how much space this frees is unknown" + rule
-	case freed == 0:
-		return "this frees no space" + rule
-	default:
-		return "this frees " + units.FormatSize(freed) +
-			" per replica after file.delete.delay.ms (default 1m), at once if the disk is nearly full"
-	}
 }
 
 // trimPosition reads --before and --before-offset as the position where the log shall begin.
