@@ -20,6 +20,7 @@ import (
 	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 // captures returns the first group of each match.
@@ -79,6 +80,11 @@ func startSurfaces(t *testing.T) surfaces {
 		s.commit(name, name, 1)
 		s.commit(name+"-idle", "other", 0)
 		s.shareFrom(name+"-jobs", name, 2)
+		s.fill(name+"-moved", "v", 3)
+		for _, group := range []string{name + "-replays", name + "-skips"} {
+			member := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(name+"-moved"), kgo.DisableAutoCommit())
+			s.check(member.CommitRecords(t.Context(), member.PollRecords(t.Context(), 1).Records()...))
+		}
 		s.check(s.transactional(name).ProduceSync(t.Context(), &kgo.Record{Topic: "other"}).FirstErr())
 		s.awaitStatus(fmt.Sprintf("mirror create %s --topics %[1]s-copy --from %s", name, source.addr), 0, name)
 	}
@@ -114,6 +120,8 @@ func (s surfaces) inConsole(c formCase) (got told) {
 	own := strings.NewReplacer("@", ofConsole).Replace
 	s.until(c.page+" offers "+c.form, func() bool {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
+		// A live form has its warning before it is sent.
+		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
 		return c.refused || strings.Contains(page, `name="do" value="`+c.form+`"`)
 	})
 	status, page := s.submit(own(c.page), c.form, own(c.fields))
@@ -126,7 +134,7 @@ func (s surfaces) inConsole(c formCase) (got told) {
 		got.refusal = append(find(`(?s)<p class="note bad".*?<span>(.*?)</span>`), http.StatusText(status))[0]
 	}
 	for _, notes := range find(`[> ]Note: (.*?)\.</span>`) {
-		got.warnings = strings.Split(notes, ". Note: ")
+		got.warnings = append(got.warnings, strings.Split(notes, ". Note: ")...)
 	}
 	return got
 }
