@@ -143,9 +143,9 @@ func (d Crowded) retentionThatFrees(wanted int64) (keep, freed int64, topics []s
 
 // lowerRetention is like commandOn for several topics, whose names need no quotes.
 func lowerRetention(topics []string, keep int64) string {
-	names, flags := " "+strings.Join(topics, " "), fmt.Sprintf(" -c retention.bytes=%d --yes", keep)
-	if strings.Contains(names, " -") {
-		return "kctl topic alter" + flags + " --" + names
+	names, flags := strings.Join(topics, " "), fmt.Sprintf("-c retention.bytes=%d --yes", keep)
+	if strings.Contains(" "+names, " -") {
+		return "kctl topic alter " + flags + " -- " + names
 	}
-	return "kctl topic alter" + names + flags
+	return "kctl topic alter " + names + " " + flags
 }
