@@ -51,7 +51,7 @@ var errWorthRewriting = errors.New("the segments change, and their output fits")
 // output does not fit on the disk: the later groups may free the room for it.
 func (p *compactionPass) tryGroup(g []*segment) (rewrite bool, bytes int64, err error) {
 	size, room := totalSize(g), p.cp.dir().compactionRoom()
-	if len(g) > 1 && size <= room && !p.cp.dir().space.Tight() { // merging small segments pays too
+	if len(g) > 1 && size <= room && (len(g) > 3 || !p.cp.dir().space.Tight()) { // merging small segments pays too
 		return true, size, nil
 	}
 	trial, changed := *p, false
