@@ -118,8 +118,7 @@ func ruleOf(part failing.Part) partRule {
 		return r
 	case failing.Producers:
 		r := warns("producers outgrow their share of the memory, so idle ones cannot stay until they expire")
-		r.fix = "let that topic's applications keep their producers open; or let idle ones expire sooner, with " +
-			"`kctl config set broker default producer.id.expiration.ms=600000`; or raise karst.memory.limit"
+		r.fix = "let that topic's applications keep their producers open, or raise karst.memory.limit"
 		return r
 	case failing.RegistrySpace:
 		r := warns("the schema registry is nearly full, or full, and then refuses new schemas")
@@ -243,7 +242,13 @@ func memoryOverLimit(s *Snapshot) []Finding {
 
 func isCrowding(part failing.Part) bool { return part == failing.TxnIDs || part == failing.Producers }
 
-func droppedEarly(s *Snapshot) []Finding { return s.failureFindings(isCrowding) }
+func droppedEarly(s *Snapshot) []Finding {
+	found := s.failureFindings(func(part failing.Part) bool { return part == failing.Producers })
+	for i := range found {
+		found[i].Fix += "; `kctl config set broker default producer.id.expiration.ms=600000` lets idle ones expire sooner"
+	}
+	return append(found, s.failureFindings(func(part failing.Part) bool { return part == failing.TxnIDs })...)
+}
 
 // registryFull returns one finding, because all brokers have the same registry.
 func registryFull(s *Snapshot) []Finding {

@@ -19,7 +19,7 @@ const (
 // freeSpaceFix is the advice for a full disk if no command is known to free enough.
 const freeSpaceFix = "add space, or lower retention.ms or retention.bytes. `kctl topic list` shows the sizes. " +
 	"`kctl topic trim TOPIC --before TIME --yes` deletes records at once, but not of internal topics or those with " +
-	"cleanup.policy=compact: these shrink only by compaction"
+	"cleanup.policy=compact: these shrink only by compaction, which waits for their min.compaction.lag.ms"
 
 // Crowded is a disk that is full or nearly so.
 type Crowded struct {
@@ -56,33 +56,58 @@ func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-fillin
 // is enough, if one is known: a move if some disk has room, and only otherwise a deletion.
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	f.Fix = freeSpaceFix
-	if hasRoomElsewhere(s, broker, path) {
-		f.Fix = "`kctl partition rebalance --yes` moves partitions to emptier disks. Or " + f.Fix
-		return f
-	}
+	var disk Crowded // of unknown content unless it is found
 	for _, d := range s.Crowded {
-		if d.Broker != broker || !slices.Contains(d.Paths, path) {
-			continue
+		if d.Broker == broker && slices.Contains(d.Paths, path) {
+			disk = d
 		}
-		if advice, topics := d.deletion(); advice != "" {
-			f.Fix = advice + ". Or " + f.Fix
-			for _, name := range topics {
-				f.Names = append(f.Names, Resource{acl.Topic, name, true})
-			}
+	}
+	if due := disk.dueBytes(); due > disk.Lacks && disk.Lacks > 0 {
+		f.Fix = "wait: retention.bytes is due to free " + humanize.Size(due) + " here when the leaders next check it, " +
+			"by default within five minutes. If that does not happen, " + f.Fix
+	} else if hasRoomElsewhere(s, broker, path, disk.smallestLarge()) {
+		f.Fix = "`kctl partition rebalance --yes` moves partitions to emptier disks. Or " + f.Fix
+	} else if advice, topics := disk.deletion(); advice != "" {
+		f.Fix = advice + ". Or " + f.Fix
+		for _, name := range topics {
+			f.Names = append(f.Names, Resource{acl.Topic, name, true})
 		}
 	}
 	return f
 }
 
-// hasRoomElsewhere reports whether another disk of the broker has room, or another broker that
-// lacks some of its partitions.
-func hasRoomElsewhere(s *Snapshot, broker int32, path string) bool {
+// dueBytes returns what the present retention.bytes frees. A follower waits for its leader to do so.
+func (d Crowded) dueBytes() (n int64) {
+	for _, l := range d.Largest {
+		n += l.Freed(-1, l.RetentionBytes)
+	}
+	return n
+}
+
+// smallestLarge returns how large a log another disk must at least take for moves to help, or 0.
+func (d Crowded) smallestLarge() int64 {
+	var sizes []int64
+	for _, l := range d.Largest {
+		sizes = append(sizes, l.Freed(math.MaxInt64, -1))
+	}
+	var moved int64
+	for _, size := range slices.Sorted(slices.Values(sizes)) {
+		if moved += size; moved > d.Lacks {
+			return size
+		}
+	}
+	return 0
+}
+
+// hasRoomElsewhere reports whether another disk of the broker has room for a log, or another broker
+// that lacks some of its partitions.
+func hasRoomElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bool {
 	disks, others := s.fileSystems()
 	at := slices.IndexFunc(disks, func(d Disk) bool {
 		return d.Broker == broker && (d.Path == path || slices.Contains(others[d], path))
 	})
 	return at >= 0 && slices.ContainsFunc(disks, func(d Disk) bool {
-		if d.Used() > min(diskRoomy, disks[at].Used()-(diskAim-diskRoomy)) {
+		if d.Used() > min(diskRoomy, disks[at].Used()-(diskAim-diskRoomy), diskAim-float64(logBytes)/float64(d.Total)) {
 			return false
 		}
 		return d.Broker == broker || slices.ContainsFunc(s.Topics, func(t Topic) bool {
@@ -99,6 +124,9 @@ func (d Crowded) above(share float64) int64 { return int64((d.Used() - share) * 
 // deletion advises the mildest deletion that ends the trouble, if possible with room to spare. It
 // advises none that would not be enough.
 func (d Crowded) deletion() (advice string, topics []string) {
+	if len(d.Largest) == 0 {
+		return "", nil
+	}
 	least := d.Lacks
 	if least == 0 {
 		least = d.above(diskWarning)
@@ -110,17 +138,19 @@ func (d Crowded) deletion() (advice string, topics []string) {
 		}
 	}
 	var freed int64
+	var ends []string
 	for _, l := range d.Largest {
-		if l.Topic == d.Largest[0].Topic {
+		if l.Topic == d.Largest[0].Topic && len(l.Ends) > 0 && freed <= max(d.Lacks, d.above(diskAim)) {
 			freed += l.Freed(math.MaxInt64, -1)
+			ends = append(ends, fmt.Sprint(l.Partition, ":", l.Ends[len(l.Ends)-1]))
 		}
 	}
 	if d.Lacks == 0 || freed <= d.Lacks {
 		return "", nil
 	}
-	return commandOn("`kctl topic trim %s --before-offset end --yes`", d.Largest[0].Topic) + " frees " +
-		humanize.Size(freed) + " here, but deletes ALL its records, read or not; its segments are too large for " +
-		"retention.bytes to help", []string{d.Largest[0].Topic}
+	return commandOn("`kctl topic trim %s --before-offset %s --yes`", d.Largest[0].Topic, strings.Join(ends, ",")) +
+		" frees " + humanize.Size(freed) + " here, but deletes ALL records of " + humanize.Count(len(ends), "partition") +
+		", read or not; the segments are too large for retention.bytes to help", []string{d.Largest[0].Topic}
 }
 
 // retentionThatFrees finds about the highest retention.bytes that frees more than the wanted bytes,

@@ -16,7 +16,7 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 			Sizes: slices.Repeat([]int64{size}, segments),
 		}}
 	}
-	big, roomy := log("a", 90, gib, -1), []Disk{{2, "/d", 100 * gib, 90 * gib}}
+	big, roomy := log("a", 90, gib, -1), []Disk{{2, "/d", 200 * gib, 190 * gib}}
 	for _, c := range []struct {
 		want     string
 		largest  []private.LogSegments
@@ -25,10 +25,11 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 	}{
 		{"`kctl topic alter a -c retention.bytes=71932313600 --yes` frees 23", append(big, log("b", 2, gib, -1)...), nil, nil},
 		{"`kctl topic alter -c ", append(log("a", 45, gib, -1), log("-b", 45, gib, -1)...), nil, nil},
-		{"`kctl topic alter a -c ", append(log("low", 45, gib, gib), log("a", 45, gib, -1)...), nil, nil},
-		{"`kctl topic trim a --before-offset end --yes` frees 2", log("a", 1, 2*gib, -1), nil, nil},
+		{"wait: retention.bytes", append(log("low", 45, gib, gib), log("a", 45, gib, -1)...), nil, nil},
+		{"`kctl topic trim a --before-offset 0:1 --yes` frees 2", log("a", 1, 2*gib, -1), nil, nil},
 		{"add space", log("a", 90, 1<<20, -1), nil, nil},
-		{"`kctl partition rebalance", big, []Disk{{1, "/e", 100 * gib, 99 * gib}}, nil},
+		{"`kctl partition rebalance", big, []Disk{{1, "/e", 200 * gib, 199 * gib}}, nil},
+		{"`kctl topic alter", big, []Disk{{1, "/e", 100 * gib, 99 * gib}}, nil}, // the log does not fit
 		{"`kctl partition rebalance", big, roomy, []int32{1}},
 		{"`kctl topic alter", big, roomy, []int32{1, 2}},
 	} {

@@ -166,6 +166,8 @@ func logsHeld(s *Snapshot) []Finding {
 			f.Fix = fmt.Sprintf("`kctl txn find-hanging --topic %s` says whether it hangs, and how to end it", l.Topic)
 		case strings.Contains(cause, "replicas"):
 			f.Fix = commandOn("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
+		case strings.Contains(l.Reason, "must be freed"):
+			f.Fix = "compaction needs that much room once: enlarge the disk, or free it in other topics"
 		default:
 			f.Fix = "the broker's log says more"
 		}

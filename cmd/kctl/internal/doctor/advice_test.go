@@ -41,7 +41,6 @@ var noCommand = map[string]string{
 	"disk-size-unknown":            "watch the disk by other means; the finding stays",
 	"background-failing":           "remove the cause that the evidence names; package test/background does",
 	"memory-over-limit":            "raise the limit, or delete what the user can do without",
-	"dropped-early":                "change the application, or a limit; TestExactlyOnceBesideACrowd follows the command",
 	"registry-full":                "raise the limit, or choose the subjects to delete; package test/background does",
 	"readers-stuck":                "follow the fix of the loss; the tests named TestReadersAreStuck do",
 	"replica-ahead":                "stop the leader, if it does not hand over",
@@ -83,6 +82,7 @@ var notTried = map[string]string{
 	"dir-stalled":         "the user repairs the disk; the commands in its rule are those of dir-full",
 	"mirror-filter-unresolved": "only an earlier release stores such a filter; the command is that of " +
 		"mirror-topic-uncopied",
+	"dropped-early":    "it takes minutes; TestExactlyOnceBesideACrowd runs its command",
 	"group-stopped":    "it takes minutes; TestDeadConsumersOfEveryKindAreFoundAfterRestarts deletes such groups",
 	"descriptor-limit": "raising a hard limit needs a privilege that tests lack",
 	"map-count":        "sysctl would change the machine that runs the tests",
