@@ -73,35 +73,56 @@ type AlterOptions struct{ Dry, NoWait bool }
 func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = o.Dry
-	wanted, listed := wantedValues(changes), map[Resource]bool{}
+	wanted, pending := wantedValues(changes), map[Resource][]Alteration{}
 	for _, a := range changes {
-		if !listed[a.Resource] {
-			listed[a.Resource], req.Resources = true, append(req.Resources, AlterResource(a.Resource, changes))
+		pending[a.Resource] = append(pending[a.Resource], a)
+	}
+	for _, a := range changes {
+		if own := pending[a.Resource]; own != nil {
+			pending[a.Resource], req.Resources = nil, append(req.Resources, AlterResource(a.Resource, own))
 		}
 	}
 	if err := CheckLevel(ctx, c, req); err != nil {
 		return nil, err
 	}
-	resp, err := req.RequestWith(ctx, c.Kafka)
-	if err != nil {
-		return nil, err
-	}
-	failed := map[Resource]bool{}
-	err = fault.Each(resp.Resources, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+	answers, unsent := alterConfigsInPieces(ctx, c.Kafka, *req)
+	accepted := map[Resource]bool{}
+	err := fault.Each(answers, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+		res := Resource{Kind: r.ResourceType, Name: r.ResourceName}
 		if r.ErrorCode == 0 {
+			accepted[res] = true
 			return nil
 		}
-		res := Resource{Kind: r.ResourceType, Name: r.ResourceName}
-		failed[res] = true
 		return fault.About(res.String(),
 			nameHint(fault.Kafka(r.ErrorCode, r.ErrorMessage), res.Scope(), slices.Sorted(maps.Keys(wanted[res]))))
 	})
-	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return failed[a.Resource] })
+	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return !accepted[a.Resource] })
 	c.warnOfWayBack(done)
-	if o.Dry || o.NoWait {
-		return done, err
+	if o.Dry || o.NoWait || unsent != nil {
+		return done, fault.All(unsent, err)
 	}
 	return done, cmp.Or(err, c.WaitForAlterations(ctx, done))
+}
+
+// alterConfigsInPieces stops at the first request that fails, and returns the answers until then.
+func alterConfigsInPieces(ctx context.Context, to kmsg.Requestor, req kmsg.IncrementalAlterConfigsRequest,
+) (answers []kmsg.IncrementalAlterConfigsResponseResource, _ error) {
+	size := func(r kmsg.IncrementalAlterConfigsRequestResource) int {
+		n := TopicSize(r.ResourceName, len(r.Configs))
+		for _, c := range r.Configs {
+			n += len(*cmp.Or(c.Value, new("")))
+		}
+		return n
+	}
+	for _, some := range Pieces(req.Resources, size) {
+		req.Resources = some
+		resp, err := req.RequestWith(ctx, to)
+		if err != nil {
+			return answers, err
+		}
+		answers = append(answers, resp.Resources...)
+	}
+	return answers, nil
 }
 
 // warnOfWayBack names the settings that keep brokers of earlier releases out.

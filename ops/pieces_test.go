@@ -79,3 +79,20 @@ func TestAChangeInPiecesKeepsItsEarlierOutcomes(t *testing.T) {
 		t.Errorf("%+v, %v", got, err)
 	}
 }
+
+func TestSettingsOfManyTopicsChangeInPieces(t *testing.T) {
+	var req kmsg.IncrementalAlterConfigsRequest
+	for _, name := range manyNames(40_000, 200) {
+		req.Resources = append(req.Resources, AlterResource(TopicResource(name), TopicResource(name).Set("1", "k")))
+	}
+	broker := piecewise(func(_ context.Context, req kmsg.Request) (kmsg.Response, error) {
+		if len(req.AppendTo(nil)) > 4<<20 {
+			return nil, io.EOF
+		}
+		n := len(req.(*kmsg.IncrementalAlterConfigsRequest).Resources)
+		return &kmsg.IncrementalAlterConfigsResponse{Resources: make([]kmsg.IncrementalAlterConfigsResponseResource, n)}, nil
+	})
+	if answers, err := alterConfigsInPieces(t.Context(), broker, req); err != nil || len(answers) != 40_000 {
+		t.Errorf("%d answers: %v", len(answers), err)
+	}
+}

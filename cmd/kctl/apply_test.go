@@ -63,6 +63,17 @@ func TestLeavingASettingOutKeepsKarstsChoice(t *testing.T) {
 	w.says(prune, 0, "nothing to change")
 }
 
+func TestApplyChangesADefaultAndItsExceptionsTogether(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.says("apply -f "+w.file("topics: [{name: t, configs: {retention.ms: 7d, compression.type: zsdt}}]\n"+
+		"configs: [{resource: broker default, set: {log.retention.ms: 1d}}]"), exit.Usage, "together", "zsdt", "!done")
+	w.says("config get broker default --changed", 0, "!log.retention.ms")
+	w.says("topic alter t -c retention.ms=30d -c cleanup.policy=compact", 0)
+	w.says("apply --prune -f "+w.file("topics: [{name: t}]\n"+
+		"configs: [{resource: broker default, set: {log.retention.ms: 30d, min.insync.replicas: 0}}]"), exit.Usage, "!done")
+	w.says("apply --prune --dry-run -f "+w.file("topics: [{name: t}]"), 0, "unset +retention.ms", "last values of keys")
+}
+
 func TestApplyAndExportAccess(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	password := s.file("first-secret\n")

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/ops"
@@ -28,7 +29,7 @@ func LeftOut(ctx context.Context, c ops.Client, topic string, replicas int, name
 // WarnOfWeakening names the protections that topics lose by an unset. Call it before the change.
 func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
 	for _, a := range changes {
-		if !isTopic(a.Resource) || a.To != nil || !slices.Contains(protections, a.Key) {
+		if !isTopic(a.Resource) || a.To != nil || !slices.Contains(protections, a.Key) && a.Key != cleanupPolicy {
 			continue
 		}
 		described, err := describeTopic(ctx, c, a.Resource.Name)
@@ -39,7 +40,11 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 		was, is := layersOf(described, nil, "", anyBroker), layersOf(described, changes, a.Resource.Name, anyBroker)
 		before, _ := was.TopicValue(a.Key) // they all exist
 		after, _ := is.TopicValue(a.Key)
-		if harm := after.Option.Weaker(after.Value, before.Value); harm != "" {
+		harm := after.Option.Weaker(after.Value, before.Value)
+		if strings.Contains(after.Value, "delete") && !strings.Contains(before.Value, "delete") {
+			harm = "retention will delete the last values of keys too"
+		}
+		if harm != "" {
 			c.Warn("%s: unsetting %s changes it from %s to %s, so %s", a.Resource, a.Key, before.Value, after.Value, harm)
 		}
 	}

@@ -28,6 +28,9 @@ import (
 func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration)) ops.Change {
 	var sent []ops.Alteration
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
+		if err := refuseHalf(ctx, c, changes); err != nil {
+			return err
+		}
 		mirrorops.WarnOfOverwrites(ctx, c, changes)
 		WarnOfWeakening(ctx, c, changes)
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
@@ -47,14 +50,35 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	return ch
 }
 
+// refuseHalf returns an error if the brokers would take a default and refuse a setting that overrides
+// it, or the reverse. The losses and warnings count on both.
+func refuseHalf(ctx context.Context, c ops.Client, changes []ops.Alteration) error {
+	ofOther := func(a ops.Alteration) bool { return a.Resource != changes[0].Resource }
+	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
+		return nil
+	}
+	c.Warn = func(string, ...any) {} // the change itself warns
+	taken, err := ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
+	for _, key := range slices.Concat(topicKeys, protections) {
+		o, _ := config.Lookup(config.ScopeTopic, key) // they all exist
+		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
+		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)
+		if len(some) > 0 && len(some) < len(all) && slices.ContainsFunc(all, isOfBrokers) {
+			return fault.About("no setting is changed, because "+key+" and its default must change together", err)
+		}
+	}
+	return nil
+}
+
+func isOfBrokers(a ops.Alteration) bool { return a.Resource.Kind == kmsg.ConfigResourceTypeBroker }
+
 // WarnOfUnknown names the values that brokers store without effect: they do not know the setting,
 // or accept it only for the sake of Kafka's tools.
 func WarnOfUnknown(c ops.Client, changes []ops.Alteration) {
 	for _, a := range changes {
-		ofBroker := a.Resource.Kind == kmsg.ConfigResourceTypeBroker
 		switch o, known := config.Lookup(a.Resource.Scope(), a.Key); {
 		case a.Op == kmsg.IncrementalAlterConfigOpDelete:
-		case !known && ofBroker:
+		case !known && isOfBrokers(a):
 			c.Warn("%s is no setting of Karst's brokers, and has no effect on them", a.Key)
 		case known && o.Treatment != config.Honour:
 			c.Warn("%s has no effect on Karst's brokers (%s)", a.Key, o.Reason)

@@ -35,7 +35,7 @@ func mayShorten(a ops.Alteration) bool {
 	if isTopic(a.Resource) {
 		return slices.Contains(topicKeys, a.Key)
 	}
-	return a.Resource.Kind == kmsg.ConfigResourceTypeBroker && slices.Contains(brokerKeys(), a.Key)
+	return isOfBrokers(a) && slices.Contains(brokerKeys(), a.Key)
 }
 
 // limit is a retention by time or size. The zero value keeps everything.

@@ -25,7 +25,8 @@ type TrimRow struct {
 func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err == nil {
-		err = refuseTrim(ctx, c, topics[0])
+		policy, _ := c.ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy}) // else the brokers decide
+		err = refuseTrim(topics[0], policy)
 	}
 	if err != nil {
 		return nil, ops.Change{}, err
@@ -58,15 +59,14 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 
 // refuseTrim returns an error for a topic that the brokers would refuse to trim, so that a dry run
 // fails too. The error says how to free space instead.
-func refuseTrim(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic) error {
+func refuseTrim(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 	if t.IsInternal {
 		return &fault.Error{
 			Kind: fault.Precondition, Text: "topic " + *t.Topic + " is internal and cannot be trimmed",
 			Advice: "compaction shrinks it; `kctl group delete` removes the offsets of unused groups",
 		}
 	}
-	rows, _ := c.ConfigRows(ctx, ops.TopicResource(*t.Topic), []string{cleanupPolicy}) // else the brokers decide
-	for _, r := range rows {
+	for _, r := range policy {
 		if r.Value != nil && strings.Contains(*r.Value, "compact") && !strings.Contains(*r.Value, "delete") {
 			return &fault.Error{
 				Kind: fault.Precondition,

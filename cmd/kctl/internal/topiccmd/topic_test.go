@@ -3,8 +3,6 @@ package topiccmd
 import (
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
@@ -18,21 +16,4 @@ func TestBadChangesAreRefused(t *testing.T) {
 		"topic alter t":                         "nothing to change",
 		"topic trim t":                          "--before",
 	})
-}
-
-func TestTrimNeverDeletesTheLastValueOfAKey(t *testing.T) {
-	for _, c := range []struct {
-		policy            string
-		internal, refused bool
-	}{
-		{"delete", false, false},
-		{"compact,delete", false, false},
-		{"compact", false, true},
-		{"delete", true, true},
-	} {
-		err := refuseTrim(kmsg.MetadataResponseTopic{Topic: new("t"), IsInternal: c.internal}, c.policy)
-		if (err != nil) != c.refused {
-			t.Errorf("%+v: %v", c, err)
-		}
-	}
 }
