@@ -42,6 +42,7 @@ const (
 type Position struct {
 	Kind       positionKind
 	N          int64           // AtOffset, beforeEnd, AfterStart
+	repeated   []int32         // partitions of which an earlier offset is left out
 	time       string          // atTime; read when it is resolved, since it may be "-2h"
 	partitions map[int32]int64 // PerPartition; the others are left out
 }
@@ -69,6 +70,9 @@ func ParsePosition(s string) (Position, error) {
 			off, err := strconv.ParseInt(offset, 10, 64)
 			if err != nil || off < 0 {
 				return Position{}, bad
+			}
+			if earlier, twice := p.partitions[int32(part)]; twice && earlier != off {
+				p.repeated = append(p.repeated, int32(part))
 			}
 			p.partitions[int32(part)] = off
 		}
@@ -188,6 +192,9 @@ func (c Client) logsNow(ctx context.Context, topics []string, isolation kgo.Isol
 
 // Resolve returns an offset for each partition that the position covers. The offset may be outside the log.
 func (c Client) Resolve(ctx context.Context, p Position, logs []PartitionLog) (map[TopicPartition]int64, error) {
+	for _, partition := range p.repeated {
+		c.Warn("the position names partition %d more than once, and only the last offset counts", partition)
+	}
 	out := map[TopicPartition]int64{}
 	if p.Kind == atTime {
 		return c.offsetsAt(ctx, p.time, logs)

@@ -85,6 +85,23 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.says("group reset a --to 3 --live", exit.Precondition, "without being members")
 }
 
+func TestResetsSayWhereTheyDoNotHold(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 3))
+	w.fill("t", "v", 5, 0, 5)
+	w.commit("g", "t", 1)
+	w.client(kgo.ConsumerGroup("g"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit())
+	w.says("group wait g --state Stable", 0)
+	w.says("group reset g --to 3 --live --yes", 0, "no offset in t:2, .* skip")
+	w.says("group export g -o csv", 0, "g,t,0,3,", "g,t,1,0,", "!g,t,2,")
+	w.says("group reset g --to 0:1,0:3 --topic t:0 --all-topics", 0, "partition 0 more than once", "--all-topics has no effect")
+
+	w.until("a consumer without membership is named", func() bool {
+		w.commit("assigned", "t", 2)
+		_, stderr, _ := execute(t, "", w.argv("group reset assigned --to 1")...)
+		return strings.Contains(stderr, "no member has committed")
+	})
+}
+
 func TestLiveResetNeedsReadOnTheGroupAndItsTopics(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -96,6 +97,7 @@ func Commit(c ops.Client, moves []OffsetMove) ops.Change {
 			if err := RefuseMembers(ctx, c, groups); err != nil {
 				c.Warn("%s", err)
 			}
+			warnOfUnseenConsumers(ctx, c, groups)
 			for i := range moves {
 				moves[i].Succeed(ops.Planned)
 			}
@@ -105,7 +107,23 @@ func Commit(c ops.Client, moves []OffsetMove) ops.Change {
 			if err := RefuseMembers(ctx, c, groups); err != nil {
 				return err
 			}
+			warnOfUnseenConsumers(ctx, c, groups)
 			return CommitMoves(ctx, c, moves)
 		},
+	}
+}
+
+// warnOfUnseenConsumers names a group for which a consumer that is no member has just committed. Only
+// Karst tells that, to those who may describe the cluster. A change of many groups does not ask.
+func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
+	if len(groups) != 1 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
+	defer cancel()
+	p, err := storedProgress(ctx, c, groups[0])
+	if a := p.Activity; err == nil && !a.Joined && a.RanMs > 0 && p.AtMs-a.LastMs < time.Minute.Milliseconds() {
+		c.Warn("a consumer that is no member has committed for group %s in the last minute; if it still runs, "+
+			"it ignores the new offsets and overwrites them", groups[0])
 	}
 }

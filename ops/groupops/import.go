@@ -57,7 +57,10 @@ func (f OffsetsFile) WarnOfOthers(c ops.Client, groups []string) {
 	others := maps.Clone(f)
 	delete(others, "")
 	for _, group := range groups {
-		if f[group] == nil { // it gets all rows
+		if f[group] == nil {
+			if len(others) > 0 {
+				c.Warn("the file does not name group %q, which therefore gets a copy of all rows", group)
+			}
 			return
 		}
 		delete(others, group)

@@ -4,9 +4,15 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
@@ -27,9 +33,11 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 			q.Offsets = append(q.Offsets,
 				private.ResetOffset{Topic: m.Topic, Partition: m.Partition, Offset: m.To, Expected: m.expected})
 		}
+		q.Offsets = append(q.Offsets, keepUncommitted(ctx, c, group, moves)...)
 		a, err := resetLive(ctx, c, q)
 		for i := range moves {
-			switch m := &moves[i]; {
+			m := &moves[i]
+			switch {
 			case err != nil:
 				m.Status = ops.Failed
 			case dry:
@@ -43,6 +51,59 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 		}
 		return err
 	}, nil)
+}
+
+// keepUncommitted is for the partitions that members hold without an offset, and that are not moved.
+// After the reset, auto.offset.reset=latest would skip what is written while the members rejoin. In an
+// empty partition their position is known, so it is returned. Of the others it can only warn.
+func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []OffsetMove) (keep []private.ResetOffset) {
+	logs, err := uncommittedLogs(ctx, c, group, moves)
+	if err != nil {
+		c.Warn("it is unknown whether members read partitions without an offset, where they can skip records: %s",
+			fault.Text(err))
+	}
+	unknown := map[string][]string{}
+	for _, l := range logs {
+		if l.Start == l.End {
+			keep = append(keep, private.ResetOffset{Topic: l.Topic, Partition: l.Partition, Offset: l.End})
+		} else {
+			unknown[l.Topic] = append(unknown[l.Topic], fmt.Sprint(l.Partition))
+		}
+	}
+	for _, topic := range slices.Sorted(maps.Keys(unknown)) {
+		c.Warn("the group has no offset in %s:%s, so with auto.offset.reset=latest its members skip what is written "+
+			"there while they rejoin; `kctl group reset %s --topic %[1]s:%[2]s --to end --allow-new-topics --live --yes` "+
+			"beforehand prevents that", topic, strings.Join(unknown[topic], ","), humanize.ShellWord(group))
+	}
+	return keep
+}
+
+func uncommittedLogs(ctx context.Context, c ops.Client, group string, moves []OffsetMove) ([]ops.PartitionLog, error) {
+	if !hasAnyMembers(ctx, c, group) {
+		return nil, nil
+	}
+	groups, err := DescribeGroups(ctx, c, []string{group})
+	if err != nil {
+		return nil, err
+	}
+	committed, err := CommittedOffsets(ctx, c, group)
+	if err != nil {
+		return nil, err
+	}
+	lacking := kadm.TopicsSet{}
+	for _, m := range groups[0].Members {
+		for _, tp := range m.Assigned {
+			_, has := committed[tp]
+			if !has && !slices.ContainsFunc(moves, func(m OffsetMove) bool { return m.TopicPartition == tp }) {
+				lacking.Add(tp.Topic, tp.Partition)
+			}
+		}
+	}
+	if len(lacking) == 0 {
+		return nil, nil
+	}
+	logs, err := c.Logs(ctx, lacking.Topics(), kgo.ReadUncommitted())
+	return slices.DeleteFunc(logs, func(l ops.PartitionLog) bool { return !lacking.Lookup(l.Topic, l.Partition) }), err
 }
 
 // resetLive repeats the request while the coordinator changes or waits for transactions. A reset

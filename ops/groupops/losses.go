@@ -18,21 +18,30 @@ type Loss struct {
 	private.Missed
 }
 
-// Losses lists a group's losses that nobody has dismissed.
-func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
+// storedProgress asks a group's coordinator what it knows of the group's past.
+func storedProgress(ctx context.Context, c ops.Client, group string) (none private.GroupProgress, _ error) {
 	groups, err := DescribeGroups(ctx, c, []string{group})
 	if err != nil {
-		return nil, err
+		return none, err
 	}
 	q := private.LagsRequest{Progress: true, Groups: []string{group}}
 	lags, err := private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
 	if err != nil || len(lags.Progress) == 0 {
-		return nil, fault.About("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
+		return none, fault.About("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
 	}
-	if lags.Progress[0].Hidden { // a dismissal covers all topics
+	return lags.Progress[0], nil
+}
+
+// Losses lists a group's losses that nobody has dismissed.
+func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
+	progress, err := storedProgress(ctx, c, group)
+	if err != nil {
+		return nil, err
+	}
+	if progress.Hidden { // a dismissal covers all topics
 		return nil, fault.About("a topic of group "+group, kerr.TopicAuthorizationFailed)
 	}
-	for _, t := range lags.Progress[0].Topics {
+	for _, t := range progress.Topics {
 		if t.Missed.Records > 0 {
 			losses = append(losses, Loss{group, t.Topic, t.Missed})
 		}

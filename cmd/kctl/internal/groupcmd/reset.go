@@ -104,6 +104,9 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if c.String("to") == "" {
 		return nil, exit.Usagef("missing --to: %s", groupops.TargetGrammar)
 	}
+	if c.Bool("all-topics") && c.IsSet("topic") {
+		s.Warn("--all-topics has no effect beside --topic")
+	}
 	only, err := admin.ParseTopicPartitions(c.StringSlice("topic"))
 	if err != nil {
 		return nil, err
