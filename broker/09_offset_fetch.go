@@ -194,7 +194,8 @@ func (f *offsetFetch) offsetOf(g *group.Group, t *metadata.Topic, name string, p
 			o, ok = f.owed[t][i].Offset, true
 		}
 	}
-	switch tp := (group.TopicPartition{Topic: name, Partition: p}); {
+	tp := group.TopicPartition{Topic: name, Partition: p}
+	switch {
 	case ok && o.Origin == group.NewPartition:
 		putNew(&f.starts, tp, o)
 	case ok && o.AwaitsFetch():

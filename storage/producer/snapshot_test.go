@@ -18,7 +18,7 @@ func TestSnapshotOfKafka(t *testing.T) {
 		t.Fatalf("ok %v, earlier batches %v", ok, earlier)
 	}
 	want := newEntry(2, 0)
-	want.timestamp = 0x18bcfe58b28
+	want.timestamp, want.offset = 0x18bcfe58b28, 999
 	want.remember(Batch{FirstSeq: 900, LastSeq: 999, LastOffset: 999, OffsetDelta: 99, Timestamp: want.timestamp})
 	if diff := cmp.Diff(want, ps.byID[2], cmp.AllowUnexported(entry{}, Batch{})); diff != "" {
 		t.Fatal(diff)

@@ -114,6 +114,7 @@ func (s *stage) start() {
 		"offsets.topic.num.partitions":                 "1",
 		"share.coordinator.state.topic.num.partitions": "1",
 	}
+	settings["karst.group.new.partitions.from.start"] = "false" // the tools are compared, not the brokers
 	s.broker = must(karst.New(karst.Config{
 		InMemory: true, Listen: "PLAINTEXT://" + s.plain + ",SASL_PLAINTEXT://" + s.sasl, Settings: settings,
 		Logger: slog.New(slog.DiscardHandler),
