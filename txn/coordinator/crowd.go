@@ -132,6 +132,8 @@ func (c *Coordinator) dropIdleIDs(ctx context.Context) {
 	c.crowd.waitAt.Store(int64(min(count+step/2, metadata.MaxTxns)))
 	drops, prefix := txn.Crowded(im, txn.LowWater(s.room), &c.crowd.served)
 	s.notBefore = began + crowdPauseFactor*(c.monotonicNow()-began)
+	// New ids must not take the place of all that go, or each round would end with more than the last.
+	c.crowd.waitAt.Store(int64(min(count-len(drops)+s.room/8+1, metadata.MaxTxns)))
 	dropped := 0
 	for some := range slices.Chunk(drops, expireAtATime) {
 		if c.o.Quorum.IsLeader() {

@@ -1,13 +1,17 @@
 package coordinator
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/producer"
 	"github.com/karstlog/karst/txn"
@@ -55,5 +59,27 @@ func TestNewIDAtTheLimitIsRetriedAndKnownOnesWork(t *testing.T) {
 		}
 		_, err := c.Init(t.Context(), txn.Init{ID: "y", TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}})
 		wantError(t, "a new id", err, txn.ErrTooManyIDs)
+	})
+}
+
+type slowQuorum struct{ Quorum }
+
+func (q slowQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
+	time.Sleep(time.Millisecond)
+	return q.Quorum.ProposeEach(ctx, cs)
+}
+
+func TestManyClientsDoNotOutrunTheDropping(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const clients, room = 300, 2000
+		c, s := newMetalog(t).join(1, func(o *Options) { o.IdleBytes, o.Quorum = room*580, slowQuorum{o.Quorum} })
+		s.lead(1)
+		tasks.Each(clients, 15_000, func(i int) {
+			q := txn.Init{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+			_, err := c.Init(t.Context(), q)
+			if n := s.Image().TxnCount(); (err != nil || n > room+3*clients) && !t.Failed() {
+				t.Errorf("%d ids after the number %d: %v", n, i, err)
+			}
+		})
 	})
 }
