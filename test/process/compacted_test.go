@@ -57,6 +57,7 @@ func TestEveryReaderTakesWhatOurCleanerLeaves(t *testing.T) {
 	h := newHistory(t, b.Addr)
 	restart := func() { b.Stop(); b.Start() }
 	h.write(restart)
+	h.commit("filler", 0) // a first commit shares its batch with the group's own record, which stays
 	restart()
 	h.commit("filler", 0) // begins a leader epoch, and stays emptied
 	h.compact(4)
