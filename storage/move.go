@@ -301,6 +301,11 @@ func (mv *mover) renameDirectories(s, n *slot, tmp string) error {
 	}
 	if err == nil {
 		err = s.dir.fs.SyncDir(s.dir.path)
+		// The copy may go only once the old directory durably has its name again.
+		if err != nil && (s.dir.fs.Rename(old, s.path()) != nil || s.dir.fs.SyncDir(s.dir.path) != nil) {
+			s.dir.watch.fail(err) // the next start finds the copy
+			return err
+		}
 	}
 	if err != nil {
 		return errors.Join(err, n.dir.fs.Rename(n.path(), tmp), n.dir.fs.SyncDir(n.dir.path))
