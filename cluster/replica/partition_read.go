@@ -144,11 +144,14 @@ func (p *Partition) readRecords(q *ReadRequest, before int64, res *ReadResult) (
 
 func (p *Partition) readLocal(q *ReadRequest, before int64, res *ReadResult) (again bool, err error) {
 	res.Slice, res.Available, err = p.readLogSlice(*q, before)
-	if err == nil {
-		p.skipEmptySegments(q, before, res)
-	}
-	if err == nil && q.Committed && res.Slice.Len() > 0 {
-		res.Aborted, err = p.log.AbortedTxns(q.From, p.log.SliceEnd(res.Slice, q.From, before))
+	if err == nil && res.Slice.Len() > 0 {
+		end := p.extendToRecords(q, before, res)
+		if q.Committed && end < 0 {
+			end = p.log.SliceEnd(res.Slice, q.From, before)
+		}
+		if q.Committed {
+			res.Aborted, err = p.log.AbortedTxns(q.From, end)
+		}
 	}
 	return q.From < p.log.LocalStart(), err
 }

@@ -5,24 +5,43 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
-// skipEmptySegments moves a read past the segments of which compaction has left only empty batches,
-// as long as something follows them. librdkafka takes a response without records for a batch that
-// did not fit, and fails after about ten in a row.
-func (p *Partition) skipEmptySegments(q *ReadRequest, before int64, res *ReadResult) {
-	for {
-		end := endOfEmptyBatches(res.Slice)
-		if end <= q.From || end >= before || !p.Settings().Log.Compact {
-			return
-		}
-		next := *q
-		next.From = end
-		s, available, err := p.readLogSlice(next, before)
-		if err != nil || s.Len() == 0 { // the next fetch meets the error
-			return
-		}
-		res.Slice.Release()
-		q.From, res.Slice, res.Available = end, s, available
+// extendToRecords is for a read that has found only the empty batches which compaction leaves of a
+// segment. It adds the batches of the next segments up to the first with records, and returns the
+// offset after them, or -1 if it has changed nothing. librdkafka takes a response without records
+// for a batch that did not fit, and fails after about ten.
+func (p *Partition) extendToRecords(q *ReadRequest, before int64, res *ReadResult) (end int64) {
+	end = endOfEmptyBatches(res.Slice)
+	if end < 0 {
+		return -1
 	}
+	joined, err := res.Slice.Append(nil)
+	if err != nil {
+		return -1
+	}
+	for found := false; !found && end < before && len(joined) < q.MaxBytes; {
+		b := p.batchFrom(end, before)
+		if b == nil || !q.WholeFirst && len(joined)+len(b) > q.MaxBytes {
+			break
+		}
+		joined, end, found = append(joined, b...), b.NextOffset(), b.RecordCount() > 0
+	}
+	res.Slice.Release()
+	res.Slice = commitlog.MemorySlice(&joined, 0, len(joined))
+	return end
+}
+
+// batchFrom returns the first batch from an offset on, or nil. The next fetch meets any error.
+func (p *Partition) batchFrom(offset, before int64) batch.Batch {
+	s, err := p.log.Read(commitlog.ReadOptions{From: offset, Before: before, MaxBytes: 1, WholeFirst: true})
+	if err != nil {
+		return nil
+	}
+	defer s.Release()
+	bytes, err := s.Append(nil)
+	if b, _, cut := batch.Next(bytes); err == nil && cut == nil {
+		return b
+	}
+	return nil
 }
 
 // endOfEmptyBatches returns the offset after a slice that has only a few empty batches, or -1.
