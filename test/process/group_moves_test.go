@@ -31,6 +31,7 @@ func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
 	c.Start()
 	c.MustShell("kctl topic create t -p 1 && seq 9 | kctl produce t && echo t,0,4 | kctl group import stopped --yes")
 	c.MustShell("kctl topic add-partitions t --to 2 --yes")
+	c.MustShell("echo old | kctl produce t -p 1") // a live reset would give an empty partition an offset
 	member, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.ConsumerGroup("running"), kgo.ConsumeTopics("t"),
 		kgo.DisableAutoCommit())
 	if err != nil {
