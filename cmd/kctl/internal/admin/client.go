@@ -215,7 +215,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.Seeds, l.Where = target.Seeds, target.String()
+	l.Seeds, l.Where, l.Props.found = target.Seeds, target.String(), target.steeredBy
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
 		kgo.MaxVersions(nil), // the newest that both sides know, also of keys that are not Kafka's
@@ -284,16 +284,21 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 
 func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Properties, err error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv, interrupt: s.Interrupt, profile: profile}
+	p.found, p.origins = profile.Found, map[string][]ui.Origin{}
 	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
 		p.Values[PropertyName(name)] = p.profile.Properties[name]
 	}
 	if p.file, err = CommandConfig(s, c); err != nil {
 		return nil, err
 	}
-	maps.Copy(p.Values, p.file)
+	set := func(name, value string, from ...ui.Origin) { p.Values[name], p.origins[name] = value, from }
+	for name, value := range p.file {
+		set(name, value, s.OriginsOf(clientFileName(s, c), name)...)
+	}
 	for _, name := range append(slices.Sorted(maps.Keys(propertyAliases)), PropertyNames()...) {
-		if v := s.Getenv("KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))); v != "" {
-			p.Values[PropertyName(name)] = v
+		variable := "KCTL_" + strings.ToUpper(strings.ReplaceAll(name, ".", "_"))
+		if v := s.Getenv(variable); v != "" {
+			set(PropertyName(name), v, ui.FromVariable(variable))
 		}
 	}
 	for _, x := range c.StringSlice("property") {
@@ -305,10 +310,10 @@ func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Propert
 			return nil, exit.Usagef("-X: unknown client property %s%s", key, exit.DidYouMean(key, PropertyNames()))
 		}
 		if ops.LooksSecret(key) && !isReference(value) {
-			s.Say("%s a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
-				s.Paint("33", "warning:"), key, key)
+			s.WarnOnce("a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME",
+				key, key)
 		}
-		p.Values[PropertyName(key)] = value
+		set(PropertyName(key), value, ui.FromCommandLine)
 	}
 	p.addJVMTrust()
 	return p, RefuseEmpty(p.Values)

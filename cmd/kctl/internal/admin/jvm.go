@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/sasl"
@@ -57,26 +58,27 @@ func (p *Properties) jaasFileOptions(mechanism string) (map[string]string, error
 		}
 	}
 	var options map[string]string
+	var origins []ui.Origin
 	if err == nil {
-		options, err = readClientSection(sasl.JAASPath(file), mechanism, system)
+		options, origins, err = readClientSection(sasl.JAASPath(file), mechanism, system)
 	}
 	if err != nil {
 		return nil, exit.Usagef("JAAS file %s: %s", file, err)
 	}
-	return options, nil
+	return options, p.found.Admit("the JAAS login", origins...)
 }
 
-func readClientSection(file, mechanism string, system map[string]string) (map[string]string, error) {
+func readClientSection(file, mechanism string, system map[string]string) (map[string]string, []ui.Origin, error) {
 	text, err := os.ReadFile(file)
 	if err == nil {
 		text, err = textfile.Decode(text)
 	}
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	sections, err := sasl.ParseJAASFile(string(text))
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	// As in Java, the user name comes from the first login module that has one, for both PLAIN and
 	// SCRAM.
@@ -85,14 +87,18 @@ func readClientSection(file, mechanism string, system map[string]string) (map[st
 		if isBearer != (mechanism == "OAUTHBEARER") || !isBearer && m.Options["username"] == "" {
 			continue
 		}
+		origins := []ui.Origin{ui.FromFile(file)}
 		for name, value := range m.Options {
 			if m.Options[name], err = sasl.ExpandJAAS(value, system); err != nil {
-				return nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
+				return nil, nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
+			}
+			if m.Options[name] != value {
+				origins = append(origins, ui.Origin{Name: "a system property of the JVM"})
 			}
 		}
-		return m.Options, nil
+		return m.Options, origins, nil
 	}
-	return nil, errors.New("the JAAS file has no section KafkaClient with a login for this mechanism")
+	return nil, nil, errors.New("the JAAS file has no section KafkaClient with a login for this mechanism")
 }
 
 // addJVMTrust uses the JVM's trust store, unless the client's properties name their own.

@@ -35,7 +35,7 @@ func (p *Properties) addOAuth(login dial.Settings, jaas map[string]string) (err 
 	login[dial.ClientSecret] = cmp.Or(secret, jaas["clientSecret"])
 	login[dial.Scope] = cmp.Or(p.Values[dial.Scope], jaas["scope"])
 	// As in Java, the issuer's trust store is named inside the JAAS line.
-	trust, err := (&Properties{Values: jaas, getenv: p.getenv}).plainTLS()
+	trust, err := (&Properties{Values: jaas, getenv: p.getenv, found: p.found}).plainTLS()
 	addRenamed(login, dial.OAuthPrefix, trust, "")
 	return err
 }

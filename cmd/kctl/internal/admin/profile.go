@@ -10,6 +10,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/owner"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/vfs"
@@ -28,6 +29,7 @@ type Profile struct {
 	Properties map[string]string `yaml:"properties,omitempty"`
 	File       string            `yaml:"-"` // where it stands
 	Name       string            `yaml:"-"`
+	Found      FoundFile         `yaml:"-"` // File, unless the user has named or trusts it
 }
 
 // UserProfiles returns the path of the user's file of profiles, to which changes are written.
@@ -45,13 +47,17 @@ func UserProfiles(s *ui.Session) (string, error) {
 	return filepath.Join(home, ".config", "kctl", "config.yaml"), nil
 }
 
-// ProjectProfiles is the nearest .kctl.yaml from here up to the root of the git tree; "" when there is none.
-func ProjectProfiles() string {
+// ProjectProfiles returns the nearest .kctl.yaml from here up to the root of the git tree, or "".
+// It passes over those of other system users, who can write to a parent directory such as /tmp.
+func ProjectProfiles(s *ui.Session) string {
 	dir, err := os.Getwd()
 	for err == nil {
 		file := filepath.Join(dir, ".kctl.yaml")
 		if _, err := os.Stat(file); err == nil {
-			return file
+			if !owner.IsForeign(file) || isTrusted(s, file) {
+				return file
+			}
+			s.WarnOnce("%s is ignored, because it belongs to another user; %s", file, FoundFile(file).howToTrust())
 		}
 		if _, err := os.Stat(filepath.Join(dir, ".git")); err == nil || filepath.Dir(dir) == dir {
 			return ""
@@ -104,7 +110,7 @@ func FindProfile(s *ui.Session, name string) (Profile, error) { return findProfi
 
 func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) {
 	var files []string
-	if f := ProjectProfiles(); f != "" {
+	if f := ProjectProfiles(s); f != "" {
 		files = append(files, f)
 	}
 	if f, err := UserProfiles(s); err == nil {
@@ -120,6 +126,10 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 		}
 		if found, ok := p.Profiles[cmp.Or(name, p.Current)]; ok {
 			found.Name, found.File = cmp.Or(name, p.Current), f
+			if p != edited && !isTrusted(s, f) {
+				found.Found = FoundFile(f)
+				WarnIfHidden(s, f, name, found.Name)
+			}
 			return found, nil
 		}
 	}
@@ -127,4 +137,20 @@ func findProfile(s *ui.Session, name string, edited *Profiles) (Profile, error) 
 		return Profile{}, &exit.Error{Status: exit.NotFound, Text: "there is no profile " + name, Advice: "`kctl profile list` shows what exists"}
 	}
 	return Profile{}, nil
+}
+
+// WarnIfHidden warns if the user has a profile of one of the names, for which a project's file
+// answers instead. The empty name stands for the current profile.
+func WarnIfHidden(s *ui.Session, project string, names ...string) {
+	file, _ := UserProfiles(s) // a path that is empty has no profiles
+	own, err := ReadProfiles(file)
+	if err != nil || isTrusted(s, project) {
+		return
+	}
+	for _, name := range names {
+		name = cmp.Or(name, own.Current)
+		if _, hidden := own.Profiles[name]; hidden {
+			s.WarnOnce("%s hides your own profile %s; %s", project, name, FoundFile(project).howToTrust())
+		}
+	}
 }

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"math"
+	"os"
 	"strings"
 	"time"
 
@@ -24,8 +25,10 @@ type Properties struct {
 	Values    map[string]string
 	getenv    func(string) string
 	interrupt <-chan struct{}
-	profile   Profile           // where some of them come from
-	file      map[string]string // those of --command-config
+	profile   Profile                // where some of them come from
+	file      map[string]string      // those of --command-config
+	found     FoundFile              // steers the connection
+	origins   map[string][]ui.Origin // of the values that are not the profile's
 }
 
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
@@ -137,8 +140,10 @@ const setupTimeout = "socket.connection.setup.timeout.ms"
 func (p *Properties) protocol() string { return dial.Settings(p.Values).SecurityProtocol() }
 
 // NewProperties wraps properties that do not come from the connection flags, such as a mirror's.
-func NewProperties(s *ui.Session, values map[string]string) *Properties {
-	return &Properties{Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values}
+func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
+	found FoundFile,
+) *Properties {
+	return &Properties{Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins, found: found}
 }
 
 // Plain returns the security protocol and the TLS and SASL settings as literal values that a broker
@@ -219,7 +224,11 @@ func (p *Properties) plainLogin() (dial.Settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	jaas, err := jaasOptions(p.Values["sasl.jaas.config"])
+	line, err := p.literal("sasl.jaas.config")
+	if err != nil {
+		return nil, err
+	}
+	jaas, err := jaasOptions(line)
 	if err != nil && (user == "" || password == "") {
 		return nil, err
 	}
@@ -262,22 +271,29 @@ func (p *Properties) secret(name string) (string, error) {
 
 func (p *Properties) resolveSecret(name, v string) (string, error) {
 	if file, ok := strings.CutPrefix(v, "@"); ok {
-		b, err := ui.ReadFile(p.interrupt, file)
-		if errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {
-			return v, nil // in another client's file, a password may begin with @
+		if _, err := os.Stat(file); errors.Is(err, fs.ErrNotExist) && p.file[name] == v && !strings.Contains(file, "/") {
+			return p.literal(name) // in another client's file, a password may begin with @
 		}
-		if err == nil {
-			b, err = textfile.Decode(b)
-		}
+		b, err := p.readFile(name, file)
 		if err != nil {
+			return "", err
+		}
+		if b, err = textfile.Decode(b); err != nil {
 			return "", exit.Usagef("%s: %s", name, err)
 		}
 		return strings.TrimRight(string(b), "\r\n"), nil
 	}
 	if env, ok := strings.CutPrefix(v, "env:"); ok {
+		if err := p.admit(name, ui.FromVariable(env)); err != nil {
+			return "", err
+		}
 		if v = p.getenv(env); v == "" {
 			return "", exit.Usagef("%s: the environment has no %s", name, env)
 		}
+		return v, nil
 	}
-	return v, nil
+	if name == dial.Username { // only as a reference can it carry a secret
+		return v, nil
+	}
+	return p.literal(name)
 }

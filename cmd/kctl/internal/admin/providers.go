@@ -14,11 +14,26 @@ import (
 // resolveProviders replaces references to config providers (config.providers) by their values, as
 // Kafka's clients do. It does so only in the properties that kctl uses.
 func resolveProviders(s *ui.Session, values map[string]string) error {
-	r := providers.Resolver{Settings: values, Getenv: s.Getenv, ReadFile: s.ReadText}
+	var read []ui.Origin
+	r := providers.Resolver{
+		Settings: values,
+		Getenv: func(name string) string {
+			read = append(read, ui.FromVariable(name))
+			return s.Getenv(name)
+		},
+		ReadFile: func(file string) ([]byte, error) {
+			read = append(read, ui.FromFile(file))
+			return s.ReadText(file)
+		},
+	}
+	if s.Provided == nil {
+		s.Provided = map[string][]ui.Origin{}
+	}
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		if _, read := ClientProperties[name]; !read && !strings.HasPrefix(name, "group.") && name != "transactional.id" {
+		if _, used := ClientProperties[name]; !used && !strings.HasPrefix(name, "group.") && name != "transactional.id" {
 			continue
 		}
+		read = s.Provided[name]
 		result, err := r.Resolve(values[name])
 		if err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -27,7 +42,7 @@ func resolveProviders(s *ui.Session, values map[string]string) error {
 			return fmt.Errorf("%s: the reference stands for an empty text; write %s to turn the check off",
 				name, dial.NoHostCheck)
 		}
-		values[name] = result.Value
+		values[name], s.Provided[name] = result.Value, read
 	}
 	return nil
 }

@@ -19,6 +19,8 @@ type Target struct {
 	From  string // what has named them, in words
 	// Profile is the chosen profile, unless the seeds are not its own.
 	Profile Profile
+	// steeredBy is the found file that has given the seeds, or a setting of TLS or SASL.
+	steeredBy FoundFile
 }
 
 func (t Target) String() string {
@@ -58,13 +60,18 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 		}
 	}
 	t, own := Target{Seeds: dial.Seeds(chosen.seeds), From: chosen.name}, dial.Seeds(profile.seeds)
+	// Under one of librdkafka's names, the profile's address counts as the property's.
+	ofProfile := chosen.name == profile.name || chosen == property && p.origins[property.name] == nil
+	if ofProfile || p.profileSetsSecurity() {
+		t.steeredBy = p.profile.Found
+	}
 	switch {
 	case len(t.Seeds) == 0:
 		return t, exit.Usagef("--bootstrap-server names no broker")
 	case len(own) == 0 || slices.Contains(own, t.Seeds[0]):
 		t.Profile = p.profile
 	case chosen.unseen:
-		s.Warn("%s overrides %s: commands go to %s; unset it, or give --profile", t.From, profile.name, chosen.seeds)
+		s.WarnOnce("%s overrides %s: commands go to %s; unset it, or give --profile", t.From, profile.name, chosen.seeds)
 	}
 	return t, nil
 }

@@ -15,7 +15,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/dial"
@@ -94,15 +93,15 @@ func storeError(property string, err error, passwordHint string) error {
 // and returns that property's name, or "". The property inline holds PEM text; the others name
 // files.
 func (p *Properties) readStore(inline string, files ...string) (data []byte, from string, err error) {
-	if v := p.Values[inline]; v != "" {
-		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, nil
+	if v, err := p.literal(inline); v != "" || err != nil {
+		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, err
 	}
 	for _, name := range files {
 		if p.Values[name] == "" {
 			continue
 		}
-		if data, err = ui.ReadFile(p.interrupt, p.Values[name]); err != nil {
-			return nil, "", exit.Usagef("%s: %s", name, err)
+		if data, err = p.readFile(name, p.Values[name]); err != nil {
+			return nil, "", err
 		}
 		if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
 			data = text

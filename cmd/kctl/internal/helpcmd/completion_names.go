@@ -61,18 +61,21 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 			connection.Flags = append(connection.Flags, f)
 		}
 	}
+	ctx, cancel := context.WithTimeout(ctx, completionLimit)
+	defer cancel()
+	c, err := connection.Context(ctx)
+	if err != nil {
+		return nil
+	}
+	if found, err := admin.SteeredBy(s, c); err != nil || found != "" { // a press of Tab is no order to go there
+		return nil
+	}
 	var names []string
 	cache := completionCache(s, kind, connection.Argv())
 	if info, err := os.Stat(cache); err == nil && s.Now().Sub(info.ModTime()) < completionAge {
 		if b, err := os.ReadFile(cache); err == nil && json.Unmarshal(b, &names) == nil {
 			return named(kind, names)
 		}
-	}
-	ctx, cancel := context.WithTimeout(ctx, completionLimit)
-	defer cancel()
-	c, err := connection.Context(ctx)
-	if err != nil {
-		return nil
 	}
 	var options []admin.Option
 	if kind == "subject" && (c.IsSet("registry") || s.Getenv("KCTL_REGISTRY") != "") {
@@ -96,7 +99,7 @@ func clusterNames(ctx context.Context, s *ui.Session, inv cmdline.Invocation, ki
 func profileNames(s *ui.Session) []candidate {
 	var names []string
 	user, _ := admin.UserProfiles(s) // a path that is empty has no profiles
-	for _, file := range []string{admin.ProjectProfiles(), user} {
+	for _, file := range []string{admin.ProjectProfiles(s), user} {
 		if p, err := admin.ReadProfiles(file); err == nil {
 			names = slices.AppendSeq(names, maps.Keys(p.Profiles))
 		}

@@ -86,6 +86,13 @@ func createMirror(ctx context.Context, a *aliasCall, m mirrorops.Client) error {
 	if given.Filters[mirror.TopicsInclude] == "" && !given.MirrorMaker {
 		given.Filters[mirror.TopicsInclude] = noTopics
 	}
+	c, err := a.context()
+	if err == nil {
+		err = given.SendTo(a.s, c)
+	}
+	if err != nil {
+		return err
+	}
 	settings, err := given.Settings(a.s)
 	if err != nil {
 		return err

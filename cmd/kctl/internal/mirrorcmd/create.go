@@ -41,6 +41,9 @@ func settingFlags() (flags []cli.Flag) {
 
 func givenWithFilters(s *ui.Session, c *cli.Context) (mirrorconfig.Given, error) {
 	g, err := givenSettings(s, c)
+	if err == nil {
+		err = g.SendTo(s, c)
+	}
 	for _, f := range filterFlags {
 		if err != nil || !c.IsSet(f.flag) {
 			continue

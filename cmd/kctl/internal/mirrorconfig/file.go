@@ -39,10 +39,15 @@ type Given struct {
 	// address of the target cluster, if it has one.
 	MirrorMaker bool
 	Target      string
+
+	origins map[string][]ui.Origin // of the values in Connection
+	found   admin.FoundFile        // has chosen the source, or the cluster that gets the settings
 }
 
 // New returns an empty Given.
-func New() Given { return Given{Connection: map[string]string{}, Filters: map[string]string{}} }
+func New() Given {
+	return Given{Connection: map[string]string{}, Filters: map[string]string{}, origins: map[string][]ui.Origin{}}
+}
 
 // ReadFile reads the file of --mirror-config. The mirror's name chooses among MirrorMaker's flows.
 func ReadFile(s *ui.Session, file, mirrorName string) (Given, error) {
@@ -51,6 +56,9 @@ func ReadFile(s *ui.Session, file, mirrorName string) (Given, error) {
 		return Given{}, err
 	}
 	g, err := parse(s, ui.InputName(file), string(text), mirrorName)
+	for name := range g.Connection {
+		g.origins[name] = s.OriginsOf(file, name)
+	}
 	return g, ui.BadInput(file, err)
 }
 

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/urfave/cli/v2"
+
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -37,7 +39,7 @@ func (g *Given) Set(s *ui.Session, pair string) error {
 		s.Warn("a password on the command line is visible to others on this machine; use %s=@FILE or %s=env:NAME", key,
 			key)
 	}
-	g.Connection[name] = value
+	g.Connection[name], g.origins[name] = value, []ui.Origin{ui.FromCommandLine}
 	return nil
 }
 
@@ -63,11 +65,18 @@ func (g *Given) UseProfile(s *ui.Session, name string) error {
 	}
 	for key, value := range p.Properties {
 		if key = admin.PropertyName(key); dial.IsSetting(key) {
-			g.Connection[key] = value
+			g.Connection[key], g.origins[key] = value, []ui.Origin{ui.FromFile(p.File)}
 		}
 	}
-	g.Connection[dial.Bootstrap], g.Whole = strings.Join(p.Bootstrap, ","), true
+	g.Connection[dial.Bootstrap], g.Whole, g.found = strings.Join(p.Bootstrap, ","), true, p.Found
 	return nil
+}
+
+// SendTo says that the settings, with their secrets, go to the cluster that a command connects to.
+func (g *Given) SendTo(s *ui.Session, c *cli.Context) error {
+	found, err := admin.SteeredBy(s, c)
+	g.found = cmp.Or(g.found, found)
+	return err
 }
 
 // Settings returns all settings of a new mirror.
@@ -138,7 +147,7 @@ func (g Given) Dial(s *ui.Session, stored map[string]string) (dial.Settings, err
 	if len(hidden) > 0 && !slices.ContainsFunc(slices.Collect(maps.Keys(g.Connection)), concernsLogin) {
 		return nil, missingSecrets(hidden)
 	}
-	plain, err := admin.NewProperties(s, values).Plain()
+	plain, err := admin.NewProperties(s, values, g.origins, g.found).Plain()
 	if err != nil {
 		return nil, err
 	}

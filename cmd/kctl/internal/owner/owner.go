@@ -146,3 +146,12 @@ func unlessGone(err error) error {
 	}
 	return err
 }
+
+// IsForeign reports whether a file, or the symbolic link at its path, belongs to neither this
+// process's user nor root.
+func IsForeign(path string) bool {
+	foreign := func(info fs.FileInfo, err error) bool {
+		return err == nil && identityOf(info).uid != 0 && identityOf(info).uid != os.Geteuid()
+	}
+	return foreign(os.Lstat(path)) || foreign(os.Stat(path))
+}

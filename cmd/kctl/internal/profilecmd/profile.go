@@ -51,7 +51,8 @@ func Command(s *ui.Session) *cli.Command {
 			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list profiles",
 				Description: cmdline.Describe("Profiles stand in .kctl.yaml of a project (searched from here up to the root of the git tree) and "+
-					"in ~/.config/kctl/config.yaml (or KCTL_CONFIG).",
+					"in ~/.config/kctl/config.yaml (or KCTL_CONFIG). A project's file gets no secret from outside its "+
+					"directory, unless KCTL_TRUST names the file.",
 					"kctl profile list", "kctl profile list -o wide"),
 				Flags: cmdline.FlagSet(nil, output.Flags()),
 				Action: output.Listing(s, profileColumns(), func(*ui.Session, *cli.Context) ([]profileRow, error) {
@@ -89,7 +90,7 @@ func Command(s *ui.Session) *cli.Command {
 // profileRows lists all profiles. If edited is not nil, it stands for the user's file.
 func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 	var files []string
-	if f := admin.ProjectProfiles(); f != "" {
+	if f := admin.ProjectProfiles(s); f != "" {
 		files = append(files, f)
 	}
 	user, err := admin.UserProfiles(s)
@@ -109,6 +110,8 @@ func profileRows(s *ui.Session, edited *admin.Profiles) ([]profileRow, error) {
 		for _, name := range slices.Sorted(maps.Keys(p.Profiles)) {
 			if !slices.ContainsFunc(rows, func(r profileRow) bool { return r.name == name }) {
 				rows = append(rows, profileRow{name: name, Profile: p.Profiles[name], file: f})
+			} else {
+				admin.WarnIfHidden(s, files[0], name)
 			}
 		}
 	}

@@ -42,6 +42,9 @@ type Session struct {
 	LastWord string
 
 	ClientFile map[string]string // of --command-config; nil until it is read
+	// Provided has, for each client property, what config providers have read to resolve it.
+	Provided map[string][]Origin
+	warned   sync.Map // the texts of WarnOnce
 	// NoController says that the cluster was found to have no controller. That is then the likely
 	// cause of a timeout, and a longer --timeout or another address would not help.
 	NoController atomic.Bool
@@ -110,6 +113,13 @@ func (s *Session) Progress() func(line string) {
 
 func (s *Session) Warn(format string, args ...any) {
 	s.Say("%s %s", s.Paint("33", "warning:"), exit.Plain(fmt.Sprintf(format, args...)))
+}
+
+// WarnOnce is Warn for a step that a command may repeat.
+func (s *Session) WarnOnce(format string, args ...any) {
+	if _, said := s.warned.LoadOrStore(fmt.Sprintf(format, args...), true); !said {
+		s.Warn(format, args...)
+	}
 }
 
 // Painted is a word whose only control characters are those of its colour.

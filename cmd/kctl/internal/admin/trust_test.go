@@ -1,0 +1,147 @@
+package admin
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	kctltest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/testkit"
+)
+
+// settle is a command that prepares a connection with its secrets, and opens none.
+var settle = kctltest.Tree(func(s *ui.Session) *cli.Command {
+	return &cli.Command{Name: "settle", Flags: Flags(), Action: func(c *cli.Context) error {
+		l, err := clientFromFlags(s, c)
+		if err == nil {
+			s.Say("%s", l.Where)
+		}
+		return err
+	}}
+})
+
+// enterProject makes a home with a project, whose current profile prod has these properties, and
+// returns the environment. The home and the project have secrets under the same names.
+func enterProject(t *testing.T, properties string) map[string]string {
+	home := t.TempDir()
+	project, p := filepath.Join(home, "p"), Profile{Bootstrap: []string{"project.invalid:1"}}
+	p.Properties = map[string]string{}
+	for pair := range strings.FieldsSeq(properties) {
+		name, value, _ := strings.Cut(pair, "=")
+		p.Properties[name] = strings.ReplaceAll(value, "~", " ")
+	}
+	file := Profiles{Current: "prod", Profiles: map[string]Profile{"prod": p}, Path: project + "/.kctl.yaml"}
+	errs := []error{file.Write(), os.Symlink("../pw", project+"/link"), os.Symlink("../p2", project+"/dir")}
+	for _, dir := range []string{home, project, project + "2", project + "/.git"} {
+		errs = append(errs, os.MkdirAll(dir, 0o700))
+		for name, text := range map[string]string{
+			"pw": "hunter2", "client": "sasl.password=hunter2", "at": "sasl.password=@hunter2",
+			"provided": "config.providers=env\nsasl.password=${env:PW}\n" +
+				"config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+			".java.login.config": `KafkaClient { x.PlainLoginModule required username="u" password="hunter2"; };`,
+		} {
+			errs = append(errs, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		t.Fatal(err)
+	}
+	t.Chdir(project)
+	return map[string]string{"HOME": home, "PW": "hunter2"}
+}
+
+func TestAFoundFileGetsOnlyTheSecretsOfItsProject(t *testing.T) {
+	const (
+		plain = "security.protocol=SASL_PLAINTEXT sasl.mechanism=PLAIN "
+		user  = plain + "sasl.username=u "
+		oauth = "security.protocol=SASL_PLAINTEXT sasl.mechanism=OAUTHBEARER sasl.oauthbearer."
+		own   = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=u -X sasl.password=@../pw"
+		ssl   = "security.protocol=SSL "
+	)
+	for _, tt := range []struct{ profile, flags, variable, refused string }{
+		{profile: user + "sasl.password=hunter2"},
+		{profile: user + "sasl.password=@pw", variable: "KCTL_SASL_USERNAME=me"},
+		{profile: user, flags: "-X sasl.password=@pw"},
+		{profile: user, flags: "--command-config client"},
+		{variable: "KCTL_SASL_PASSWORD=hunter2"},
+		{profile: "client.id=x " + plain, flags: own + " -b own.invalid:1"},
+		{flags: own, variable: "KCTL_BOOTSTRAP_SERVERS=own.invalid:1"},
+
+		{flags: own, refused: "../pw"},
+		{flags: own + " --profile prod", refused: "../pw"},
+		{profile: "metadata.broker.list=other.invalid:1", flags: own, refused: "../pw"},
+		{profile: "enable.ssl.certificate.verification=false", flags: own + " -b own.invalid:1", refused: "../pw"},
+		{profile: user + "sasl.password=@../p2/pw", refused: "../p2/pw"},
+		{profile: user + "sasl.password=@link", refused: "link"},
+		{profile: user + "sasl.password=@dir/../pw", refused: "dir/../pw"},
+		{profile: user + "sasl.password=@.git/pw", refused: ".git/pw"},
+		{profile: user + "sasl.password=env:PW", refused: "variable PW"},
+		{profile: plain + "sasl.username=@../pw sasl.password=x", refused: "sasl.username"},
+		{profile: user, variable: "KCTL_SASL_PASSWORD=hunter2", refused: "KCTL_SASL_PASSWORD"},
+		{profile: user, flags: "-X sasl.password=hunter2", refused: "from the command line"},
+		{profile: user, variable: "KCTL_COMMAND_CONFIG=../client", refused: "../client"},
+		{profile: user, flags: "--command-config ../at", refused: "../at"},
+		{profile: user, flags: "--command-config provided", refused: "variable PW"},
+		{profile: plain, refused: ".java.login.config"},
+		{profile: plain, variable: "KCTL_SASL_JAAS_CONFIG=x required username=u password=hunter2;", refused: "JAAS"},
+		{profile: oauth + "token=env:PW", refused: "variable PW"},
+		{profile: oauth + "token.endpoint.url=file:../pw", refused: "../pw"},
+		{profile: oauth + "token.endpoint.url=none sasl.oauthbearer.client.secret=env:PW", refused: "variable PW"},
+		{
+			profile: oauth + `token.endpoint.url=none sasl.jaas.config=x~required~ssl.keystore.location="../pw";`,
+			refused: "../pw",
+		},
+		{profile: ssl + "ssl.keystore.location=../pw", refused: "../pw"},
+		{profile: ssl + "ssl.certificate.location=pw ssl.key.location=../pw", refused: "../pw"},
+		{profile: ssl + "ssl.certificate.location=pw", variable: "KCTL_SSL_KEY_PEM=hunter2", refused: "KEY_PEM"},
+	} {
+		env := enterProject(t, tt.profile)
+		name, value, _ := strings.Cut(tt.variable, "=")
+		env[name], env["KCTL_TRUST"] = value, "pw"
+		_, said, status := settle.Run(t, env, "settle "+tt.flags)
+		refused := status == exit.Usage && strings.Contains(said, "KCTL_TRUST=") && strings.Contains(said, tt.refused)
+		if tt.refused == "" && status != exit.OK || tt.refused != "" && !refused || strings.Contains(said, "hunter2") {
+			t.Errorf("%+v: status %d: %s", tt, status, said)
+		}
+		env["KCTL_TRUST"] += string(filepath.ListSeparator) + env["HOME"] + "/p/.kctl.yaml"
+		if _, said, _ := settle.Run(t, env, "settle "+tt.flags); strings.Contains(said, "KCTL_TRUST") {
+			t.Errorf("%+v, trusted: %s", tt, said)
+		}
+	}
+}
+
+func TestAFoundFileHidesNoProfileSilently(t *testing.T) {
+	env := enterProject(t, "")
+	env["KCTL_CONFIG"] = "../own.yaml"
+	p := Profile{Bootstrap: []string{"own.invalid:1"}}
+	own := Profiles{Current: "dev", Profiles: map[string]Profile{"dev": p, "prod": p}, Path: env["KCTL_CONFIG"]}
+	if err := own.Write(); err != nil {
+		t.Fatal(err)
+	}
+	for flags, want := range map[string]int{"": 2, "--profile prod": 1, "--profile dev": 0} {
+		if _, said, _ := settle.Run(t, env, "settle "+flags); strings.Count(said, "hides your own profile") != want {
+			t.Errorf("%q: %s", flags, said)
+		}
+	}
+}
+
+func TestAnotherUsersFileIsIgnoredUnlessTrusted(t *testing.T) {
+	testkit.NeedsRoot(t)
+	env := enterProject(t, "")
+	if err := os.Chown(".kctl.yaml", 12345, 12345); err != nil {
+		t.Fatal(err)
+	}
+	for trust, ignored := range map[string]bool{"": true, ".kctl.yaml": false} {
+		env["KCTL_TRUST"] = trust
+		_, said, _ := settle.Run(t, env, "settle")
+		if strings.Contains(said, "another user") != ignored || strings.Contains(said, "project.invalid") == ignored {
+			t.Errorf("KCTL_TRUST=%s: %s", trust, said)
+		}
+	}
+}
