@@ -156,7 +156,8 @@ func tokensUnverified(s *private.Security) []weakness {
 func noAuthorizer(s *private.Security) []weakness {
 	return weaknessIf(!s.Authorizer && (exposedLogins(s) || hasExposedListener(s) && s.ACLs > 0),
 		"no ACL is enforced: every client may do everything",
-		"create ACLs for the users, then set authorizer.class.name=karst")
+		"list today's users in super.users and set authorizer.class.name=karst; then create their ACLs, and take "+
+			"them out of super.users; "+secureIt)
 }
 
 func allowEveryone(s *private.Security) []weakness {

@@ -120,22 +120,37 @@ func (s *site) greetClusterPort(host string, pair tls.Certificate) error {
 	return err
 }
 
-// TestSecuringARunningCluster follows the manual's steps under load.
+// TestSecuringARunningCluster follows the manual's steps with a client on every port.
 func TestSecuringARunningCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
 	for _, host := range []string{"k1", "k2", "k3"} {
 		s.startService(host, "listeners=PLAINTEXT://"+host+":9092", "karst.http.addr="+host+":9644",
+			"karst.registry.addr="+host+":8081", "karst.rest.addr="+host+":8082",
 			"karst.bootstrap.expect=3", "karst.join=k1:7946,k2:7946,k3:7946",
 			"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	}
-	s.sh("kctl cluster health -b k1:9092 --wait --brokers 3; kctl topic create -b k1:9092 plain secure -p 3 -r 3")
+	s.sh("kctl cluster health -b k1:9092 --wait --brokers 3; kctl topic create -b k1:9092 plain secure logs -p 3 -r 3")
 	testkit.Eventually(t, "k3 is ready", func() bool { return strings.HasPrefix(s.get("http://k3:9644/readyz"), "200") })
 	d, finish := s.load("plain", "9092", s.dialer(nil))
 	read := followInGroup(t, "plain", s.dialer(nil), kgo.SeedBrokers("k1:9092", "k2:9092"))
+	served, stop := s.httpClients("http", "k1", "k2", "k3")
+	move := func(scheme string, hosts ...string) {
+		stop()
+		served, stop = s.httpClients(scheme, hosts...)
+		served()
+	}
 	s.follow(s.section("security.md", "Secure a running cluster"), func(block string) {
 		d.progress(t, 20)
-		if strings.Contains(block, "roll listeners=SASL_SSL") { // the clients have moved
+		served()
+		switch { // what the text before the block asks of the clients
+		case strings.Contains(block, "only=k3"):
+			move("http", "k1", "k2")
+		case strings.Contains(block, "only='k1 k2'"):
+			move("https", "k3")
+		case strings.Contains(block, "roll listeners=PLAINTEXT"):
+			move("https", "k1", "k2", "k3")
+		case strings.Contains(block, "roll listeners=SASL_SSL"):
 			finish()
 			read(len(d.mu.acked))
 			d, finish = s.load("secure", "9094", s.login("admin")...)
@@ -147,5 +162,9 @@ func TestSecuringARunningCluster(t *testing.T) {
 	if c, err := s.dial(within(t), "tcp", "k1:9092"); err == nil {
 		t.Errorf("the plain listener is still open: %v", c.Close())
 	}
-	demandText(t, s.get("https://k3:9644/topics"), "401")
+	served()
+	for _, page := range []string{"9644/topics", "8081/subjects", "8082/v1/topics"} {
+		demandText(t, s.get("https://k3:"+page), "401")
+	}
+	demandText(t, s.sh("kctl doctor --security"), "nothing to do")
 }
