@@ -26,6 +26,8 @@ type Guard struct {
 	// GroupsWait reports whether some broker may not know groups yet. Until all do, a group gives
 	// no permission, which would work on some brokers only. Its Deny rules apply at once.
 	GroupsWait func() bool
+	// Logins returns the kinds of login that can give a principal. It may be nil.
+	Logins func(principal string) []string
 }
 
 // The authorization errors, one for each error code.

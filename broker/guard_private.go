@@ -60,6 +60,9 @@ func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {
 		Allowed: d.Allowed, Basis: string(d.Reason), Group: d.Group(),
 		ReadsGroups: readsGroups, GroupsWait: readsGroups && h.guard.GroupsWait(),
 	}
+	if h.guard != nil && h.guard.Logins != nil {
+		answer.Logins = h.guard.Logins(q.Principal)
+	}
 	if d.ACL != nil {
 		answer.ACL = d.ACL.String()
 	}

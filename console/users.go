@@ -60,7 +60,8 @@ func userForms(v *visit, users map[string]ops.Credentials) {
 		if users[user] == nil {
 			v.setSuccessMessage("User %s was added with this password.", user)
 		}
-		ch := v.ops().PasswordChange(user, users[user].Renewed(), func() (string, error) { return v.input("password"), nil })
+		password := func() (string, error) { return v.input("password"), nil }
+		ch := v.ops().PasswordChange(user, users[user], users[user].Renewed(), password)
 		ch.Apply = outlastLogin(ch.Apply)
 		return ch, badName
 	})

@@ -135,16 +135,20 @@ func (c Client) WaitForACLs(ctx context.Context, bindings []acl.Binding, present
 }
 
 // ACLChange creates or deletes bindings. It copies the outcome of each to outcomes, which may be
-// nil.
-func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error) Change {
+// nil. newUsers are as for WarnOfNewACLs.
+func (c Client) ACLChange(bindings []acl.Binding, create bool, outcomes []error, newUsers ...string) Change {
 	send := c.CreateACLs
 	var warn Step = func(ctx context.Context) error {
-		c.WarnOfIdleACLs(ctx, bindings)
+		if create {
+			c.WarnOfNewACLs(ctx, bindings, newUsers...)
+		} else {
+			c.WarnOfPermissionsLeft(ctx, bindings)
+		}
 		return nil
 	}
 	var losses []string
 	if !create {
-		send, warn = c.DeleteACLs, nil
+		send = c.DeleteACLs
 		for _, b := range bindings {
 			line := "the ACL " + b.String() + " is removed"
 			if b.Permission == acl.Deny {

@@ -5,9 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/ops/health"
-	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -42,6 +41,7 @@ func (c Client) WarnOfIdleACLs(ctx context.Context, bindings []acl.Binding) {
 		principals = append(principals, b.Principal)
 	}
 	c.WarnOfSlips(principals...)
+	c.warnOfIdleNames(bindings)
 	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool {
 		return !b.ForGroup() && !strings.HasPrefix(b.Principal, "User:")
 	})
@@ -55,6 +55,24 @@ func (c Client) WarnOfIdleACLs(ctx context.Context, bindings []acl.Binding) {
 	}
 	if forGroups {
 		support.warn(c.Warn)
+	}
+}
+
+// warnOfIdleNames warns of each Deny whose resource name is probably meant as a pattern or a list.
+// An Allow with such a slip shows itself, by a client that is refused.
+func (c Client) warnOfIdleNames(bindings []acl.Binding) {
+	said := map[string]bool{}
+	for _, b := range bindings {
+		switch {
+		case b.Permission != acl.Deny, said[b.Name], b.Name == acl.Wildcard && b.Pattern == acl.Literal:
+		case strings.Contains(b.Name, acl.Wildcard):
+			said[b.Name] = true
+			c.Warn("the * in %s:%s:%s is no wildcard, so the Deny matches only names with that character; "+
+				"for a prefix, leave it out and use the pattern type PREFIXED", b.Type, b.Pattern, b.Name)
+		case b.Type == acl.Topic && strings.Trim(b.Name, ".") != "" && metadata.CheckTopicName(b.Name) != nil:
+			said[b.Name] = true
+			c.Warn("no topic can have the name %q, so its Deny protects none", b.Name)
+		}
 	}
 }
 
@@ -72,15 +90,8 @@ func (c Client) groupSupport(ctx context.Context) (s groupSupport) {
 	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
 	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 	defer cancel()
-	q := private.ACLQuestion{
-		Principal: acl.Everyone, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
-	}
-	decisions, errs := make([]private.ACLDecision, len(ids)), make([]error, len(ids))
-	tasks.Each(len(ids), len(ids), func(i int) {
-		decisions[i], errs[i] = private.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q)
-	})
-	for i, d := range decisions {
-		if errs[i] != nil || d.Err() != nil {
+	for i, d := range c.askAuthorizers(ctx, ids, acl.Everyone) {
+		if d == nil {
 			s.silent = append(s.silent, ids[i])
 			continue
 		}

@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
+	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
@@ -70,8 +73,13 @@ func (r ACLReplacement) Risks(caller *private.Asker) (lines []string) {
 	case r.LocksOut(caller):
 		lines = append(lines, "this locks you out: "+caller.Principal+" can then no longer manage ACLs, nor undo it")
 	}
+	return append(lines, r.opened(caller)...)
+}
+
+// opened names the resources that are open to everybody once they have lost their last ACL.
+func (r ACLReplacement) opened(caller *private.Asker) (lines []string) {
 	if caller == nil || !caller.AllowIfNoACL {
-		return lines
+		return nil
 	}
 	_, after := r.sets()
 	policy := acl.Policy{AllowIfNoACL: true}
@@ -86,6 +94,51 @@ func (r ACLReplacement) Risks(caller *private.Asker) (lines []string) {
 		}
 	}
 	return slices.Compact(lines)
+}
+
+// stillAllowed names the ACLs that go on allowing all or a part of what a removed one allows. It
+// cannot know to which groups a user belongs.
+func (r ACLReplacement) stillAllowed() []string {
+	_, after := r.sets()
+	byPrincipal, lines := map[string][]acl.Binding{}, map[string]bool{}
+	for b := range after.All() {
+		byPrincipal[b.Principal] = append(byPrincipal[b.Principal], b)
+	}
+	for _, gone := range r.Remove {
+		for _, principal := range []string{gone.Principal, acl.Everyone} {
+			for _, other := range byPrincipal[principal] {
+				if gone.Permission != acl.Allow || other.Type != gone.Type ||
+					!other.Covers(gone.Name) && !gone.Covers(other.Name) {
+					continue
+				}
+				if d := new(acl.Policy).Decide(after, requestWithin(gone, other)); d.Allowed {
+					lines[fmt.Sprintf("%q keeps access by the ACL %s", gone.Principal, d.ACL)] = true
+				}
+			}
+		}
+	}
+	return slices.Sorted(maps.Keys(lines))
+}
+
+// requestWithin returns a request that b covers. Where b leaves a choice, it follows other.
+func requestWithin(b, other acl.Binding) acl.Request {
+	q := acl.Request{Principal: b.Principal, Type: b.Type, Name: b.Name, Operation: b.Operation}
+	if b.Covers(other.Name) {
+		q.Name = other.Name
+	}
+	if b.Operation == acl.All {
+		q.Operation = other.Operation
+	}
+	firstAddress := func(host string) netip.Addr {
+		text, _, _ := strings.Cut(host, "/")
+		a, _ := netip.ParseAddr(text) // the wildcard has none
+		return a
+	}
+	q.Host = firstAddress(other.Host)
+	if network, _ := netip.ParsePrefix(b.Host); b.Host != acl.Wildcard && !network.Contains(q.Host) {
+		q.Host = firstAddress(b.Host)
+	}
+	return q
 }
 
 // Caller returns who the authorizer takes this client for, or nil if the broker does not tell.

@@ -20,7 +20,6 @@ type Revocation struct{ private.Revoked }
 // Revoke ends a principal's access on all brokers. After an error, the revocation may or may not be
 // stored.
 func (c Client) Revoke(ctx context.Context, q private.RevokeRequest) (Revocation, error) {
-	c.WarnOfSlips(q.Principal)
 	b, err := c.BrokerWith(ctx, private.RevokeKey, ErrCannotRevoke)
 	if err != nil {
 		return Revocation{}, err

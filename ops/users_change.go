@@ -63,12 +63,12 @@ func (c Client) UserCreation(user string, have, want Credentials, password func(
 			Kind: fault.Conflict, Text: "user " + user + " exists", Advice: "`kctl user set-password` changes its password",
 		}
 	}
-	return c.PasswordChange(user, want, password), nil
+	return c.PasswordChange(user, have, want, password), nil
 }
 
 // PasswordChange stores a user's credentials. A dry run does not call password. That function may
 // ask a person, so the timeout begins when it has returned.
-func (c Client) PasswordChange(user string, want Credentials, password func() (string, error)) Change {
+func (c Client) PasswordChange(user string, have, want Credentials, password func() (string, error)) Change {
 	return Change{
 		Unbounded: true,
 		Apply: func(ctx context.Context) error {
@@ -78,7 +78,11 @@ func (c Client) PasswordChange(user string, want Credentials, password func() (s
 			}
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
 			defer cancel()
-			return want.each(func(m scram.Mechanism) error { return c.SetPassword(ctx, user, m, want[m], text) })
+			err = want.each(func(m scram.Mechanism) error { return c.SetPassword(ctx, user, m, want[m], text) })
+			if err == nil && len(have) > 0 {
+				c.warnOfSessionsLeft(user)
+			}
+			return err
 		},
 		Confirm: func(ctx context.Context) error {
 			ctx, cancel := context.WithTimeout(ctx, c.Timeout)
@@ -100,7 +104,7 @@ func (c Client) UserDeletion(user string, have Credentials, answer *Revocation) 
 	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, answer)
 	onlyCredentials := false
 	return Change{
-		Losses: Loses("user " + user + " will no longer be able to log in"), Word: user,
+		Losses: Loses("user " + user + " will no longer be able to log in"), Word: user, Rehearse: revoke.Rehearse,
 		Apply: func(ctx context.Context) error {
 			err := revoke.Apply(ctx)
 			if onlyCredentials = errors.Is(err, ErrCannotRevoke); !onlyCredentials {
@@ -142,7 +146,12 @@ func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
 func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation) Change {
 	ch := Change{
 		Word: strings.TrimPrefix(q.Principal, "User:"), Ordered: true,
+		Rehearse: func(ctx context.Context) error {
+			c.WarnOfAccessLeft(ctx, q)
+			return nil
+		},
 		Apply: func(ctx context.Context) (err error) {
+			c.WarnOfAccessLeft(ctx, q)
 			if *answer, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
 				return &fault.Error{Kind: fault.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}
 			}

@@ -25,3 +25,21 @@ func ShellWord(s string) string {
 	}
 	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }
+
+// Command formats a command, with or without backquotes, whose first argument is a name. What
+// follows the name is either flags or arguments. A name may begin with a hyphen, and must then stand
+// behind the flags and "--".
+func Command(format, name string, more ...any) string {
+	verb, rest, _ := strings.Cut(format, "%s")
+	rest = fmt.Sprintf(rest, more...)
+	word := ShellWord(name)
+	switch {
+	case !strings.HasPrefix(name, "-"):
+		return verb + word + rest
+	case strings.HasPrefix(rest, " -"):
+		flags := strings.TrimSuffix(rest, "`")
+		return verb + flags[1:] + " -- " + word + rest[len(flags):]
+	default:
+		return verb + "-- " + word + rest
+	}
+}

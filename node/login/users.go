@@ -1,5 +1,12 @@
 package login
 
+import (
+	"strings"
+
+	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/protocol/private"
+)
+
 // HasUser reports whether the JAAS settings of a listener define a user.
 func (ls *Listeners) HasUser(name string) bool {
 	for _, l := range ls.byName {
@@ -8,4 +15,31 @@ func (ls *Listeners) HasUser(name string) bool {
 		}
 	}
 	return false
+}
+
+// KindsFor returns the kinds of login that can give a principal on this broker. It is never nil.
+func (ls *Listeners) KindsFor(principal string) []string {
+	certificate, token := false, ls.signOn
+	for _, l := range ls.byName {
+		s := l.current.Load()
+		_, bearer := s.SASL["OAUTHBEARER"]
+		token = token || bearer
+		if t := s.settings.TLS; t != nil && t.ClientAuth != "none" {
+			// Unless a rule maps it, a certificate's name is its subject.
+			certificate = certificate || strings.Contains(principal, "=") || strings.Contains(t.PrincipalRules, "RULE:")
+		}
+	}
+	kinds := []string{}
+	for kind, possible := range map[string]bool{
+		private.ByPassword:    ls.o.Revocations().HasUser(principal),
+		private.ByJAAS:        ls.HasUser(strings.TrimPrefix(principal, "User:")),
+		private.ByNothing:     principal == protocol.Anonymous,
+		private.ByCertificate: certificate,
+		private.ByOAuth:       token,
+	} {
+		if possible {
+			kinds = append(kinds, kind)
+		}
+	}
+	return kinds
 }

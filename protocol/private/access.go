@@ -36,8 +36,24 @@ type ACLDecision struct {
 	GroupsWait  bool `json:"groups_wait,omitempty"`
 	// Asker is nil without an authorizer, and in the answers of releases up to 0.5.0.
 	Asker *Asker `json:"asker,omitempty"`
+	// Logins are the kinds of login that this broker accepts under the principal's name. The list is
+	// empty if there are none, and nil if the broker does not tell, as releases up to 0.5.0 do.
+	Logins []string `json:"logins"`
 	Failure
 }
+
+// The kinds of login, in words that follow "can log in with".
+const (
+	ByPassword    = "its stored password"
+	ByJAAS        = "its password in a JAAS configuration"
+	ByNothing     = "no credential, on a port that asks for none"
+	ByCertificate = "a client certificate"
+	ByOAuth       = "a new OAuth token"
+)
+
+// ProvesUser reports whether a kind of login shows that a user exists. A broker does not know for
+// which names certificates and tokens are issued.
+func ProvesUser(kind string) bool { return kind != ByCertificate && kind != ByOAuth }
 
 // Asker is the caller as the authorizer sees it. With it, a client can work out what other ACLs
 // would allow it.

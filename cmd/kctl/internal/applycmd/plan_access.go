@@ -127,10 +127,11 @@ func (p *plan) planAccess() error {
 }
 
 func (p *plan) planACLs(steps []ops.ACLStep) {
+	users := slices.Collect(maps.Keys(p.want.passwords))
 	for _, s := range steps {
 		outcomes, rows := make([]error, len(s.Bindings)), map[step]int{}
 		x := &part{
-			Change: p.ACLChange(s.Bindings, s.Create, outcomes), access: true,
+			Change: p.ACLChange(s.Bindings, s.Create, outcomes, users...), access: true,
 			accepted: func(row step) bool { return outcomes[rows[row]] == nil },
 		}
 		p.parts = append(p.parts, x)
@@ -192,7 +193,7 @@ func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) error 
 	if isCaller {
 		p.Warn("this sets your own password; your next login as %s needs it", name)
 	}
-	change := p.PasswordChange(name, have.Renewed(), func() (string, error) { return password, nil })
+	change := p.PasswordChange(name, have, have.Renewed(), func() (string, error) { return password, nil })
 	s.part = &part{Change: change, access: true}
 	p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)
 	return nil

@@ -199,7 +199,7 @@ func (q aclCall) add(ctx context.Context, a *aliasCall, l *admin.Client) error {
 		}
 	}
 	printACLs(a, "Adding ACLs for resource `%s`: \n ", q.bindings.Select(func(b acl.Binding) bool { return !have[b] }))
-	l.WarnOfIdleACLs(ctx, all)
+	l.WarnOfNewACLs(ctx, all)
 	if err := cmp.Or(l.CreateACLs(ctx, all)...); err != nil {
 		return err
 	}
@@ -219,6 +219,7 @@ func (q aclCall) remove(ctx context.Context, a *aliasCall, l *admin.Client) erro
 		})
 	})
 	q.warnOfUnmatched(a, have, selected)
+	l.WarnOfPermissionsLeft(ctx, selected)
 	if len(selected) > 0 && !a.has("force") {
 		if yes, err := confirmRemoval(a, l.Where, selected); !yes {
 			return err

@@ -106,6 +106,7 @@ func alterCredentials(ctx context.Context, l *admin.Client, user string, set map
 		iterations, _ := strconv.Atoi(parts[1])
 		want[m], passwords[m] = cmp.Or(int32(max(iterations, 0)), scram.MinIterations), parts[2]
 	}
+	l.WarnOfCredentialsLeft(ctx, user, want)
 	if err := exit.Each(slices.Sorted(maps.Keys(want)), func(m scram.Mechanism) error {
 		if want[m] == 0 {
 			return exit.About(m.String(), l.DeleteCredential(ctx, user, m))

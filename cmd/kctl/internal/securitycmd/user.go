@@ -190,7 +190,7 @@ func userSetPassword(s *ui.Session, c *cli.Context) ([]userRow, error) {
 			return nil, ops.MissingUser(u.name)
 		}
 		return storePassword(s, c, l.Ops(), u, func(want ops.Credentials, password prompt) (ops.Change, error) {
-			return l.PasswordChange(u.name, want, password), nil
+			return l.PasswordChange(u.name, u.credentials, want, password), nil
 		})
 	})
 }

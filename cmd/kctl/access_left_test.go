@@ -1,0 +1,45 @@
+package main
+
+import "testing"
+
+func TestTakingAccessAwaySaysWhatIsLeft(t *testing.T) {
+	t.Parallel()
+	s := startSecured(t, t.TempDir(), "ssl.client.auth=none", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
+		"listener.name.sasl_ssl.plain.sasl.jaas.config="+
+			`org.apache.kafka.common.security.plain.PlainLoginModule required user_etl="x";`)
+	const nobody, read = "matches nobody", " --op read --topic payroll"
+	s.says("user create app --password-file "+s.file("old"), 0, "!warning")
+	s.says("user create etl --generate", 0)
+
+	s.says("user revoke ap", 0, nobody)
+	s.says("user revoke app,etl --dry-run", 0, nobody, "no list")
+	s.says("user revoke app", 0, "!"+nobody, "still log in with its stored password")
+	s.says("acl create --deny ap"+read, 0, nobody)
+	s.says("acl create --deny app --deny * --op write --topic pay*", 0, "!warning")
+	s.says("acl create --deny ANONYMOUS"+read, 0, "!"+nobody, "super.users")
+	s.says("kafka-acls --add --deny-principal User:ap --topic pay*", 0, nobody, "no wildcard")
+	s.says("kafka-acls --add --deny-principal User:app --topic a,b", 0, "no topic can have")
+	s.says("apply --dry-run -f "+s.file(`{users: [{name: new, password: "@`+s.file("x")+`"}], `+
+		`acls: [{deny: [new, neww], op: read, topic: t}]}`), 0, `!"User:new" `+nobody, `"User:neww" `+nobody)
+
+	s.says("acl create --allow app --allow etl --allow *"+read, 0)
+	s.says("acl delete --yes --allow app"+read, 0, "keeps access by the ACL Allow User:*")
+	s.says("kafka-acls --remove --force --allow-principal User:etl --operation read --topic payroll", 0, "keeps access")
+	s.says("acl delete --yes --allow *"+read, 0, "!warning")
+
+	const alter, kept = "kafka-configs --alter --entity-type users --entity-name app ", "credential for SCRAM-SHA-256"
+	s.says(alter+"--add-config SCRAM-SHA-512=[password=new]", 0, kept)
+	s.says(alter+"--delete-config SCRAM-SHA-512", 0, kept)
+	s.logsIn("app", "old", true, false)
+	s.says("user set-password app --generate", 0, "kctl user revoke app")
+	s.says(alter+"--delete-config SCRAM-SHA-256", 0, "!"+kept, "keeps 2 ACLs", "!still log in")
+	s.says("user delete etl --yes", 0, "still log in with its password in a JAAS")
+}
+
+func TestAUserWithoutAPasswordMayHaveAnotherLogin(t *testing.T) {
+	t.Parallel()
+	s := startSecured(t, t.TempDir())
+	s.says("acl create --deny ann --op read --topic t", 0, "!warning")
+	s.says("user revoke ann", 0, "exact name in a new OAuth token")
+	s.says("user revoke CN=ann", 0, "exact name in a client certificate")
+}

@@ -1,0 +1,207 @@
+package ops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// A change that takes access away is stored even if it matches nobody, or if the user has another
+// way in. Its "done" would then mislead, so the change warns of both. It asks before it acts, because
+// it may end the caller's own access, and only briefly, because it may be urgent.
+
+func (c Client) briefly(ctx context.Context) (context.Context, context.CancelFunc) {
+	const limit = 2 * time.Second
+	return context.WithTimeout(ctx, min(limit, cmp.Or(c.Timeout/4, limit)))
+}
+
+// askAuthorizers asks each broker about a principal, since each has its own settings. The answer of
+// a broker that gives none is nil.
+func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal string) []*private.ACLDecision {
+	q := private.ACLQuestion{
+		Principal: principal, Operation: int8(acl.Describe), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
+	}
+	answers := make([]*private.ACLDecision, len(ids))
+	tasks.Each(len(ids), len(ids), func(i int) {
+		if d, err := private.CheckACL.Call(ctx, c.Kafka.Broker(int(ids[i])), q); err == nil && d.Err() == nil {
+			answers[i] = &d
+		}
+	})
+	return answers
+}
+
+// standing is what the brokers together know of a user.
+type standing struct {
+	principal string
+	logins    []string // the kinds that some broker accepts under this name
+	unknown   bool     // some broker has not told its kinds
+	superUser bool
+}
+
+// standings describes those of the principals that are single users. It leaves out a user of whom no
+// broker can tell, as with Apache Kafka.
+func (c Client) standings(ctx context.Context, principals ...string) []standing {
+	principals = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(principals))), func(p string) bool {
+		return p == acl.Everyone || !strings.HasPrefix(p, "User:")
+	})
+	if len(principals) == 0 {
+		return nil
+	}
+	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
+	all := make([]standing, len(principals))
+	tasks.Each(len(all), 8, func(i int) {
+		s := &all[i]
+		for _, d := range c.askAuthorizers(ctx, ids, principals[i]) {
+			s.unknown = s.unknown || d == nil || d.Logins == nil
+			if d != nil {
+				s.principal, s.logins = principals[i], append(s.logins, d.Logins...)
+				s.superUser = s.superUser || d.Basis == string(acl.SuperUser)
+			}
+		}
+		if s.principal == "" && ctx.Err() != nil {
+			s.principal, s.unknown = principals[i], true
+		}
+		s.logins = slices.Compact(slices.Sorted(slices.Values(s.logins)))
+	})
+	return slices.DeleteFunc(all, func(s standing) bool { return s.principal == "" })
+}
+
+func (c Client) warnIfNobody(s standing) {
+	switch {
+	case len(s.logins) > 0:
+	case s.unknown:
+		c.Warn("it is unknown whether %q matches a user, because not every broker tells who can log in", s.principal)
+	default:
+		c.Warn("%q matches nobody who can log in; `kctl user list` shows the users", s.principal)
+	}
+}
+
+func (c Client) warnIfSuperUser(s standing) {
+	if s.superUser {
+		c.Warn("%q keeps every permission, because it is in super.users", s.principal)
+	}
+}
+
+func principalsOf(bindings []acl.Binding, p acl.Permission) (principals []string) {
+	for _, b := range bindings {
+		if b.Permission == p {
+			principals = append(principals, b.Principal)
+		}
+	}
+	return principals
+}
+
+// WarnOfNewACLs is WarnOfIdleACLs for bindings that are about to be created. It also warns of a Deny
+// that stops nobody. newUsers are the names of users who are created together with the bindings.
+func (c Client) WarnOfNewACLs(ctx context.Context, bindings []acl.Binding, newUsers ...string) {
+	c.WarnOfIdleACLs(ctx, bindings)
+	ctx, cancel := c.briefly(ctx)
+	defer cancel()
+	for _, s := range c.standings(ctx, principalsOf(bindings, acl.Deny)...) {
+		c.warnIfSuperUser(s)
+		if !slices.Contains(newUsers, strings.TrimPrefix(s.principal, "User:")) {
+			c.warnIfNobody(s)
+		}
+	}
+}
+
+// WarnOfPermissionsLeft says what goes on allowing that which the bindings allow, once they are
+// deleted.
+func (c Client) WarnOfPermissionsLeft(ctx context.Context, deleted []acl.Binding) {
+	principals := principalsOf(deleted, acl.Allow)
+	if len(principals) == 0 {
+		return
+	}
+	ctx, cancel := c.briefly(ctx)
+	defer cancel()
+	have, err := c.ACLs(ctx)
+	if err != nil {
+		c.Warn("it is unknown which permissions are left; `kctl acl list` shows them")
+		return
+	}
+	const shown = 10
+	r := ACLReplacement{Have: have, Remove: deleted}
+	left := append(r.opened(c.Caller(ctx)), r.stillAllowed()...)
+	for _, line := range left[:min(len(left), shown)] {
+		c.Warn("%s", line)
+	}
+	if len(left) > shown {
+		c.Warn("access is left in %s; `kctl acl list` shows the ACLs", humanize.Count(len(left)-shown, "more case"))
+	}
+	for _, s := range c.standings(ctx, principals...) {
+		c.warnIfSuperUser(s)
+	}
+}
+
+// WarnOfAccessLeft says what a user keeps after a revocation or a deletion.
+func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest) {
+	c.WarnOfSlips(q.Principal)
+	if q.Undo {
+		return
+	}
+	ctx, cancel := c.briefly(ctx)
+	defer cancel()
+	if q.Delete {
+		have, _ := c.ACLs(ctx) // there are none without an authorizer
+		if own := have.Select(func(b acl.Binding) bool { return b.Principal == q.Principal }); len(own) > 0 {
+			c.Warn("%q keeps %s, also for a new user of that name; see `kctl acl list --principal %s`",
+				q.Principal, humanize.Count(len(own), "ACL"), humanize.ShellWord(q.Principal))
+		}
+	}
+	for _, s := range c.standings(ctx, q.Principal) {
+		if q.Delete {
+			s.logins = slices.DeleteFunc(s.logins, func(kind string) bool { return kind == private.ByPassword })
+			c.warnIfSuperUser(s)
+		} else {
+			c.warnIfNobody(s)
+		}
+		switch {
+		case len(s.logins) == 0:
+		case !q.Delete && !s.unknown && !slices.ContainsFunc(s.logins, private.ProvesUser):
+			c.Warn("%q has no password, so it matches nobody unless that is the exact name in %s, "+
+				"which can still log in", s.principal, strings.Join(s.logins, " or "))
+		default:
+			c.Warn("%q can still log in with %s", s.principal, strings.Join(s.logins, " or "))
+		}
+		if s.unknown && (q.Delete || len(s.logins) > 0) {
+			c.Warn("it is unknown whether %q has other logins, because not every broker tells", s.principal)
+		}
+	}
+}
+
+// WarnOfCredentialsLeft says what a user keeps if only some credentials are changed, as Kafka's tools
+// do it. In changed, 0 stands for a deletion.
+func (c Client) WarnOfCredentialsLeft(ctx context.Context, user string, changed Credentials) {
+	users, _ := c.Users(ctx, user) // the change itself reports a refusal
+	deleted, replaced := 0, false
+	for _, m := range slices.Sorted(maps.Keys(users[user])) {
+		switch iterations, named := changed[m]; {
+		case !named:
+			c.Warn("user %s keeps its credential for %s, whose password still logs in; %s and %s act on all credentials",
+				user, m, humanize.Command("`kctl user set-password %s`", user), humanize.Command("`kctl user delete %s`", user))
+		case iterations == 0:
+			deleted++
+		default:
+			replaced = true
+		}
+	}
+	if replaced {
+		c.warnOfSessionsLeft(user)
+	}
+	if deleted == len(users[user]) && deleted == len(changed) {
+		c.WarnOfAccessLeft(ctx, private.RevokeRequest{Principal: "User:" + user, Delete: true})
+	}
+}
+
+func (c Client) warnOfSessionsLeft(user string) {
+	c.Warn("a new password ends no open connection and no delegation token; %s does",
+		humanize.Command("`kctl user revoke %s`", user))
+}
