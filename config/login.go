@@ -220,7 +220,7 @@ func (s prefixedOptions) tls(withSASL bool) *TLS {
 		s.p.warn("as in Kafka, a SASL_SSL listener asks for certificates only with "+s.prefixes[0]+clientAuth+"="+t.ClientAuth, clientAuth)
 		t.ClientAuth = "none"
 	}
-	if t.ClientAuth != "none" && t.TrustStore == "" && t.TrustPEM == "" {
+	if t.AcceptsAnyCA() {
 		s.p.warn("without "+trustStore+", client certificates of every CA that the system trusts are accepted", clientAuth)
 	}
 	return t
@@ -268,4 +268,9 @@ func (s prefixedOptions) sasl() *SASL {
 		out.Mechanisms = append(out.Mechanisms, m)
 	}
 	return out
+}
+
+// AcceptsAnyCA reports whether client certificates of every CA that the system trusts are accepted.
+func (t *TLS) AcceptsAnyCA() bool {
+	return t.ClientAuth != "none" && t.TrustStore == "" && t.TrustPEM == ""
 }

@@ -23,7 +23,7 @@ type protection struct {
 var (
 	trustedAuthorities = protection{
 		"client certificates of every authority that the system trusts are accepted",
-		anyTLS(func(t *TLS) bool { return t.ClientAuth != "none" && t.TrustStore == "" && t.TrustPEM == "" }),
+		anyTLS((*TLS).AcceptsAnyCA),
 	}
 	securedListeners = protection{
 		"clients connect without TLS and without a login",

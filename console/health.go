@@ -176,7 +176,7 @@ func certificateState(c readmodel.Certificate) page.Badge {
 	switch state := health.CertificateState(private.Certificate(c), time.Now()); state {
 	case health.Valid:
 		return badge(page.Good, state)
-	case health.Expired:
+	case health.Expired, health.Invalid:
 		return badge(page.Bad, state)
 	default:
 		return badge(page.Warn, state)

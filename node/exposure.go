@@ -88,6 +88,7 @@ func onLoopback(bound net.Addr) bool { return bound != nil && !exposed(bound.Str
 func listenerPort(l config.Listener, login config.Login) private.Port {
 	p := private.Port{Name: l.Name, Exposed: exposed(l.Addr()), Encrypted: login.TLS != nil}
 	p.Login = login.SASL != nil || p.Encrypted && login.TLS.ClientAuth == "required"
+	p.AnyCA = p.Encrypted && login.TLS.AcceptsAnyCA()
 	if login.SASL == nil {
 		return p
 	}

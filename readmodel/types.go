@@ -112,16 +112,7 @@ type Security struct {
 }
 
 // Certificate describes the TLS certificate that a listener uses.
-type Certificate struct {
-	Listener string    `json:"listener"`
-	Subject  string    `json:"subject"`
-	Expires  time.Time `json:"expires"`
-	Expiring bool      `json:"expiring"` // it is time to renew it
-	Rejected bool      `json:"renewal_rejected"`
-	// CRLProblem says why the listener's revocation lists are not up to date. The last good ones
-	// stay in force.
-	CRLProblem string `json:"crl_problem,omitempty"`
-}
+type Certificate private.Certificate
 
 // FailedLogins counts the failed logins since the broker started.
 type FailedLogins struct {

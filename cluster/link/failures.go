@@ -32,6 +32,7 @@ type dialFailures struct {
 type dialFailure struct {
 	reason      string
 	logged      string // the reason that was last logged
+	refused     bool   // the reason is a refused TLS handshake
 	first, last time.Time
 }
 
@@ -52,7 +53,11 @@ func (fs *dialFailures) recordDial(addr string, err error, now time.Time) (reaso
 		}
 		f.first = now
 	}
-	f.reason, f.last = neterr.Reason(err), now
+	f.last = now
+	// A peer that refuses a certificate closes the connection, and its alert is sometimes lost.
+	if !f.refused || neterr.Known(err) != neterr.Closed {
+		f.reason, f.refused = neterr.Reason(err), isRefusedHandshake(err)
+	}
 	if f.reason != f.logged && now.Sub(f.first) >= failureLogDelay {
 		f.logged, f.first, reason = f.reason, now, f.reason
 	}
@@ -84,4 +89,17 @@ func (l *Link) Failures() (lines []string) {
 	}
 	slices.Sort(lines)
 	return lines
+}
+
+// RefusedHandshakes returns the TLS error for each address whose last dial failed with one.
+func (l *Link) RefusedHandshakes() map[string]string {
+	l.failures.mu.Lock()
+	defer l.failures.mu.Unlock()
+	reasons := map[string]string{}
+	for addr, f := range l.failures.byAddr {
+		if f.refused && time.Since(f.last) <= failureLifetime {
+			reasons[addr] = f.reason
+		}
+	}
+	return reasons
 }

@@ -20,6 +20,14 @@ var (
 func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 	config := l.o.TLS().Clone()
 	config.ServerName, _, _ = net.SplitHostPort(addr)
+	if verify := config.VerifyConnection; verify != nil {
+		config.VerifyConnection = func(s tls.ConnectionState) error {
+			if err := verify(s); err != nil {
+				return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}
+			}
+			return nil
+		}
+	}
 	c := tls.Client(&trackedTLSConn{nc, &l.secured}, config)
 	err := c.Handshake()
 	switch {
@@ -29,6 +37,13 @@ func (l *Link) dialTLS(nc net.Conn, addr string) (net.Conn, error) {
 		l.warnOnce("cluster port: the certificate of "+addr+" is refused", err)
 	}
 	return c, err
+}
+
+// isRefusedHandshake reports whether the dialer has refused the peer's certificate, or has got a TLS
+// alert. In TLS 1.3, the alert about its own certificate comes only with the first read.
+func isRefusedHandshake(err error) bool {
+	op, ok := errors.AsType[*net.OpError](err)
+	return ok && op.Op == "remote error" || errors.As(err, new(*tls.CertificateVerificationError))
 }
 
 // readStreamKind reads the kind of an accepted stream, after the TLS handshake if the peer begins

@@ -191,6 +191,10 @@ func (h *Handlers) DescribeNode() private.Node {
 	if h.o.Member != nil {
 		out.Keys, out.Strangers, out.AloneOf = h.o.Member.Keys(), h.o.Member.Strangers(), h.o.Member.AloneOf()
 		out.GossipAddr = h.o.Member.Gossip().Addr()
+		out.RefusedHandshakes = h.o.Member.Link().RefusedHandshakes()
+	}
+	for _, c := range h.o.Certs.Clients() {
+		out.ClientCertificates = append(out.ClientCertificates, private.ClientCertificate(c))
 	}
 	for _, c := range h.o.Certs.Status() {
 		out.Certificates = append(out.Certificates, private.Certificate(c))

@@ -89,6 +89,16 @@ func tlsConfig(t *config.TLS) (c *tls.Config, skipped []string, err error) {
 	return c, skipped, nil
 }
 
+// Stores says where the certificates of a listener are.
+func Stores(t *config.TLS) certs.Config {
+	return certs.Config{
+		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM,
+		KeyStorePassword: t.KeyStorePassword, KeyPassword: t.KeyPassword,
+		TrustStore: t.TrustStore, TrustPEM: t.TrustPEM, TrustStorePassword: t.TrustStorePassword,
+		AllowDNChanges: t.AllowDNChanges, AllowSANChanges: t.AllowSANChanges, CRL: t.CRL,
+	}
+}
+
 func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 	t := s.settings.TLS
 	rules, err := certs.ParseRules(t.PrincipalRules)
@@ -102,19 +112,14 @@ func (ls *Listeners) configureTLS(l *listener, s *listenerSecurity) error {
 	if len(skipped) > 0 {
 		ls.o.Logger.Warn("unknown or unsafe suites in ssl.cipher.suites are not offered", "listener", l.name, "suites", skipped)
 	}
-	stores := certs.Config{
-		KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM, KeyStorePassword: t.KeyStorePassword,
-		KeyPassword: t.KeyPassword, TrustStore: t.TrustStore, TrustPEM: t.TrustPEM, TrustStorePassword: t.TrustStorePassword,
-		AllowDNChanges: t.AllowDNChanges, AllowSANChanges: t.AllowSANChanges, CRL: t.CRL,
-	}
 	if l.source != nil {
-		err = ls.o.Certs.Reconfigure(l.source, stores)
+		err = ls.o.Certs.Reconfigure(l.source, Stores(t))
 	} else {
-		l.source, err = ls.o.Certs.Open(l.name, stores)
+		l.source, err = ls.o.Certs.Open(l.name, Stores(t))
 	}
 	s.TLS = withCertificates(base, l.source)
-	if t.CRL != "" {
-		s.CheckCertificate = l.source.Check
+	if t.CRL != "" || t.ClientAuth != "none" {
+		s.CheckCertificate = l.source.CheckOpen
 	}
 	s.Principal = func(cert *x509.Certificate) (string, error) {
 		user, err := rules.User(cert.RawSubject)
@@ -141,7 +146,7 @@ func withCertificates(base *tls.Config, source *certs.Source) func() *tls.Config
 			material, current = m, base.Clone()
 			current.Certificates, current.ClientCAs = []tls.Certificate{*m.Certificate}, m.Pool
 			current.VerifyConnection = func(s tls.ConnectionState) error {
-				if err := source.Check(s); err != nil || base.VerifyConnection == nil {
+				if err := source.CheckNew(s); err != nil || base.VerifyConnection == nil {
 					return err
 				}
 				return base.VerifyConnection(s)

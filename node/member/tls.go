@@ -3,13 +3,12 @@ package member
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"net"
-	"slices"
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/node/settings"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs"
 )
 
@@ -31,9 +30,7 @@ func (m *Member) openTLS() (func() *tls.Config, error) {
 	if c.TLSCert == "" || c.TLS == config.TLSOff {
 		return nil, nil
 	}
-	source, err := m.o.Certs.Open("cluster", certs.Config{
-		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, AllowDNChanges: true,
-	})
+	source, err := m.o.Certs.Open(private.ClusterListener, settings.ClusterStores(m.o.Config))
 	if err != nil {
 		return nil, fmt.Errorf("karst.cluster.tls.cert, .key and .ca: %w", err)
 	}
@@ -54,18 +51,7 @@ func mutualTLS(m *certs.Material) *tls.Config {
 		Certificates: []tls.Certificate{*m.Certificate}, RootCAs: m.Pool, ClientCAs: m.Pool, ClientAuth: tls.RequireAndVerifyClientCert,
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true,
 		VerifyConnection: func(s tls.ConnectionState) error {
-			return cmp.Or(checkBrokerCertificate(s.PeerCertificates[0]), m.Check(s))
+			return cmp.Or(certs.CheckUsage(s.PeerCertificates[0], certs.ClusterPort), m.Check(s))
 		},
 	}
-}
-
-// checkBrokerCertificate refuses a certificate with which no broker could accept connections. That keeps out most client
-// certificates if one authority signs both kinds.
-func checkBrokerCertificate(c *x509.Certificate) error {
-	serves := len(c.ExtKeyUsage) == 0 || slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageServerAuth) ||
-		slices.Contains(c.ExtKeyUsage, x509.ExtKeyUsageAny)
-	if !serves || len(c.DNSNames)+len(c.IPAddresses) == 0 {
-		return fmt.Errorf("%s is not a server certificate", c.Subject)
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -27,6 +28,7 @@ func TestClientCertificateDoesNotOpenTheClusterPort(t *testing.T) {
 	for name, edit := range map[string]func(*x509.Certificate){
 		"broker":      func(*x509.Certificate) {},
 		"client only": func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth} },
+		"server only": certstest.Only(x509.ExtKeyUsageServerAuth),
 		"no host":     func(c *x509.Certificate) { c.IPAddresses = nil },
 	} {
 		l := certstest.Must(tls.Listen("tcp", "127.0.0.1:0", secure(ca.Issue("first"))))
@@ -47,6 +49,7 @@ func securedMember(t *testing.T, ca, own *certstest.Pair, lists string) (*Member
 	files := certs.Config{
 		KeyStore: certstest.File(t, own.CertPEM), KeyFile: certstest.File(t, own.KeyPEM),
 		TrustStore: certstest.File(t, ca.CertPEM), CRL: certstest.File(t, lists), AllowDNChanges: true,
+		Role: certs.ClusterPort,
 	}
 	b, _, err := config.ParseBroker(map[string]string{
 		"karst.cluster.tls.cert": files.KeyStore, "karst.cluster.tls.key": files.KeyFile,
@@ -92,6 +95,10 @@ func TestRevokedBrokerIsRefusedAndLosesItsConnections(t *testing.T) {
 		_, in, inErr := connect(t, peers[name], m)
 		if (outErr == nil) != admitted || (inErr == nil) != admitted {
 			t.Fatalf("%s: dialling it: %v; being dialled: %v", name, outErr, inErr)
+		}
+		named := m.link.RefusedHandshakes()[peers[name].addr]
+		if strings.Contains(named, "revoked") == admitted {
+			t.Errorf("%s: the refusal is %q", name, named)
 		}
 		if admitted {
 			open[name] = append(open[name], out, in)

@@ -36,7 +36,7 @@ func (l *loader) chooseAddresses(b *config.Broker) {
 	p := &addressChooser{l: l, b: b, upgrade: member && l.existing && !record.Named}
 	c := &b.Cluster
 	given := hostOf(c.ClusterAddr)
-	p.checkListenerCertificates()
+	l.verifyCertificates(b, c.Enabled || member)
 	p.resolveJoinHosts()
 	p.bindAll(c.Enabled || member)
 	if !c.Enabled && !member {
@@ -49,29 +49,6 @@ func (l *loader) chooseAddresses(b *config.Broker) {
 	}
 	host := p.firstCertifiedHost(hosts)
 	c.ClusterAdvertise = net.JoinHostPort(host, cmp.Or(portOf(c.ClusterAdvertise), "0"))
-}
-
-// checkListenerCertificates warns if a listener's certificate lacks its advertised host. That is
-// not an error, because clients may be configured not to verify host names.
-func (p *addressChooser) checkListenerCertificates() {
-	for _, a := range p.b.Advertised {
-		t := p.b.Logins[a.Name].TLS
-		if t == nil {
-			continue
-		}
-		m, err := certs.Config{
-			KeyStore: t.KeyStore, KeyFile: t.KeyFile, KeyPEM: t.ChainPEM + t.KeyPEM,
-			KeyStorePassword: t.KeyStorePassword, KeyPassword: t.KeyPassword,
-		}.Load()
-		if err != nil { // the start reports it
-			continue
-		}
-		leaf := m.Certificate.Leaf
-		if certs.VerifyHost(leaf, a.Host) != nil {
-			p.l.warn(fmt.Sprintf("clients of %s are sent to %s, but its certificate is valid for %s, so those that "+
-				"verify it cannot connect", a.Name, a.Host, describeHosts(leaf)), "advertised.listeners")
-		}
-	}
 }
 
 // resolveJoinHosts determines whether the addresses of --join are on other machines. A name that

@@ -208,48 +208,6 @@ func levelHeldBack(s *Snapshot) []Finding {
 	}}
 }
 
-// The states of a certificate.
-const (
-	Valid    = "valid"
-	Expiring = "expiring"
-	Rejected = "renewal-rejected"
-	Expired  = "expired"
-)
-
-// CertificateState is the worst state that applies to a certificate.
-func CertificateState(c private.Certificate, now time.Time) string {
-	switch {
-	case now.After(c.Expires):
-		return Expired
-	case c.Rejected:
-		return Rejected
-	case c.Expiring:
-		return Expiring
-	}
-	return Valid
-}
-
-func certificates(state string) func(*Snapshot) []Finding {
-	severity := Warning
-	if state == Expired {
-		severity = Critical
-	}
-	return func(s *Snapshot) (out []Finding) {
-		for _, m := range s.Members() {
-			for _, c := range m.Node.Certificates {
-				if CertificateState(c, s.Taken) == state {
-					out = append(out, Finding{
-						Severity: severity, Subject: BrokerSubject(m.ID), Fix: "renew it; the broker logs why it rejects a renewal",
-						Evidence: fmt.Sprintf("the certificate of %s is valid until %s",
-							c.Listener, c.Expires.UTC().Format(time.DateTime)),
-					})
-				}
-			}
-		}
-		return out
-	}
-}
-
 var hostName = pattern.Lazy(`^[\pL\pN_.-]+$`)
 
 // usableHost reports whether clients can connect to an advertised host. It is false also for a host

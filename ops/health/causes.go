@@ -17,6 +17,9 @@ import (
 // badLinks stands among the ids of brokers for the links that no impaired broker explains.
 const badLinks = private.NeitherEnd
 
+// badCertificates stands among them for the links whose TLS handshakes are refused.
+const badCertificates = badLinks - 1
+
 const brokerDown, noControllerID = "broker-down", "no-controller"
 
 // lostMajority lists the voters that do not answer, if their absence leaves the cluster without a
@@ -38,7 +41,7 @@ func (c Cluster) lostMajority() (ids []int32) {
 // isImpaired reports whether an entry of Finding.brokers needs a repair, and not a start.
 func (c Cluster) isImpaired(id int32) bool {
 	_, ok := c.impairment(id)
-	return ok || id == badLinks
+	return ok || id == badLinks || id == badCertificates
 }
 
 // cutOffBy lists what parts a broker from others: its own impairment, theirs, or badLinks.
@@ -109,6 +112,10 @@ func (c Cluster) blamedForCount(n int) (ids []int32) {
 // causeText names the sorted entries of Finding.brokers.
 func causeText(ids []int32) string {
 	switch {
+	case ids[0] == badCertificates && len(ids) == 1:
+		return "the certificates"
+	case ids[0] == badCertificates:
+		return causeText(ids[1:]) + " and the certificates"
 	case ids[0] != badLinks:
 		return BrokerList(ids)
 	case len(ids) == 1:

@@ -168,7 +168,7 @@ func joinEvents(burst []private.Event) private.Event {
 }
 
 func isOutage(id string) bool {
-	return id == brokerDown || id == "broker-impaired" || id == "link-impaired"
+	return id == brokerDown || id == "broker-impaired" || id == "link-impaired" || id == "certificate-refused"
 }
 
 // causeOf returns the nearest incident that the finding at i names as its cause, or nil.
@@ -195,7 +195,9 @@ func isNamedBy(cause string, e private.Event) bool {
 	case strings.Contains(cause, e.Name):
 		return true
 	case e.Name == "link-impaired":
-		return strings.HasSuffix(cause, causeText([]int32{badLinks}))
+		return strings.Contains(cause, causeText([]int32{badLinks}))
+	case e.Name == "certificate-refused":
+		return strings.Contains(cause, causeText([]int32{badCertificates}))
 	}
 	return isOutage(e.Name) && strings.HasPrefix(cause, "broker") &&
 		slices.Contains(brokerNumber().FindAllString(cause, -1), brokerNumber().FindString(e.Subject))

@@ -73,6 +73,7 @@ func Checks() []Check {
 	return slices.Concat([]Check{
 		{"no-controller", "the metadata log has no leader", 0, noController, nil},
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
+		{"certificate-refused", "brokers that refuse each other in the TLS handshake", 0, handshakesRefused, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
 		{"broker-impaired", "brokers that are partly cut off, or far too slow", 0, brokersImpaired, verdictPause},
 		{"link-impaired", "links between brokers that are cut or lose packets", 0, linksImpaired, nil},
@@ -94,9 +95,13 @@ func Checks() []Check {
 		{"settings-differ", "defaults for what is kept or promised that differ among brokers", Logs, settingsDiffer, nil},
 		{"clock-skew", "brokers whose clocks are more than 5 s off those of most brokers", Logs, clockSkew, nil},
 		{"notify-differs", "addresses for notifications that only some brokers have", 0, notifyDiffers, nil},
-		{"certificate-expired", "listeners whose certificate has ended", 0, certificates(Expired), nil},
-		{"certificate-renewal-rejected", "listeners that reject a new certificate", 0, certificates(Rejected), nil},
-		{"certificate-expiring", "listeners whose certificate ends soon", 0, certificates(Expiring), nil},
+		{"certificate-expired", "ports whose certificate or CA has ended", 0, certificates(certificateExpired), nil},
+		{"certificate-invalid", "ports whose certificate fails verification", 0, certificates(certificateInvalid), nil},
+		{"certificate-renewal-rejected", "ports that reject a new certificate", 0, certificates(renewalRejected), nil},
+		{"certificate-expiring", "ports whose certificate or CA ends soon", 0, certificates(certificateExpiring), nil},
+		{"certificate-issuer-unknown", "listeners whose CA clients may not know", 0, certificates(issuerUnknown), nil},
+		{"certificate-client-expiring", "certificates that clients use, and that end soon", 0, clientsExpiring, nil},
+		{"certificate-client-untrusted", "connected clients whose CA has been removed", 0, clientsUntrusted, nil},
 		{"crl-outdated", "listeners whose revocation lists are broken or past their next update", 0, crlOutdated, nil},
 		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", Topics, unusableListeners, nil},
 		{"disk-filling", "a log directory is nearly full, and when it will be", Disks, disksFilling, diskPause},
@@ -181,6 +186,7 @@ func (s *Snapshot) examine(checks []Check, more []Gap) (found []Finding, blind m
 	}
 	s.addNamesOfGroups(found)
 	found = append(withoutRepeats(found), s.gapFindings(gaps)...)
+	s.blameCertificates(found)
 	Sort(found)
 	return belowKnownCauses(s.groupUnderCauses(found)), blind
 }

@@ -250,7 +250,7 @@ func (k refused) knownCauses() []string {
 			"dir-stalled", "background-failing", "broker-impaired", "link-impaired",
 		}
 	case "LOGIN_FAILED":
-		return []string{"certificate-expired"}
+		return []string{"certificate-expired", "certificate-invalid"}
 	}
 	return nil
 }

@@ -20,6 +20,7 @@ func securityChecks() []Check {
 		securityCheck("password-in-clear", "listeners that take passwords or tokens without TLS", passwordsInClear),
 		securityCheck("token-unverified", "OAuth tokens whose signature, issuer or audience is not checked",
 			tokensUnverified),
+		securityCheck("no-trust-store", "listeners that take client certificates of any public CA", noTrustStore),
 		securityCheck("no-authorizer", "users log in, or ACLs are stored, but no ACL is enforced", noAuthorizer),
 		securityCheck("allow-everyone", "settings and ACLs that give permissions to everybody", allowEveryone),
 		{"group-acls-ignored", "ACLs of groups that a broker does not apply", Logs, groupACLsIgnored, nil},
@@ -145,6 +146,12 @@ func passwordsInClear(s *private.Security) []weakness {
 	return weakListeners(s, func(l private.Port) bool { return l.Cleartext && !l.Encrypted },
 		"offers PLAIN or OAUTHBEARER without TLS: passwords and tokens can be read on the network",
 		"use SASL_SSL, or list only SCRAM in sasl.enabled.mechanisms; then change the passwords")
+}
+
+func noTrustStore(s *private.Security) []weakness {
+	return weakListeners(s, func(l private.Port) bool { return l.AnyCA },
+		"has no trust store: every CA that the system trusts can issue a client certificate for any user",
+		"set ssl.truststore.location to the CA of your clients")
 }
 
 func tokensUnverified(s *private.Security) []weakness {

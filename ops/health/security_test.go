@@ -41,6 +41,7 @@ var weaknesses = []example{
 	{"listener-open", "has TLS, but", false, listener(private.Port{Encrypted: true})},
 	{"listener-unencrypted", "L has no TLS", false, listener(private.Port{Login: true})},
 	{"password-in-clear", "PLAIN", false, listener(private.Port{Login: true, Cleartext: true})},
+	{"no-trust-store", "every CA", false, secured(func(s *security) { s.Listeners[0].AnyCA = true })},
 	{"token-unverified", "unsigned", false, secured(func(s *security) { s.Listeners[0].AnyToken = true })},
 	{"no-authorizer", "no ACL", false, secured(func(s *security) { s.Authorizer = false })},
 	{"group-acls-ignored", "info brokers 1, 2, 3: no ACL", false, secured(func(s *security) { s.GroupACLs = 1 })},

@@ -154,6 +154,11 @@ type Node struct {
 
 	// Refusals is nil from releases up to level 5.
 	Refusals *Refusals `json:"refusals,omitempty"`
+	// ClientCertificates are those whose next login is at risk. Releases up to level 5 send none.
+	ClientCertificates []ClientCertificate `json:"client_certificates,omitempty"`
+	// RefusedHandshakes has the TLS error for each cluster port to which the broker cannot connect,
+	// by address. Releases up to level 5 send none.
+	RefusedHandshakes map[string]string `json:"refused_handshakes,omitempty"`
 }
 
 // Certificate describes the TLS certificate that a listener uses.
@@ -166,6 +171,26 @@ type Certificate struct {
 	// CRLProblem says why the listener's revocation lists are not up to date. The last good ones
 	// stay in force.
 	CRLProblem string `json:"crl_problem,omitempty"`
+
+	// Releases up to level 5 send none of the following, and their Expires ignores the CAs.
+
+	Rejection string `json:"rejection,omitempty"`  // why the renewal was rejected
+	DueCA     string `json:"due_ca,omitempty"`     // says which CA ends when, if that must be renewed
+	Fault     string `json:"fault,omitempty"`      // why peers refuse the certificate
+	Doubt     string `json:"doubt,omitempty"`      // why clients may refuse it
+	NewIssuer bool   `json:"new_issuer,omitempty"` // the doubt has come with a recent renewal
+}
+
+// ClusterListener is the Listener of the cluster port's certificate.
+const ClusterListener = "cluster"
+
+// ClientCertificate is a certificate that a client uses, and that ends soon or has lost its CA.
+type ClientCertificate struct {
+	Listener  string    `json:"listener"`
+	Subject   string    `json:"subject"`
+	Expires   time.Time `json:"expires"`
+	DueCA     string    `json:"due_ca,omitempty"`
+	Untrusted bool      `json:"untrusted,omitempty"` // its CA has left the trust store
 }
 
 // Stranger is a broker of another cluster, found at an address where a member of this cluster was

@@ -41,4 +41,6 @@ type Port struct {
 	// AnyToken says that OAuth tokens pass without a signature, or from any issuer or for any
 	// audience.
 	AnyToken bool `json:"any_token,omitempty"`
+	// AnyCA says that client certificates of every CA that the system trusts are accepted.
+	AnyCA bool `json:"any_ca,omitempty"`
 }

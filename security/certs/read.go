@@ -22,7 +22,11 @@ import (
 var (
 	errStorePassword = errors.New("the store's password is wrong or missing, or the file is damaged")
 	errKeyPassword   = errors.New("the key's password (ssl.key.password) is wrong or missing")
+	errKeyMismatch   = errors.New("the private key does not match the certificate")
 )
+
+// IsKeyMismatch reports whether a key store has a key, but no certificate for it.
+func IsKeyMismatch(err error) bool { return errors.Is(err, errKeyMismatch) }
 
 // IsWrongPassword reports whether a store could not be read for lack of the right password.
 func IsWrongPassword(err error) bool {
@@ -50,28 +54,40 @@ func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error)
 // ReadKeyPair returns the first key of a PEM, JKS or PKCS12 file that has a certificate, with its chain.
 // An empty keyPassword means the store's password. Concatenate a PEM key and chain that come separately.
 func ReadKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, error) {
+	pair, _, err := readKeyPair(data, password, keyPassword)
+	return pair, err
+}
+
+// ReadPresented returns the certificates that the owner of a key store presents, its own first.
+func ReadPresented(data []byte, password string) ([]*x509.Certificate, error) {
+	_, presented, err := readKeyPair(data, password, "")
+	return presented, err
+}
+
+func readKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, []*x509.Certificate, error) {
 	c := storeContents{password: password, keyPassword: cmp.Or(keyPassword, password), wantKeys: true}
 	if err := c.read(data); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(c.keys) == 0 {
-		return nil, errors.New("the file holds no private key")
+		return nil, nil, errors.New("the file holds no private key")
 	}
 	for _, key := range c.keys {
 		for _, leaf := range c.certs {
 			signer, canSign := key.(crypto.Signer)
 			public, known := leaf.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
 			if canSign && known && public.Equal(signer.Public()) {
-				return &tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: c.chain(leaf)}, nil
+				chain, der := c.chain(leaf)
+				return &tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: der}, chain, nil
 			}
 		}
 	}
-	return nil, errors.New("the private key does not match the certificate")
+	return nil, nil, errKeyMismatch
 }
 
 // chain returns leaf and then its issuers. Stores hold them in any order, and among unrelated certificates.
-func (c *storeContents) chain(leaf *x509.Certificate) (der [][]byte) {
-	chain := []*x509.Certificate{leaf}
+func (c *storeContents) chain(leaf *x509.Certificate) (chain []*x509.Certificate, der [][]byte) {
+	chain = []*x509.Certificate{leaf}
 	for i := 0; i < len(chain); i++ {
 		der = append(der, chain[i].Raw)
 		for _, issuer := range c.certs {
@@ -80,7 +96,7 @@ func (c *storeContents) chain(leaf *x509.Certificate) (der [][]byte) {
 			}
 		}
 	}
-	return der
+	return chain, der
 }
 
 func (c *storeContents) read(data []byte) (err error) {

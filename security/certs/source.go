@@ -31,6 +31,7 @@ type Config struct {
 
 	CRL string // path of revocation lists for the peers' certificates; empty: none
 
+	Role            Role
 	AllowDNChanges  bool // a renewal may change the subject
 	AllowSANChanges bool // a renewal may drop host names and addresses
 }
@@ -41,7 +42,8 @@ type Material struct {
 	Pool        *x509.CertPool      // nil: the system's
 	Trusted     []*x509.Certificate // the certificates in Pool
 
-	revoked *revocations // nil: there are no lists
+	presented []*x509.Certificate // those of Certificate
+	revoked   *revocations        // nil: there are no lists
 }
 
 // Load reads the stores once.
@@ -87,7 +89,7 @@ func readFile(path string) (string, error) {
 }
 
 func (c Config) parse(files stores) (*Material, error) {
-	pair, err := ReadKeyPair([]byte(files.key), c.KeyStorePassword, c.KeyPassword)
+	pair, presented, err := readKeyPair([]byte(files.key), c.KeyStorePassword, c.KeyPassword)
 	if err != nil {
 		return nil, fmt.Errorf("key store %s: %w", cmp.Or(c.KeyStore, "text"), err)
 	}
@@ -95,7 +97,7 @@ func (c Config) parse(files stores) (*Material, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Material{Certificate: pair, Pool: pool, Trusted: trusted}, nil
+	return &Material{Certificate: pair, Pool: pool, Trusted: trusted, presented: presented}, nil
 }
 
 // LoadTrust reads only the trust store. It returns nil if there is none.
@@ -116,31 +118,7 @@ func (c Config) parseTrust(store string) ([]*x509.Certificate, *x509.CertPool, e
 	if err != nil {
 		return nil, nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
 	}
-	pool := x509.NewCertPool()
-	for _, cert := range trusted {
-		pool.AddCert(cert)
-	}
-	return trusted, pool, nil
-}
-
-// checkRenewal returns an error if clients that accept old may reject renewed.
-func (c Config) checkRenewal(old, renewed *x509.Certificate, now time.Time) error {
-	switch {
-	case bytes.Equal(old.Raw, renewed.Raw):
-		return nil
-	case now.After(renewed.NotAfter):
-		return fmt.Errorf("the new certificate expired at %s", renewed.NotAfter.Format(time.RFC3339))
-	case now.Before(renewed.NotBefore):
-		return fmt.Errorf("the new certificate is not valid before %s", renewed.NotBefore.Format(time.RFC3339))
-	case !c.AllowDNChanges && old.Subject.String() != renewed.Subject.String():
-		return fmt.Errorf("the subject changes from %q to %q; set ssl.allow.dn.changes=true or restart", old.Subject, renewed.Subject)
-	}
-	for _, host := range Hosts(old) {
-		if !c.AllowSANChanges && !slices.Contains(Hosts(renewed), host) {
-			return fmt.Errorf("the new certificate lacks %s; set ssl.allow.san.changes=true or restart", host)
-		}
-	}
-	return nil
+	return trusted, poolOf(trusted), nil
 }
 
 // Hosts returns the DNS names and IP addresses for which a certificate is valid.
@@ -156,6 +134,7 @@ func Hosts(cert *x509.Certificate) []string {
 type Source struct {
 	name    string
 	current atomic.Pointer[Material]
+	clients clientsAtRisk
 
 	// Guarded by the watcher's mutex.
 	config Config
@@ -165,6 +144,7 @@ type Source struct {
 		material *Material
 		err      error
 	}
+	judged     judgement
 	failure    string // why the last reload failed
 	crlProblem string // see Status.CRLProblem
 	warned     time.Time
@@ -213,6 +193,9 @@ func (s *Source) publish(stores *Material, revoked *revocations) {
 		m := *stores
 		m.revoked = revoked
 		s.current.Store(&m)
+		if old != nil && !slices.EqualFunc(old.Trusted, m.Trusted, (*x509.Certificate).Equal) {
+			s.clients.forget() // their chains may end otherwise now
+		}
 	}
 }
 
@@ -231,8 +214,8 @@ func (s *Source) readStores(config Config, now time.Time) (*Material, error) {
 	if last.err != nil {
 		return nil, last.err
 	}
-	if old != nil {
-		if err := config.checkRenewal(old.Certificate.Leaf, last.material.Certificate.Leaf, now); err != nil {
+	if old != nil && old.Certificate != last.material.Certificate {
+		if err := config.checkRenewal(old, *last.material, now); err != nil {
 			return nil, err
 		}
 	}

@@ -5,10 +5,14 @@ import "time"
 // Status describes the certificate that a listener uses.
 type Status struct {
 	Listener, Subject string
-	Expires           time.Time
-	Expiring          bool   // it is time to renew it
-	Rejected          bool   // a renewal was rejected
-	CRLProblem        string // why the revocation lists are not up to date; the last good ones stay in force
+	Expires           time.Time // of its chain
+	Expiring          bool      // it is time to renew it, or one of its CAs
+	Rejected          bool      // a renewal was rejected
+	CRLProblem        string    // why the revocation lists are not up to date; the last good ones stay in force
+	Rejection         string    // why the renewal was rejected
+	DueCA             string    // says which CA ends when, if that is what must be renewed
+	Fault, Doubt      string    // see Verdict
+	NewIssuer         bool      // the doubt has come with a recent renewal
 }
 
 // Status describes the watched certificates.
@@ -16,13 +20,23 @@ func (w *Watcher) Status() (all []Status) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, s := range w.sources {
-		leaf := s.Current().Certificate.Leaf
-		// A short-lived certificate would otherwise count as expiring from its first day.
-		margin := min(expiryWarning, leaf.NotAfter.Sub(leaf.NotBefore)/4)
+		j, now := &s.judged, time.Now()
 		all = append(all, Status{
-			Listener: s.name, Subject: leaf.Subject.String(), Expires: leaf.NotAfter,
-			Expiring: time.Until(leaf.NotAfter) < margin, Rejected: s.failure != "", CRLProblem: s.crlProblem,
+			Listener: s.name, Subject: j.Chain[0].Subject.String(), Expires: j.Chain.end(),
+			Expiring: j.Chain.due(now) != nil, DueCA: j.Chain.dueAuthority(now),
+			Rejected: s.failure != "", Rejection: s.failure, CRLProblem: s.crlProblem,
+			Fault: textOf(j.Fault), Doubt: j.doubt(), NewIssuer: j.former != nil,
 		})
+	}
+	return all
+}
+
+// Clients describes the certificates of the clients whose next login is at risk.
+func (w *Watcher) Clients() (all []ClientStatus) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for _, s := range w.sources {
+		all = append(all, s.clients.list(s.name, time.Now())...)
 	}
 	return all
 }

@@ -16,8 +16,8 @@ import (
 
 const (
 	reloadInterval = 2 * time.Second
-	day            = 24 * time.Hour
-	expiryWarning  = 14 * day
+	// logWarning is the least notice that the log gives of a certificate that lives a month or more.
+	logWarning = 14 * day
 )
 
 // Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
@@ -27,8 +27,8 @@ type Watcher struct {
 	FS       vfs.FS
 	Dir      string // where on FS the revocation lists in force are saved
 
-	log                         *slog.Logger
-	expiry, failed, listProblem *prometheus.GaugeVec
+	log                              *slog.Logger
+	expiry, due, failed, listProblem *prometheus.GaugeVec
 
 	opened chan struct{} // closed by the first Open: a broker without TLS needs no timer
 
@@ -44,7 +44,10 @@ func NewWatcher(log *slog.Logger, registry prometheus.Registerer) *Watcher {
 	return &Watcher{
 		log:    log,
 		opened: make(chan struct{}),
-		expiry: gauge("karst_tls_certificate_expiry_days", "Days until the certificate in use expires, by listener."),
+		expiry: gauge("karst_tls_certificate_expiry_days",
+			"Days until the certificate in use, or the first of its CAs, expires, by listener."),
+		due: gauge("karst_tls_renewal_due",
+			"1 while the certificate in use, or one of its CAs, is near its end and should be renewed, by listener."),
 		failed: gauge("karst_tls_reload_failed",
 			"1 while the broker keeps its old key store or trust store because it rejected the new one, by listener."),
 
@@ -118,10 +121,10 @@ func (w *Watcher) reload(now time.Time) {
 	for _, s := range w.sources {
 		old := s.Current()
 		err, listsErr := s.reload(now)
-		if m := s.Current(); m != old {
-			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", m.Certificate.Leaf.NotAfter)
-		}
 		w.report(s, err, now)
+		if s.Current() != old {
+			w.log.Info("TLS certificates reloaded", "listener", s.name, "expires", s.judged.Chain.end())
+		}
 		w.reportLists(s, cmp.Or(listsErr, w.saveLists(s)), now)
 	}
 }
@@ -151,16 +154,32 @@ func (w *Watcher) report(s *Source, err error, now time.Time) {
 		w.failed.WithLabelValues(s.name).Set(1)
 		w.log.Error("TLS renewal rejected; the old certificates stay in use", "listener", s.name, "err", err)
 	}
-	expires := s.Current().Certificate.Leaf.NotAfter
-	left := expires.Sub(now)
-	w.expiry.WithLabelValues(s.name).Set(float64(left) / float64(day))
-	if left >= expiryWarning || now.Sub(s.warned) < day {
+	if s.judged.update(s.Current(), s.config.Role, now) && s.judged.former != nil {
+		w.log.Warn("clients may refuse the renewed TLS certificate", "listener", s.name, "reason", s.judged.doubt())
+	}
+	w.reportEnd(s, now)
+}
+
+func (w *Watcher) reportEnd(s *Source, now time.Time) {
+	w.expiry.WithLabelValues(s.name).Set(float64(s.judged.Chain.end().Sub(now)) / float64(day))
+	due := s.judged.Chain.due(now)
+	if due != nil {
+		w.due.WithLabelValues(s.name).Set(1)
+	} else {
+		w.due.WithLabelValues(s.name).Set(0)
+	}
+	leaf := s.judged.Chain[0]
+	if leaf.NotAfter.Sub(now) < logWarning && leaf.NotAfter.Sub(leaf.NotBefore) >= expiryWarning {
+		due = cmp.Or(due, leaf)
+	}
+	if due == nil || now.Sub(s.warned) < day {
 		return
 	}
 	s.warned = now
-	if left < 0 {
-		w.log.Error("TLS certificate has expired", "listener", s.name, "expired", expires)
+	subject := due.Subject.String()
+	if now.After(due.NotAfter) {
+		w.log.Error("TLS certificate has expired", "listener", s.name, "expired", due.NotAfter, "subject", subject)
 	} else {
-		w.log.Warn("TLS certificate expires soon", "listener", s.name, "expires", expires)
+		w.log.Warn("TLS certificate expires soon", "listener", s.name, "expires", due.NotAfter, "subject", subject)
 	}
 }

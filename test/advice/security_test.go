@@ -57,6 +57,9 @@ func TestOpenBrokerIsSecured(t *testing.T) {
 	listen("SSL")
 	s.restart(1)
 	s.FollowAdviceBy("listener-open", by("ssl.client.auth=required", "ssl.client.auth=required"))
+	s.restart(1, "ssl.truststore.location=", "karst.allow.empty=ssl.truststore.location")
+	s.FollowAdviceBy("no-trust-store",
+		by("ssl.truststore.location", "ssl.truststore.location="+filepath.Join(dir, "certs", "ca.pem")))
 
 	listen("SASL_PLAINTEXT")
 	s.restart(1, "authorizer.class.name=", "karst.audit.log=off")

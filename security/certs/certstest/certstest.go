@@ -12,6 +12,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
@@ -24,13 +25,42 @@ type Pair struct {
 }
 
 // NewCA returns a self-signed authority.
-func NewCA(name string) *Pair {
-	return (*Pair)(nil).Issue(name, func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true })
+func NewCA(name string, edits ...func(*x509.Certificate)) *Pair {
+	return (*Pair)(nil).Issue(name, append(edits, AsCA)...)
+}
+
+// AsCA makes Issue return an intermediate authority.
+func AsCA(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }
+
+// Days makes a certificate valid between two days, counted from now.
+func Days(from, to int) func(*x509.Certificate) {
+	return func(c *x509.Certificate) {
+		c.NotBefore, c.NotAfter = time.Now().UTC().AddDate(0, 0, from), time.Now().UTC().AddDate(0, 0, to)
+	}
+}
+
+// Only limits a certificate to one usage.
+func Only(usage x509.ExtKeyUsage) func(*x509.Certificate) {
+	return func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{usage} }
+}
+
+// Store returns a key store in PEM, with further certificates.
+func (ca *Pair) Store(others ...*Pair) string {
+	parts := []string{ca.KeyPEM, ca.CertPEM}
+	for _, p := range others {
+		parts = append(parts, p.CertPEM)
+	}
+	return strings.Join(parts, "")
 }
 
 // Issue returns a client and server certificate for 127.0.0.1 that is valid for 30 days.
 func (ca *Pair) Issue(name string, edits ...func(*x509.Certificate)) *Pair {
-	p := &Pair{Key: Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), Cert: &x509.Certificate{
+	return ca.Certify(Must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), name, edits...)
+}
+
+// Certify is Issue for a key that exists, as when an authority is prolonged or cross-signed.
+func (ca *Pair) Certify(key *ecdsa.PrivateKey, name string, edits ...func(*x509.Certificate)) *Pair {
+	p := &Pair{Key: key, Cert: &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(30 * 24 * time.Hour),
 	}}

@@ -6,6 +6,8 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -23,14 +25,20 @@ import (
 
 func checkCertCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
-		Name: "cert", Usage: "check how long certificates remain valid", ArgsUsage: "[FILE...]",
-		Description: cmdline.Describe("Checks every certificate in the files (PEM, JKS or PKCS12). Without files it connects to each bootstrap "+
-			"address and verifies the chain as a client would, without logging in. Status 0 is good, 1 a warning, 2 critical, 3 unknown.",
+		Name: "cert", Usage: "verify certificates, and check how long they remain valid", ArgsUsage: "[FILE...]",
+		Description: cmdline.Describe("Checks the chain of a key store, and every certificate of a trust store (PEM, "+
+			"JKS or PKCS12). With --for it verifies a key store as a broker does before it uses it; the files in a "+
+			"broker's directory of `kctl cluster certs` need neither --for nor --ca. Without files it connects to each "+
+			"bootstrap address and verifies the chain as a client would, without logging in. Status 0 is good, 1 a "+
+			"warning, 2 critical, 3 unknown.",
+			"kctl check cert renewed.pem --for cluster --ca company-ca.pem",
 			"kctl check cert certs/k1/listener.pem certs/k1/cluster.pem",
 			"kctl check cert --warn 60d --crit 14d -X ssl.ca.location=certs/ca.pem"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "warn", Value: "30d", Usage: "less than `DURATION` left is a warning"},
 			&cli.StringFlag{Name: "crit", Value: "7d", Usage: "less than `DURATION` left is critical"},
+			&cli.StringFlag{Name: "for", Usage: "`USE` of the files: cluster (the cluster port), listener or client"},
+			&cli.StringFlag{Name: "ca", Usage: "`FILE` with the CAs that the peers trust"},
 			&cli.StringFlag{Name: "password-file", Usage: "`FILE` with the password of the JKS or PKCS12 files"},
 		}, output.Flags(), admin.Flags()),
 		Action: action(s, checkCert),
@@ -40,7 +48,8 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 // sourcedCert is a certificate and the file or address that it came from.
 type sourcedCert struct {
 	*x509.Certificate
-	source string
+	source       string
+	fault, doubt error // of its chain; see certs.Verdict
 }
 
 func checkCert(s *ui.Session, c *cli.Context, r *result) error {
@@ -52,6 +61,8 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	load := servedCerts
 	if c.NArg() > 0 {
 		load = storedCerts
+	} else if c.IsSet("for") || c.IsSet("ca") {
+		return AsUnknown(errors.New("--for and --ca apply to files; name one"))
 	}
 	all, err := load(s, c)
 	if err != nil {
@@ -74,7 +85,15 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 		status = Warning
 	}
 	r.figures = output.Object{{Key: "days_left", Value: left.Hours() / 24}}
-	return r.report(s, status, fmt.Sprintf("%s %s at %s | days_left=%.1f;%g:;%g:",
+	problem := ""
+	for _, x := range all {
+		if x.fault != nil && left >= 0 {
+			status, problem = Critical, fmt.Sprintf("%s: %v; ", x.source, x.fault)
+		} else if x.doubt != nil && problem == "" {
+			status, problem = max(status, Warning), fmt.Sprintf("%s: %v; ", x.source, x.doubt)
+		}
+	}
+	return r.report(s, status, fmt.Sprintf("%s%s %s at %s | days_left=%.1f;%g:;%g:", problem,
 		first, verb, first.NotAfter.Format(time.RFC3339), left.Hours()/24, warn.Hours()/24, crit.Hours()/24))
 }
 
@@ -88,19 +107,79 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		}
 	}
 	for _, file := range c.Args().Slice() {
-		data, err := ui.ReadFile(c.Done(), file)
+		v, err := verifyFile(c, file, password, s.Now())
 		if err != nil {
 			return nil, AsUnknown(err)
 		}
-		found, err := certs.ReadCertificates(data, password)
-		if err != nil {
-			return nil, AsUnknown(exit.About(file, err))
-		}
-		for _, x := range found {
-			all = append(all, sourcedCert{x, file})
+		for _, x := range v.Chain {
+			all = append(all, sourcedCert{x, file, v.Fault, v.Doubt})
 		}
 	}
 	return all, nil
+}
+
+// verifyFile judges a key store. For a trust store, the verdict only lists all its certificates.
+func verifyFile(c *cli.Context, file, password string, now time.Time) (v certs.Verdict, err error) {
+	role, caFile, err := useOf(c, file)
+	if err != nil {
+		return v, err
+	}
+	var trusted []*x509.Certificate
+	if caFile != "" {
+		if _, trusted, err = readStore(c, caFile, password); err != nil {
+			return v, err
+		}
+	}
+	data, found, err := readStore(c, file, password)
+	if err != nil {
+		return v, err
+	}
+	isLeaf := func(x *x509.Certificate) bool { return !x.IsCA }
+	asked := role != certs.AnyRole || caFile != ""
+	switch presented, err := certs.ReadPresented(data, password); {
+	case err == nil:
+		found = presented
+	case certs.IsKeyMismatch(err):
+		return certs.Verdict{Chain: found, Fault: err}, nil
+	case asked && slices.ContainsFunc(found, isLeaf): // the key is in another file
+		found = slices.Insert(found, 0, found[slices.IndexFunc(found, isLeaf)])
+	case found[0].IsCA || slices.ContainsFunc(found[1:], isLeaf):
+		return certs.Verdict{Chain: found}, nil
+	}
+	v = certs.Verify(found, trusted, role, now)
+	if !asked {
+		v.Doubt = nil // a key store seldom has its root
+	}
+	return v, nil
+}
+
+func readStore(c *cli.Context, file, password string) (data []byte, found []*x509.Certificate, err error) {
+	if data, err = ui.ReadFile(c.Done(), file); err != nil {
+		return nil, nil, err
+	}
+	if found, err = certs.ReadCertificates(data, password); err != nil {
+		return nil, nil, exit.About(file, err)
+	}
+	return data, found, nil
+}
+
+// useOf returns what a file is for and where its CAs are: by the flags, or else by the names that
+// `kctl cluster certs` gives to a broker's files.
+func useOf(c *cli.Context, file string) (role certs.Role, caFile string, err error) {
+	roles := map[string]certs.Role{"cluster": certs.ClusterPort, "listener": certs.Listener, "client": certs.Client}
+	role = certs.AnyRole
+	for use, ca := range map[string]string{"cluster": "cluster-ca.pem", "listener": "ca.pem"} {
+		beside := filepath.Join(filepath.Dir(file), ca)
+		if _, err := os.Stat(beside); err == nil && filepath.Base(file) == use+".pem" {
+			role, caFile = roles[use], beside
+		}
+	}
+	if given, known := roles[c.String("for")]; known {
+		role = given
+	} else if c.IsSet("for") {
+		return role, "", fmt.Errorf("--for %q: expected cluster, listener or client", c.String("for"))
+	}
+	return role, cmp.Or(c.String("ca"), caFile), nil
 }
 
 func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
@@ -127,10 +206,10 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 		conn.Close()
 		chain := state.PeerCertificates
 		if verified, err := dial.VerifyChains(config.RootCAs, chain); err == nil {
-			chain = verified[0] // includes the root
+			chain = certs.LongestLasting(verified) // includes the root
 		}
 		for _, x := range chain {
-			all = append(all, sourcedCert{x, addr})
+			all = append(all, sourcedCert{Certificate: x, source: addr})
 		}
 	}
 	return all, nil

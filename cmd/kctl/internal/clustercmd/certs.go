@@ -9,6 +9,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -125,6 +126,7 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 		store := filepath.Join(root, "clients", name+".pem")
 		rows = append(rows, issuedRow{"User:CN=" + name, "client", store, now.Add(lifetime), status})
 	}
+	sayNewAuthorities(s, root)
 	issued := 0
 	status, err = cmdline.RunChange(s, c, ops.Client{Where: root}, ops.Change{Apply: func(context.Context) error {
 		s.Owners.Add(c.String("dir"))
@@ -154,6 +156,19 @@ func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
 		rows = rows[:issued]
 	}
 	return rows, err
+}
+
+// sayNewAuthorities tells a first run from a renewal that is typed in the wrong directory.
+func sayNewAuthorities(s *ui.Session, dir string) {
+	missing := slices.DeleteFunc([]string{"ca.key", clusterCAKey}, func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
+	})
+	if len(missing) > 0 {
+		s.Say("%s has no %s, so this creates a new certificate authority, which no running broker or client trusts; "+
+			"to renew certificates or to add some, give --dir the directory of the first run",
+			dir, strings.Join(missing, " and no "))
+	}
 }
 
 // checkAuthorities fails unless the authorities in dir, or new ones, can issue certificates of

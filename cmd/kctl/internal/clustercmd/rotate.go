@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -29,7 +30,7 @@ func clusterRotateCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("The steps are add (brokers also accept a new one), use, and drop (brokers "+
 			"refuse the old one). Each changes the brokers' directories of `kctl cluster certs`; copy them to the "+
 			"brokers afterwards. A step first waits until every broker reports the step before, so none can be cut "+
-			"off. check only waits for that.",
+			"off. check waits for that too, and verifies the certificates.",
 			"kctl cluster rotate ca add", "kctl cluster rotate ca check", "kctl cluster rotate gossip-key use"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the authorities and of everything they issue"},
@@ -93,8 +94,14 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 			Status: exit.Precondition, Text: "the next step is " + due, Advice: "run " + command(due),
 		}
 	}
+	verify := step == "check" && state.isCA()
+	if verify {
+		if err := state.verifyBrokerDirs(s.Now()); err != nil {
+			return nil, err
+		}
+	}
 	if (step == "check" || step == due) && !c.Bool("force") {
-		if err := awaitBrokers(s, c, state); err != nil {
+		if err := awaitBrokers(s, c, state, verify); err != nil {
 			return nil, err
 		}
 	}
@@ -132,7 +139,8 @@ func rotate(s *ui.Session, c *cli.Context) (*rotationStep, error) {
 }
 
 // awaitBrokers waits until every registered broker reports that it uses the secret's current files.
-func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
+// A faulty certificate alone holds it up only with verify, since the next step may replace that.
+func awaitBrokers(s *ui.Session, c *cli.Context, state secret, verify bool) error {
 	_, want, err := state.fileForBrokers()
 	if err != nil {
 		return err
@@ -149,7 +157,11 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 		case err != nil && (behind == nil || exit.IsDenied(err)):
 			return err
 		case err == nil && (ctx.Err() == nil || behind == nil): // at the timeout all seem silent
-			if behind = brokersLackingKeys(sn, state.isCA(), want); len(behind) == 0 {
+			behind = brokersLackingKeys(sn, state.isCA(), want)
+			if verify || len(behind) > 0 {
+				behind = append(behind, faultyCertificates(sn)...)
+			}
+			if len(behind) == 0 {
 				return nil
 			}
 		}
@@ -164,6 +176,23 @@ func awaitBrokers(s *ui.Session, c *cli.Context, state secret) error {
 			}
 		}
 	}
+}
+
+// faultyCertificates returns what the brokers have found wrong with the files of their cluster ports.
+func faultyCertificates(sn health.Cluster) (reasons []string) {
+	for _, m := range sn.Members() {
+		for _, c := range m.Node.Certificates {
+			switch {
+			case c.Listener != private.ClusterListener:
+			case c.Rejected:
+				why := cmp.Or(c.Rejection, "it logs why")
+				reasons = append(reasons, fmt.Sprintf("broker %d rejects its new files: %s", m.ID, why))
+			case c.Fault != "":
+				reasons = append(reasons, fmt.Sprintf("broker %d uses a faulty certificate: %s", m.ID, c.Fault))
+			}
+		}
+	}
+	return reasons
 }
 
 // brokersLackingKeys returns a reason for each broker that does not yet report the wanted keys.

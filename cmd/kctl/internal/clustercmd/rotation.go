@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/certs"
 )
 
 // A secret that all brokers share is replaced in three steps, and any two brokers that are at most
@@ -128,6 +129,24 @@ func (s secret) brokerDirs() (dirs []string) {
 		dirs = append(dirs, filepath.Join(root, filepath.Dir(name)))
 	}
 	return dirs
+}
+
+// verifyBrokerDirs fails if a broker would reject the cluster port's files in its directory.
+func (s secret) verifyBrokerDirs(now time.Time) error {
+	for _, dir := range s.brokerDirs() {
+		path := filepath.Join(dir, "cluster.pem")
+		m, err := certs.Config{KeyStore: path, TrustStore: filepath.Join(dir, "cluster-ca.pem")}.Load()
+		if err == nil {
+			err = m.Verify(certs.ClusterPort, now).Fault
+		}
+		if err != nil {
+			return &exit.Error{
+				Status: exit.Precondition, Text: path + ": " + err.Error(),
+				Advice: "issue it again with `kctl cluster certs`, or move the directory away if its broker is retired",
+			}
+		}
+	}
+	return nil
 }
 
 // writeToBrokerDirs writes the secret's current state into each broker's directory, and returns

@@ -10,10 +10,12 @@ import (
 	"log/slog"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/node/settings"
@@ -27,12 +29,29 @@ func LoadBroker(s *ui.Session, o settings.Options) (*settings.Loaded, error) {
 	}
 	loaded, err := settings.Load(o)
 	if err == nil {
+		loaded.Warnings = append(loaded.Warnings, secretsInArguments(o.Sets)...)
 		return loaded, nil
 	}
 	if loaded != nil {
 		SayWarnings(s, loaded.Warnings)
 	}
 	return nil, &exit.Error{Status: exit.Usage, Text: err.Error(), Advice: "`kctl config explain KEY` says what a setting accepts"}
+}
+
+// secretsInArguments warns of the name=value arguments that put a secret into the process list.
+func secretsInArguments(sets []string) (warnings []settings.Warning) {
+	for _, set := range sets {
+		name, value, _ := strings.Cut(set, "=")
+		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
+		o, known := config.Lookup(config.ScopeBroker, name)
+		if known && o.Hides(value) && value != "" && !strings.Contains(value, "${") {
+			warnings = append(warnings, settings.Warning{
+				Names: []string{name},
+				Text:  "a secret on the command line is visible to others on this machine; put it into the properties file",
+			})
+		}
+	}
+	return warnings
 }
 
 func SayWarnings(s *ui.Session, warnings []settings.Warning) {

@@ -142,9 +142,9 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "An open transaction blocks readers of {{ $labels.topic }}; run kctl doctor"}
       - alert: KarstCertificateExpiring
-        expr: karst_tls_certificate_expiry_days < 14
+        expr: karst_tls_renewal_due == 1 or (karst_tls_certificate_expiry_days < 14 unless karst_tls_renewal_due)
         labels: {severity: warning}
-        annotations: {summary: "A certificate of {{ $labels.instance }} expires in less than 14 days"}
+        annotations: {summary: "A certificate of {{ $labels.instance }} or its CA expires soon; run kctl doctor"}
       - alert: KarstLoginsFailing
         expr: sum by (job) (rate(karst_logins_total{result="failed"}[5m])) > 1
         for: 5m

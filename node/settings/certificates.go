@@ -1,0 +1,75 @@
+package settings
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/login"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// ClusterStores says where the certificates of the cluster port are.
+func ClusterStores(b *config.Broker) certs.Config {
+	c := b.Cluster
+	return certs.Config{
+		KeyStore: c.TLSCert, KeyFile: c.TLSKey, TrustStore: c.TLSCA, CRL: c.TLSCRL, Role: certs.ClusterPort,
+		AllowDNChanges: true,
+	}
+}
+
+// verifyCertificates verifies the certificate of each port as its peers will.
+func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
+	if clustered && b.Cluster.TLSCert != "" && b.Cluster.TLS != config.TLSOff {
+		l.verifyCertificate(ClusterStores(b), "other brokers", "karst.cluster.tls.cert")
+	}
+	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
+		t := b.Logins[name].TLS
+		if t == nil {
+			continue
+		}
+		option := "ssl.keystore.location"
+		if t.KeyStore == "" {
+			option = "ssl.keystore.certificate.chain"
+		}
+		if own := config.ListenerPrefix(name) + option; l.has(own) {
+			option = own
+		}
+		leaf := l.verifyCertificate(login.Stores(t), "clients of "+name, option)
+		for _, a := range b.Advertised {
+			// This is no error, because clients may be configured not to verify host names.
+			if a.Name == name && leaf != nil && certs.VerifyHost(leaf, a.Host) != nil {
+				l.warn(fmt.Sprintf("clients of %s are sent to %s, but its certificate is valid for %s, so those that "+
+					"verify it cannot connect", name, a.Host, describeHosts(leaf)), "advertised.listeners")
+			}
+		}
+	}
+}
+
+// verifyCertificate returns the certificate, or nil if the stores cannot be read.
+func (l *loader) verifyCertificate(stores certs.Config, peers, option string) *x509.Certificate {
+	object := l.refuse
+	if l.existing || l.o.Embedded { // it may have run so, or have other stores that were set at run time
+		object = l.warn
+	}
+	m, err := stores.Load()
+	if err != nil {
+		// Settings are also checked on machines that lack the files. The start reports that.
+		if !errors.As(err, new(*fs.PathError)) {
+			object(peers+" cannot connect: "+err.Error(), option)
+		}
+		return nil
+	}
+	switch v := m.Verify(stores.Role, time.Now()); {
+	case v.Fault != nil:
+		object(peers+" would refuse this broker: "+v.Fault.Error(), option)
+	case v.Doubt != nil:
+		l.warn(peers+" may refuse this broker's certificate: "+v.Doubt.Error(), option)
+	}
+	return m.Certificate.Leaf
+}

@@ -1,0 +1,211 @@
+package health
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// The states of a certificate.
+const (
+	Valid    = "valid"
+	Expiring = "expiring"
+	Rejected = "renewal-rejected"
+	Invalid  = "invalid"
+	Expired  = "expired"
+)
+
+// CertificateState is the worst state that applies to a certificate.
+func CertificateState(c private.Certificate, now time.Time) string {
+	switch {
+	case now.After(c.Expires):
+		return Expired
+	case c.Fault != "":
+		return Invalid
+	case c.Rejected:
+		return Rejected
+	case c.Expiring:
+		return Expiring
+	}
+	return Valid
+}
+
+const (
+	renewalSteps = "docs/credentials.md#renew-certificates"
+	renewIt      = "get a new one from its CA, or run `kctl cluster certs` again with the same arguments and in the " +
+		"same directory; then replace the broker's files, which needs no restart: " + renewalSteps
+	renewCA = "renew that CA, and put its new certificate into the key stores and trust stores that have the " +
+		"old one; docs/credentials.md also has the steps to replace a CA"
+)
+
+// certificates applies a rule to each certificate of each broker.
+func certificates(rule func(c private.Certificate, now time.Time) (Finding, bool)) func(*Snapshot) []Finding {
+	return func(s *Snapshot) (out []Finding) {
+		for _, m := range s.Members() {
+			for _, c := range m.Node.Certificates {
+				if f, applies := rule(c, s.Taken); applies {
+					f.Subject, f.Evidence = BrokerSubject(m.ID), "the certificate of "+c.Listener+" "+f.Evidence
+					out = append(out, f)
+				}
+			}
+		}
+		return out
+	}
+}
+
+func validUntil(end time.Time) string { return "is valid until " + end.UTC().Format(time.DateTime) }
+
+func endOfChain(severity Severity, end time.Time, dueCA, fix string) Finding {
+	if dueCA != "" {
+		return Finding{Severity: severity, Evidence: "ends with its chain: " + dueCA, Fix: renewCA}
+	}
+	return Finding{Severity: severity, Evidence: validUntil(end), Fix: fix}
+}
+
+func certificateExpired(c private.Certificate, now time.Time) (Finding, bool) {
+	return endOfChain(Critical, c.Expires, c.DueCA, renewIt), now.After(c.Expires)
+}
+
+func certificateExpiring(c private.Certificate, now time.Time) (Finding, bool) {
+	return endOfChain(Warning, c.Expires, c.DueCA, renewIt), c.Expiring && !now.After(c.Expires)
+}
+
+func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
+	f := Finding{Severity: Critical, Evidence: "is in use, but fails verification: " + c.Fault, Fix: renewIt}
+	return f, CertificateState(c, now) == Invalid
+}
+
+func renewalRejected(c private.Certificate, _ time.Time) (Finding, bool) {
+	return Finding{
+		Severity: Warning,
+		Evidence: validUntil(c.Expires) + ", and stays in use because the new files are rejected: " +
+			cmp.Or(c.Rejection, "the broker logs why"),
+		Fix: "correct the files or put the old ones back before the broker restarts, since a start would use them: " +
+			renewalSteps,
+	}, c.Rejected
+}
+
+// issuerUnknown warns only after a renewal. Many brokers have never been given their own root.
+func issuerUnknown(c private.Certificate, _ time.Time) (Finding, bool) {
+	f := Finding{
+		Severity: Info, Evidence: "may be refused by clients: " + c.Doubt,
+		Fix: "add the certificates of its CAs, up to the root, to the key store",
+	}
+	if c.NewIssuer {
+		f.Severity, f.Fix = Warning, "if clients cannot connect, add the missing intermediate certificate, give them "+
+			"the new CA, or put the old files back; otherwise this warning ends a day after the renewal"
+	}
+	return f, c.Doubt != ""
+}
+
+// clientsAtRisk lists each subject once, with the certificate that ends first on any broker.
+func (c Cluster) clientsAtRisk(untrusted bool) (all []private.ClientCertificate) {
+	for _, m := range c.Members() {
+		all = append(all, m.Node.ClientCertificates...)
+	}
+	all = slices.DeleteFunc(all, func(x private.ClientCertificate) bool { return x.Untrusted != untrusted })
+	slices.SortStableFunc(all, func(a, b private.ClientCertificate) int {
+		return cmp.Or(cmp.Compare(a.Subject, b.Subject), a.Expires.Compare(b.Expires))
+	})
+	return slices.CompactFunc(all, func(a, b private.ClientCertificate) bool { return a.Subject == b.Subject })
+}
+
+func clientsExpiring(s *Snapshot) (out []Finding) {
+	for _, c := range s.clientsAtRisk(false) {
+		f := endOfChain(Warning, c.Expires, c.DueCA, "give the client a new certificate from its CA or from "+
+			"`kctl cluster certs --client NAME`, and let it connect again")
+		f.Subject, f.Evidence = "client "+c.Subject, "the certificate that it uses on "+c.Listener+" "+f.Evidence
+		out = append(out, f)
+	}
+	return out
+}
+
+func clientsUntrusted(s *Snapshot) (out []Finding) {
+	for _, c := range s.clientsAtRisk(true) {
+		out = append(out, Finding{
+			Severity: Warning, Subject: "client " + c.Subject,
+			Evidence: "its CA has left the trust store of " + c.Listener + ", so it cannot connect again, but its open " +
+				"connections keep their permissions",
+			Fix: "put the CA back, or give the client a new certificate; to end its access, run `kctl user revoke " +
+				humanize.ShellWord(c.Subject) + "`, with its user name instead if SASL or a mapping rule gives it one",
+		})
+	}
+	return out
+}
+
+// refusedLink is a connection between two brokers that fails in the TLS handshake.
+type refusedLink struct {
+	from, to int32
+	reason   string
+}
+
+// refusedLinks goes only by what brokers report of their own calls to registered brokers. So nobody
+// can cause one by connecting to a cluster port.
+func (c Cluster) refusedLinks() (links []refusedLink) {
+	for _, from := range c.Brokers {
+		refused := c.Nodes[from.ID].RefusedHandshakes
+		for _, to := range c.Brokers {
+			if reason := refused[to.ClusterAddr]; reason != "" {
+				links = append(links, refusedLink{from.ID, to.ID, reason})
+			}
+		}
+	}
+	return links
+}
+
+func handshakesRefused(s *Snapshot) []Finding {
+	links := s.refusedLinks()
+	if len(links) == 0 {
+		return nil
+	}
+	var ends []int32
+	shown := links[0]
+	for _, l := range links {
+		ends = append(ends, l.from, l.to)
+		if len(l.reason) > len(shown.reason) { // the refused side learns only the name of an alert
+			shown = l
+		}
+	}
+	slices.Sort(ends)
+	return []Finding{{
+		Severity: Critical, Subject: "links of " + BrokerList(slices.Compact(ends)),
+		unhealthy: true, root: true, brokers: []int32{badCertificates},
+		Evidence: fmt.Sprintf("the TLS handshake of broker %d with broker %d is refused: %s%s", shown.from, shown.to,
+			shown.reason, andMore(len(links))),
+		Fix: "give each broker a valid karst.cluster.tls.cert with its whole chain, from a CA that all have in " +
+			"karst.cluster.tls.ca, and check their clocks; no restart is needed: " + renewalSteps,
+	}}
+}
+
+// blameCertificates makes consequences of the findings that refused handshakes explain. Their own
+// advice would be to repair the network, to start a broker that runs, or to give up records.
+func (c Cluster) blameCertificates(found []Finding) {
+	links := c.refusedLinks()
+	if len(links) == 0 {
+		return
+	}
+	explained := map[int32]bool{badLinks: true}
+	for _, l := range links {
+		for _, id := range []int32{l.from, l.to} {
+			b, impaired := c.impairment(id)
+			explained[id] = !impaired || isOutOfTouch(b)
+		}
+	}
+	for _, bad := range c.unexplainedLinks() {
+		if !slices.ContainsFunc(links, func(l refusedLink) bool { return bad.Touches(l.from) && bad.Touches(l.to) }) {
+			explained[badLinks] = false
+		}
+	}
+	needLinks := []string{noControllerID, "leader-cut-off", leaderlessID, "under-min-isr", "under-replicated"}
+	for i := range found {
+		f := &found[i]
+		others := slices.DeleteFunc(slices.Clone(f.brokers), func(id int32) bool { return explained[id] })
+		if len(others) < len(f.brokers) || len(others) == 0 && slices.Contains(needLinks, f.ID) {
+			f.brokers, f.root, f.ownFix = append(others, badCertificates), false, false
+		}
+	}
+}

@@ -1,0 +1,87 @@
+package certs
+
+import (
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+)
+
+const (
+	day           = 24 * time.Hour
+	expiryWarning = 30 * day
+)
+
+// Chain is a certificate and then its issuers. It ends when the first of them ends.
+type Chain []*x509.Certificate
+
+// LongestLasting returns the chain that ends last, since a peer needs only one of them.
+func LongestLasting(chains [][]*x509.Certificate) Chain {
+	return slices.MaxFunc(chains, func(a, b []*x509.Certificate) int { return Chain(a).end().Compare(Chain(b).end()) })
+}
+
+func (c Chain) top() *x509.Certificate { return c[len(c)-1] }
+
+func (c Chain) firstToEnd() *x509.Certificate { return slices.MinFunc(c, byEnd) }
+
+func (c Chain) end() time.Time { return c.firstToEnd().NotAfter }
+
+func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+
+// notice is how long before its end a certificate should have been renewed. Tools renew a
+// short-lived one when a third of its life is left, so a quarter means that they are late.
+func notice(c *x509.Certificate) time.Duration {
+	return min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/4)
+}
+
+// due returns the certificate that must be renewed first, or nil if there is still time. An
+// authority gets at least the notice of the leaf, whose life it cuts short.
+func (c Chain) due(now time.Time) (first *x509.Certificate) {
+	for _, x := range c {
+		if x.NotAfter.Sub(now) < max(notice(x), notice(c[0])) && (first == nil || byEnd(x, first) < 0) {
+			first = x
+		}
+	}
+	return first
+}
+
+// dueAuthority names the authority that is due, with its end. It is empty if none is, or if the
+// leaf is due before it.
+func (c Chain) dueAuthority(now time.Time) string {
+	if x := c.due(now); x != nil && x != c[0] {
+		return fmt.Sprintf("its CA %.200q is valid until %s", x.Subject, x.NotAfter.UTC().Format(time.DateTime))
+	}
+	return ""
+}
+
+func (c Chain) checkDates(now time.Time) error {
+	for _, x := range c {
+		switch {
+		case now.After(x.NotAfter):
+			return fmt.Errorf("the certificate %q expired at %s", x.Subject, x.NotAfter.Format(time.RFC3339))
+		case now.Before(x.NotBefore):
+			return fmt.Errorf("the certificate %q is not valid before %s", x.Subject, x.NotBefore.Format(time.RFC3339))
+		}
+	}
+	return nil
+}
+
+// extended adds the issuers that are among some certificates, valid or not. Of several copies of an
+// issuer it prefers one that is valid, and then the one that ends last.
+func (c Chain) extended(among []*x509.Certificate, now time.Time) Chain {
+	for !hasSigned(c.top(), c.top()) {
+		issuers := slices.DeleteFunc(slices.Clone(among), func(x *x509.Certificate) bool {
+			return !hasSigned(x, c.top()) || slices.ContainsFunc(c, x.Equal)
+		})
+		valid := slices.DeleteFunc(slices.Clone(issuers), func(x *x509.Certificate) bool {
+			return Chain{x}.checkDates(now) != nil
+		})
+		if len(valid) > 0 {
+			issuers = valid
+		} else if len(issuers) == 0 {
+			break
+		}
+		c = append(slices.Clip(c), slices.MaxFunc(issuers, byEnd))
+	}
+	return c
+}

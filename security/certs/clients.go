@@ -1,0 +1,159 @@
+package certs
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+)
+
+// A listener remembers the clients whose next login is at risk, one entry for each subject. An
+// entry outlasts its connections by about a week, so that a nightly job is noticed too, but ends
+// once that subject uses only a later certificate. A short-lived certificate counts only at a
+// handshake, because its connection stays open while the client renews it again and again.
+
+const (
+	maxClients = 100              // of one listener; those that end first are kept
+	stillOpen  = 10 * time.Second // an open connection is checked many times within this
+)
+
+// ClientStatus describes a client's certificate that is in use, and ends soon or has lost its CA.
+type ClientStatus struct {
+	Listener, Subject string
+	Expires           time.Time // of its chain
+	DueCA             string    // see Status
+	Untrusted         bool      // a connection has outlasted the removal of its CA from the trust store
+}
+
+type clientsAtRisk struct {
+	mu        sync.Mutex
+	bySubject map[string]*clientAtRisk
+}
+
+type clientAtRisk struct {
+	ClientStatus
+	seen, until time.Time
+}
+
+// CheckNew is Check for a client's handshake. It also notes a certificate that ends soon.
+func (s *Source) CheckNew(state tls.ConnectionState) error {
+	err := s.Check(state)
+	if err == nil && len(state.VerifiedChains) > 0 {
+		s.clients.noteHandshake(LongestLasting(state.VerifiedChains), time.Now())
+	}
+	return err
+}
+
+// CheckOpen is CheckNew for a connection that is open. Call it about once a second.
+func (s *Source) CheckOpen(state tls.ConnectionState) error {
+	err := s.Check(state)
+	if err == nil && len(state.VerifiedChains) > 0 {
+		s.clients.noteOpen(state.VerifiedChains, s.Current().Trusted, time.Now())
+	}
+	return err
+}
+
+func (cs *clientsAtRisk) noteHandshake(chain Chain, now time.Time) {
+	if chain.due(now) != nil {
+		cs.add(chain, false, now)
+		return
+	}
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	if c := cs.bySubject[string(chain[0].RawSubject)]; c != nil {
+		c.until = c.seen.Add(stillOpen)
+	}
+}
+
+func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x509.Certificate, now time.Time) {
+	chains := stillTrusted(verified, trusted)
+	if len(chains) == 0 {
+		cs.add(verified[0], true, now)
+	} else if chain := LongestLasting(chains); notice(chain[0]) == expiryWarning && chain.due(now) != nil {
+		cs.add(chain, false, now)
+	}
+}
+
+// stillTrusted returns the chains of an earlier handshake as they end in today's trust store, where
+// an authority may have been removed or prolonged. It compares keys, which is cheap.
+func stillTrusted(verified [][]*x509.Certificate, trusted []*x509.Certificate) (chains [][]*x509.Certificate) {
+	if len(trusted) == 0 { // the system's authorities are read only once
+		return verified
+	}
+	for _, chain := range verified {
+		for i, c := range chain {
+			for _, ca := range trusted {
+				if bytes.Equal(c.RawSubjectPublicKeyInfo, ca.RawSubjectPublicKeyInfo) {
+					chains = append(chains, append(chain[:i:i], ca))
+				}
+			}
+		}
+	}
+	return chains
+}
+
+func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	key := string(chain[0].RawSubject)
+	c := cs.bySubject[key]
+	switch {
+	case c == nil && !cs.makeRoom(chain.end(), now):
+		return
+	case c != nil && c.Untrusted == untrusted && c.Expires.Equal(chain.end()):
+	case c != nil && now.Sub(c.seen) < stillOpen && (c.Untrusted || !untrusted && c.Expires.Before(chain.end())):
+		return // another instance of the client is worse off
+	default:
+		c = &clientAtRisk{ClientStatus: ClientStatus{
+			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.end(), DueCA: chain.dueAuthority(now),
+			Untrusted: untrusted,
+		}}
+		cs.bySubject[key] = c
+	}
+	c.seen, c.until = now, now.Add(stillOpen)
+	if !untrusted {
+		c.until = c.until.Add(notice(chain.due(now)) / 4)
+	}
+}
+
+// makeRoom reports whether there is a place for a certificate with this end.
+func (cs *clientsAtRisk) makeRoom(end, now time.Time) bool {
+	if cs.bySubject == nil {
+		cs.bySubject = map[string]*clientAtRisk{}
+	}
+	maps.DeleteFunc(cs.bySubject, func(_ string, c *clientAtRisk) bool { return now.After(c.until) })
+	if len(cs.bySubject) == maxClients {
+		last := "" // an encoded subject is never empty
+		for key, c := range cs.bySubject {
+			if c.Expires.After(end) {
+				last, end = key, c.Expires
+			}
+		}
+		delete(cs.bySubject, last)
+	}
+	return len(cs.bySubject) < maxClients
+}
+
+func (cs *clientsAtRisk) forget() {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	clear(cs.bySubject)
+}
+
+func (cs *clientsAtRisk) list(listener string, now time.Time) (all []ClientStatus) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	for _, c := range cs.bySubject {
+		if !now.After(c.until) {
+			c.Listener = listener
+			all = append(all, c.ClientStatus)
+		}
+	}
+	slices.SortFunc(all, func(a, b ClientStatus) int { return cmp.Compare(a.Subject, b.Subject) })
+	return all
+}

@@ -1,0 +1,113 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/tls"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Verify judges the certificate against the trust store and, between brokers, the revocation lists.
+func (m *Material) Verify(role Role, now time.Time) Verdict {
+	v := Verify(m.presented, m.Trusted, role, now)
+	if v.Fault == nil && role == ClusterPort {
+		v.Fault = m.Check(tls.ConnectionState{VerifiedChains: [][]*x509.Certificate{v.Chain}})
+	}
+	return v
+}
+
+// checkRenewal returns an error if peers that accept old may reject renewed.
+func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) error {
+	renewed.revoked = old.revoked
+	was, is := old.Verify(c.Role, now), renewed.Verify(c.Role, now)
+	from, to := old.presented[0], renewed.presented[0]
+	onlyTrust := slices.EqualFunc(old.presented, renewed.presented, (*x509.Certificate).Equal)
+	switch {
+	case onlyTrust && (c.Role == Listener || was.Fault != nil): // nothing may delay the removal of a CA
+		return nil
+	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may put up with an old fault
+		return is.Fault
+	case !c.AllowDNChanges && from.Subject.String() != to.Subject.String():
+		return fmt.Errorf("the subject changes from %q to %q; set ssl.allow.dn.changes=true or restart",
+			from.Subject, to.Subject)
+	case len(is.Chain) == 1 && is.Doubt != nil && slices.ContainsFunc(old.presented, func(x *x509.Certificate) bool {
+		return hasSigned(x, to) && !hasSigned(x, x)
+	}):
+		return fmt.Errorf("the intermediate certificate %q is missing, which the old key store had; add it, or "+
+			"restart if all clients have it", to.Issuer)
+	}
+	override := "set ssl.allow.san.changes=true or restart"
+	if c.Role == ClusterPort {
+		override = "restart if no broker uses that host"
+	}
+	for _, host := range Hosts(from) {
+		if !c.AllowSANChanges && !slices.Contains(Hosts(to), host) {
+			return fmt.Errorf("the new certificate lacks %s; %s", host, override)
+		}
+	}
+	return nil
+}
+
+// judgement is the verdict on the material that a source has in use.
+//
+// A listener cannot tell a planned change of its CA from a slip, even if its trust store has changed
+// too. So it warns for a day, unless the trust store has both CAs, as in an orderly rotation.
+type judgement struct {
+	Verdict
+	of *Material
+
+	former  *Material // what was in use before such a change; nil: there is none to warn of
+	changed time.Time
+}
+
+// update judges the material again if the outcome can have changed, and reports whether it is new.
+func (j *judgement) update(m *Material, role Role, now time.Time) (isNew bool) {
+	if now.Sub(j.changed) > day {
+		j.former = nil
+	}
+	isNew = m != j.of
+	if !isNew && j.Fault == nil && j.Chain.checkDates(now) == nil {
+		return false
+	}
+	if isNew && j.former == nil && role == Listener {
+		j.former, j.changed = j.of, now
+	}
+	j.of, j.Verdict = m, m.Verify(role, now)
+	if j.former != nil && (needSameTrust(j.former, m, now) ||
+		j.trusted && j.Doubt == nil && Verify(j.former.presented, m.Trusted, role, now).trusted) {
+		j.former = nil
+	}
+	return isNew
+}
+
+// needSameTrust reports whether the CA at which the old key store ends also vouches for the new one.
+func needSameTrust(old, renewed *Material, now time.Time) bool {
+	top := Chain{old.presented[0]}.extended(old.presented, now).top()
+	keyID := top.AuthorityKeyId
+	if hasSigned(top, top) {
+		keyID = top.SubjectKeyId
+	}
+	chain := Chain{renewed.presented[0]}.extended(renewed.presented, now)
+	return slices.ContainsFunc(chain, func(x *x509.Certificate) bool {
+		return hasSigned(top, x) && hasSigned(top, top) ||
+			bytes.Equal(x.RawIssuer, top.RawIssuer) && bytes.Equal(x.AuthorityKeyId, keyID) && !hasSigned(x, x)
+	})
+}
+
+// doubt says why clients may refuse the certificate. It is empty if there is no reason.
+func (j *judgement) doubt() string {
+	if j.Doubt == nil && j.former != nil {
+		return fmt.Sprintf("the issuer %q is another CA than before the renewal, and may be unknown to clients",
+			j.Chain.top().Issuer)
+	}
+	return textOf(j.Doubt)
+}
+
+func textOf(err error) string {
+	if err == nil {
+		return ""
+	}
+	return err.Error()
+}

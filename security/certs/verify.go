@@ -1,0 +1,131 @@
+package certs
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Role says to whom a certificate is presented.
+type Role int
+
+// The roles.
+const (
+	// Listener is a port for clients. The broker does not know what they trust, and Java accepts
+	// chains that Go refuses. So only dates and usage can prove such a certificate wrong.
+	Listener Role = iota
+	// ClusterPort is both ends of a connection between brokers, which all have the same CA file.
+	ClusterPort
+	// Client logs in at a listener.
+	Client
+	// AnyRole needs no particular usage.
+	AnyRole
+)
+
+// Verdict is what a peer will make of a certificate.
+type Verdict struct {
+	Chain Chain // as far as it is known; never empty
+	Fault error // why peers refuse it
+	Doubt error // why they may refuse it, depending on what they trust
+
+	trusted bool // the chain leads to an authority of the trust store or of the system
+}
+
+// Verify judges a certificate as its peer will. presented is the certificate and then the others of
+// its key store, of which only those count that the best chain needs.
+func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Verdict {
+	strict := role == ClusterPort && len(trusted) > 0
+	o := x509.VerifyOptions{
+		Roots: poolOf(trusted), Intermediates: poolOf(presented[1:]), CurrentTime: now,
+		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
+	}
+	chains, refusal := presented[0].Verify(o)
+	if refusal != nil && !strict {
+		o.Roots = nil // the system's
+		chains, refusal = presented[0].Verify(o)
+	}
+	// Go returns no chain with its error, and does not say which certificate is at fault.
+	v := Verdict{Chain: Chain{presented[0]}.extended(slices.Concat(trusted, presented), now)}
+	if refusal == nil {
+		v.Chain = LongestLasting(chains)
+	}
+	v.trusted = refusal == nil || slices.ContainsFunc(trusted, v.Chain.top().Equal)
+	if !v.trusted && (strict || !hasSigned(v.Chain.top(), v.Chain.top())) {
+		v.Doubt = fmt.Errorf("the issuer %q is unknown: an intermediate certificate is missing, or its CA is not "+
+			"among the trusted ones", v.Chain.top().Issuer)
+	}
+	if !strict {
+		v.allowForOtherTrust(trusted, now)
+	}
+	for _, c := range v.Chain {
+		if role == Listener && !slices.ContainsFunc(presented, c.Equal) && !bytes.Equal(c.RawSubject, c.RawIssuer) {
+			v.Doubt = fmt.Errorf("the intermediate certificate %q is only in the trust store, and is not sent", c.Subject)
+		}
+	}
+	v.Fault = cmp.Or(v.Chain.checkDates(now), CheckUsage(presented[0], role))
+	if strict {
+		v.Fault, v.Doubt = cmp.Or(v.Fault, v.Doubt, refusal, checkBothEnds(presented[0], o)), nil
+	}
+	return v
+}
+
+// allowForOtherTrust adapts the chain to peers whose trust store is not known. OpenSSL goes on to
+// the root even if it trusts an intermediate. And an outdated certificate above the issuer may be
+// the cross-signed copy of a root that the peers have in a newer form.
+func (v *Verdict) allowForOtherTrust(trusted []*x509.Certificate, now time.Time) {
+	if whole := v.Chain.extended(trusted, now); whole.checkDates(now) == nil {
+		v.Chain = whole
+	}
+	for i := 2; i < len(v.Chain) && !v.trusted; i++ {
+		if err := v.Chain[i : i+1].checkDates(now); err != nil && !hasSigned(v.Chain[i], v.Chain[i]) {
+			v.Chain, v.Doubt = v.Chain[:i], fmt.Errorf("%w, and no other chain is known", err)
+		}
+	}
+}
+
+// checkBothEnds finds an authority that is limited to servers or to clients.
+func checkBothEnds(leaf *x509.Certificate, o x509.VerifyOptions) error {
+	for _, usage := range []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth} {
+		o.KeyUsages = []x509.ExtKeyUsage{usage} // of several, any one would do
+		if _, err := leaf.Verify(o); err != nil {
+			return fmt.Errorf("its CAs do not allow both serverAuth and clientAuth: %w", err)
+		}
+	}
+	return nil
+}
+
+// CheckUsage returns an error if a certificate was not issued for a role. On the cluster port, that
+// keeps out most client certificates if one authority signs both kinds.
+func CheckUsage(leaf *x509.Certificate, role Role) error {
+	lacks := func(usage x509.ExtKeyUsage) bool {
+		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&
+			!slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
+	}
+	switch {
+	case (role == Listener || role == ClusterPort) && lacks(x509.ExtKeyUsageServerAuth):
+		return fmt.Errorf("the certificate %q lacks the extended key usage serverAuth", leaf.Subject)
+	case (role == Client || role == ClusterPort) && lacks(x509.ExtKeyUsageClientAuth):
+		return fmt.Errorf("the certificate %q lacks the extended key usage clientAuth", leaf.Subject)
+	case role == ClusterPort && len(Hosts(leaf)) == 0:
+		return errors.New("the certificate has no host among its subject alternative names")
+	}
+	return nil
+}
+
+func poolOf(all []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range all {
+		pool.AddCert(c)
+	}
+	return pool
+}
+
+// hasSigned also accepts SHA-1, which CheckSignatureFrom refuses and some clients do not.
+func hasSigned(issuer, c *x509.Certificate) bool {
+	return bytes.Equal(issuer.RawSubject, c.RawIssuer) &&
+		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
+}

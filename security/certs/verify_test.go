@@ -1,0 +1,186 @@
+package certs
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"log/slog"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+var (
+	days    = certstest.Days
+	root    = certstest.NewCA("root", days(-900, 900))
+	issuing = root.Issue("issuing", certstest.AsCA, days(-800, 800))
+)
+
+// watched opens a source on new files, and returns a function that replaces them.
+func watched(t *testing.T, role Role, store, trust string) (*Watcher, func(store, trust string) Status) {
+	c := Config{KeyStore: certstest.File(t, store), Role: role}
+	if trust != "" {
+		c.TrustStore = certstest.File(t, trust)
+	}
+	w := NewWatcher(slog.New(slog.DiscardHandler), nil)
+	certstest.Must(w.Open("port", c))
+	return w, func(store, trust string) Status {
+		certstest.Swap(t, c.KeyStore, store)
+		if trust != "" {
+			certstest.Swap(t, c.TrustStore, trust)
+		}
+		w.reload(time.Now())
+		return w.Status()[0]
+	}
+}
+
+func outcome(s Status) string {
+	switch {
+	case s.Rejected:
+		return "rejected: " + s.Rejection
+	case s.Fault != "":
+		return "faulty: " + s.Fault
+	case s.NewIssuer:
+		return "warned: " + s.Doubt
+	case s.Expiring:
+		return "due: " + s.DueCA
+	case s.Doubt != "":
+		return "noted: " + s.Doubt
+	}
+	return "good: "
+}
+
+func demandOutcome(t *testing.T, name string, s Status, want string) {
+	t.Helper()
+	kind, cause, _ := strings.Cut(want, " ")
+	if got := outcome(s); !strings.HasPrefix(got, kind+":") || !strings.Contains(got, cause) {
+		t.Errorf("%s: %s; want %s", name, got, want)
+	}
+}
+
+func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
+	old, leaf := issuing.Issue("k").Store(issuing), issuing.Issue("k")
+	other, retired := certstest.NewCA("root"), certstest.NewCA("retired", days(-900, -1))
+	ended := root.Certify(issuing.Key, "issuing", certstest.AsCA, days(-900, -1))
+	crossed := retired.Certify(root.Key, "root", certstest.AsCA, days(-900, -1))
+	next := root.Issue("next", certstest.AsCA)
+	server, client := certstest.Only(x509.ExtKeyUsageServerAuth), certstest.Only(x509.ExtKeyUsageClientAuth)
+	limited := root.Issue("servers", certstest.AsCA, server)
+	for _, c := range []struct{ name, store, trust, cluster, listener string }{
+		{"renewed", leaf.Store(issuing), "", "good", "good"},
+		{"another intermediate", next.Issue("k").Store(next), "", "good", "good"},
+		{"surplus", leaf.Store(ended, crossed, retired, issuing), retired.CertPEM + root.CertPEM, "good", "good"},
+		{"rotation", other.Issue("k").Store(), root.CertPEM + other.CertPEM, "good", "good"},
+		{"no intermediate", leaf.Store(), "", "rejected CN=issuing", "rejected CN=issuing"},
+		{"only trusted", leaf.Store(), root.CertPEM + issuing.CertPEM, "good", "warned is not sent"},
+		{"wrong intermediate", next.Issue("k").Store(issuing), "", "rejected CN=next", "warned CN=next"},
+		{"ended intermediate", leaf.Store(ended), "", `rejected issuing" expired`, `rejected issuing" expired`},
+		{"for servers", issuing.Issue("k", server).Store(issuing), "", "rejected clientAuth", "good"},
+		{"for clients", issuing.Issue("k", client).Store(issuing), "", "rejected serverAuth", "rejected serverAuth"},
+		{"CA for servers", limited.Issue("k").Store(limited), "", "rejected its CAs", "good"},
+		{"foreign", other.Issue("k").Store(other), "", "rejected unknown", "warned another CA"},
+		{"self-signed", certstest.NewCA("k").Store(), "", "rejected unknown", "warned another CA"},
+		{"other CA file", old, other.CertPEM, "rejected unknown", "noted unknown"},
+		{"half a CA file", old, root.CertPEM[:200], "rejected no END", "rejected no END"},
+		{"all new", other.Issue("k").Store(), other.CertPEM, "good", "warned another CA"},
+	} {
+		for role, want := range map[Role]string{ClusterPort: c.cluster, Listener: c.listener} {
+			w, replace := watched(t, role, old, root.CertPEM)
+			before := w.sources[0].Current()
+			got := replace(c.store, cmp.Or(c.trust, root.CertPEM))
+			demandOutcome(t, fmt.Sprint(c.name, ", role ", role), got, want)
+			if got.Rejected != (w.sources[0].Current() == before) {
+				t.Errorf("%s: rejected is %v, but other files are in use", c.name, got.Rejected)
+			}
+			if got.Rejected || got.NewIssuer {
+				demandOutcome(t, c.name+", undone", replace(old, root.CertPEM), "good")
+			}
+		}
+	}
+
+	w, replace := watched(t, Listener, old, "")
+	demandOutcome(t, "no trust store", replace(next.Issue("k").Store(next), ""), "noted CN=root")
+	demandOutcome(t, "cross-signed", replace(leaf.Store(issuing, crossed), ""), "noted no other chain")
+	demandOutcome(t, "with its root", replace(leaf.Store(issuing, root), ""), "good")
+	demandOutcome(t, "foreign", replace(other.Issue("k").Store(), ""), "warned unknown")
+	w.reload(time.Now().Add(2 * day))
+	demandOutcome(t, "later", w.Status()[0], "noted unknown")
+
+	w, replace = watched(t, ClusterPort, leaf.Store(), root.CertPEM)
+	demandOutcome(t, "started so", w.Status()[0], "faulty CN=issuing")
+	demandOutcome(t, "mended", replace(old, ""), "good")
+}
+
+func TestACertificateEndsWithItsChain(t *testing.T) {
+	for _, c := range []struct {
+		name     string
+		ca, leaf [2]int
+		want     string
+	}{
+		{"a month ahead", [2]int{-900, 900}, [2]int{-336, 29}, "due"},
+		{"before that", [2]int{-900, 900}, [2]int{-334, 31}, "good"},
+		{"an old CA", [2]int{-336, 29}, [2]int{-1, 700}, "due CN=ca"},
+		{"a brief CA", [2]int{0, 1}, [2]int{-1, 365}, "due CN=ca"},
+		{"short-lived", [2]int{-900, 900}, [2]int{-2, 1}, "good"},
+		{"short-lived and late", [2]int{-900, 900}, [2]int{-6, 1}, "due"},
+		{"short-lived below an old CA", [2]int{-900, 20}, [2]int{0, 1}, "due CN=ca"},
+		{"all short-lived", [2]int{-3, 4}, [2]int{0, 1}, "good"},
+		{"an ended CA", [2]int{-900, -1}, [2]int{-9, 300}, `faulty ca" expired`},
+	} {
+		life := days(c.ca[0], c.ca[1])
+		top, middle := certstest.NewCA("ca", life), root.Issue("ca", certstest.AsCA, life)
+		life = days(c.leaf[0], c.leaf[1])
+		for _, store := range []string{top.Issue("k", life).Store(), middle.Issue("k", life).Store(middle)} {
+			for _, role := range []Role{Listener, ClusterPort} {
+				w, _ := watched(t, role, store, top.CertPEM+root.CertPEM)
+				demandOutcome(t, c.name, w.Status()[0], c.want)
+				if left := time.Until(w.Status()[0].Expires).Round(day); int(left/day) != min(c.ca[1], c.leaf[1]) {
+					t.Errorf("%s: %s are left", c.name, left)
+				}
+			}
+		}
+	}
+}
+
+func TestClientsAtRiskAreRemembered(t *testing.T) {
+	var cs clientsAtRisk
+	now := time.Now()
+	chain := func(name string, from, to int) Chain { return Chain{root.Issue(name, days(from, to)).Cert, root.Cert} }
+	open := func(c Chain, trusted *certstest.Pair) {
+		cs.noteOpen([][]*x509.Certificate{c}, Chain{trusted.Cert}, now)
+	}
+	after := func(pause time.Duration, what string, want int) []ClientStatus {
+		t.Helper()
+		now = now.Add(pause)
+		all := cs.list("SSL", now)
+		if len(all) != want {
+			t.Fatalf("%s: %+v", what, all)
+		}
+		return all
+	}
+	ending, renewed, brief := chain("app", -700, 20), chain("app", 0, 700), chain("brief", 0, 1)
+	cs.noteHandshake(ending, now)
+	cs.noteHandshake(brief, now)
+	after(2*day, "a nightly job", 1)
+	cs.noteHandshake(renewed, now)
+	open(brief, root)
+	after(0, "renewed", 0)
+	open(ending, root)
+	cs.noteHandshake(renewed, now)
+	after(time.Second, "one instance is not renewed", 1)
+	after(8*day, "no longer used", 0)
+	open(renewed, issuing)
+	if !after(0, "the CA is removed", 1)[0].Untrusted {
+		t.Error("it counts as trusted")
+	}
+	after(time.Minute, "its connection is closed", 0)
+	for i := range 2 * maxClients {
+		cs.noteHandshake(chain(fmt.Sprint("n", i), -700, 25), now)
+	}
+	cs.noteHandshake(ending, now)
+	if first := after(0, "a crowd", maxClients)[0]; first.Subject != "CN=app" || len(cs.bySubject) != maxClients {
+		t.Errorf("%d are kept, the first is %+v", len(cs.bySubject), first)
+	}
+}
