@@ -133,7 +133,7 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 	q.AtMs, q.Point = 0, job.Plan.Point.Name // a backup that is made from now on is not taken
 	job.Request = q
 	v.Command = fmt.Sprintf("kctl backup restore --topic %s --as %s --point %s",
-		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), q.Point)
+		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), humanize.ShellWord(q.Point))
 	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() (ops.Change, error) {
 		v.redirect = "/backups"
 		v.setSuccessMessage("The restore of %s as %s has begun, and the brokers go on with it. "+

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
@@ -53,7 +54,7 @@ func eventsPage(v *visit) error {
 			history.Next.Time.Add(time.Second).Format(time.RFC3339) + " under Until to see the older ones.")
 	}
 	v.Table("Events", eventColumns, eventRows(v, history.Events)).Empty = "No event of this time is known."
-	v.Command = "kctl events --since " + since.UTC().Format(time.RFC3339)
+	v.Command = "kctl events --since " + humanize.ShellWord(since.UTC().Format(time.RFC3339))
 	if !until.IsZero() {
 		v.Command += " --until " + until.UTC().Format(time.RFC3339)
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/ops/mirrorops"
@@ -143,7 +144,7 @@ func tableIfAny(v *visit, title, columns string, rows [][]any) *page.Table {
 
 func showMirror(v *visit, m private.Mirror) {
 	mirrorTabs(v, m.Name, "Status")
-	v.Command = "kctl mirror status " + m.Name
+	v.Command = "kctl mirror status " + humanize.ShellWord(m.Name)
 	p := mirrorProgress(m)
 	progress := p.cells()
 	v.Tile("State", p.badge())

@@ -182,7 +182,7 @@ func getCommand(s state.Version) string {
 		strings.HasPrefix(s.Subject, "-") || s.Deleted {
 		return fmt.Sprint("kctl schema get --guid ", s.GUID)
 	}
-	return fmt.Sprint("kctl schema get ", humanize.ShellWord(s.Subject), " --version ", s.Version)
+	return humanize.Command("kctl schema get %s --version %d", s.Subject, s.Version)
 }
 
 func (v schemaVisit) versionTiles(s state.Version) {

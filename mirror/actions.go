@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -195,12 +196,13 @@ func (t Target) Cutover(deadline time.Time, freeze bool, deletions metadata.Cuto
 		if mt.State == metadata.MirrorPaused && !t.settings.Selects(mt.Name) {
 			return Action{}, refused("topic %s is no longer selected; delete it here, or fail it over", mt.Name)
 		} else if mt.State == metadata.MirrorPaused {
-			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first", mt.Name, t.Mirror.Name)
+			return Action{}, refused("topic %s is paused; run `kctl mirror resume %s` first",
+				mt.Name, humanize.ShellWord(t.Mirror.Name))
 		}
 		for _, p := range mt.Partitions {
 			if p.Cause != 0 && !t.isDeletedLocally(mt) {
 				return Action{}, refused("partition %s-%d has failed: %s; see `kctl mirror recover %s`",
-					mt.Name, p.Partition, p.Reason, t.Mirror.Name)
+					mt.Name, p.Partition, p.Reason, humanize.ShellWord(t.Mirror.Name))
 			}
 		}
 	}
@@ -304,7 +306,7 @@ func (t Target) Delete(lifted ...string) (Action, error) {
 		switch {
 		case !mt.State.Ended() && t.ownsLocalTopic(mt):
 			return Action{}, refused("the mirror still has the topic %s; end the copy with "+
-				"`kctl mirror cutover %s` or `kctl mirror failover %[2]s` first", mt.Name, t.Mirror.Name)
+				"`kctl mirror cutover %s` or `kctl mirror failover %[2]s` first", mt.Name, humanize.ShellWord(t.Mirror.Name))
 		case mt.State > metadata.MirrorStopped && t.ownsLocalTopic(mt):
 			reopen = append(reopen,
 				metadata.CopyChange{TopicID: mt.ID, Partition: metadata.AllPartitions, Step: metadata.EndCopy})

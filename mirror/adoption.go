@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -33,7 +34,7 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 	}
 	if len(t.Partitions) > len(s.Epochs) {
 		return fmt.Errorf("it has %d partitions here and only %d at the source; run `kctl topic add-partitions %s "+
-			"--to %[1]d` at the source first", len(t.Partitions), len(s.Epochs), t.Name)
+			"--to %[1]d` at the source first", len(t.Partitions), len(s.Epochs), humanize.ShellWord(t.Name))
 	}
 	if err := d.mayAdopt(); err != nil || s.Settings == nil {
 		return err
@@ -49,7 +50,8 @@ func (d *differ) adopt(s *SourceTopic, mt metadata.MirrorTopic, t *metadata.Topi
 
 func (d *differ) mayAdopt() error {
 	if !d.Adopt {
-		return fmt.Errorf("it exists here, too; `kctl mirror resume %s` makes it a read-only copy", d.Mirror.Name)
+		return fmt.Errorf("it exists here, too; `kctl mirror resume %s` makes it a read-only copy",
+			humanize.ShellWord(d.Mirror.Name))
 	}
 	return d.LevelError
 }

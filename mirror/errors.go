@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // UnknownError means that no mirror has this name.
@@ -17,7 +18,7 @@ func (e *UnknownError) Error() string {
 type ExistsError struct{ Name string }
 
 func (e *ExistsError) Error() string {
-	return fmt.Sprintf("the mirror %s exists already; `kctl mirror status %[1]s` shows it", e.Name)
+	return fmt.Sprintf("the mirror %s exists already; `kctl mirror status %[1]s` shows it", humanize.ShellWord(e.Name))
 }
 
 // RefusedError means that a valid request cannot be served in the present state of the mirror or

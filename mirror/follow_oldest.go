@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"fmt"
 	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // Fetches go on from the end of the local log, so a log that starts above the source's never gets
@@ -66,5 +68,6 @@ func (f *Follower) doubtsOldest(log LogState) bool {
 // LacksOldest explains Progress.Lacking to the user of the named mirror.
 func LacksOldest(p Progress, mirror string) string {
 	return fmt.Sprintf("the copy starts at offset %d, and the source still has %d offsets below that which the "+
-		"retention here would keep; `kctl mirror recover %s` copies the partition again", p.Start, p.Lacking, mirror)
+		"retention here would keep; `kctl mirror recover %s` copies the partition again",
+		p.Start, p.Lacking, humanize.ShellWord(mirror))
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -41,7 +42,7 @@ func deletedAfterFailover(im *metadata.Image, mt *metadata.MirrorTopic) bool {
 func noCopyNote(m *metadata.Mirror, topic string) private.MirrorNote {
 	return private.MirrorNote{Kind: private.NoteUncopied, Topic: topic, Text: fmt.Sprintf(
 		"topic %s has no copy: it was deleted here after a failover; `kctl mirror resume %s` copies it anew",
-		topic, m.Name)}
+		topic, humanize.ShellWord(m.Name))}
 }
 
 // NotResumed returns notes about the selected topics that were deleted here after a failover.

@@ -40,20 +40,22 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 	}
 	topic, paused := firstTopicIn(m, private.Paused)
 	add(paused, Obstacle{
-		Reason: "the copy of " + topic + " is paused", Advice: "`kctl mirror resume " + m.Name + "` goes on",
+		Reason: "the copy of " + topic + " is paused",
+		Advice: humanize.Command("`kctl mirror resume %s`", m.Name) + " goes on",
 	})
 	if !runs {
 		return all
 	}
 	add(m.OutdatedTopics > 0, Obstacle{
 		Reason: "the source has more records in " + humanize.Count(m.OutdatedTopics, "stopped topic"),
-		Advice: "after a rehearsal, delete them here and run `kctl mirror resume " + m.Name +
+		Advice: "after a rehearsal, delete them here and run `kctl mirror resume " + humanize.ShellWord(m.Name) +
 			"`; to keep them as they are, add them to the mirror's " + TopicsExclude,
 	})
 	older := lackedOldest(m)
 	add(older > maxLag, Obstacle{
 		Reason: "only the source has " + humanize.Count(older, "older record"),
-		Advice: "`kctl mirror recover " + m.Name + "` empties their partitions here, and copies them again",
+		Advice: humanize.Command("`kctl mirror recover %s`", m.Name) +
+			" empties their partitions here, and copies them again",
 	})
 	add(m.State == private.Stopping && !m.Copies(), Obstacle{Reason: "the topics are not open for writes yet"})
 	add(m.SourceError != "", Obstacle{Reason: "the source does not answer"})
@@ -96,7 +98,7 @@ func LagObstacles(l private.MirrorLag, maxLag int64) (all []Obstacle) {
 func FailedCopy(name, topic string) Obstacle {
 	return Obstacle{
 		Reason: "the copy of " + topic + " has failed",
-		Advice: "`kctl mirror recover " + name + " --dry-run` says why, and what it costs to go on",
+		Advice: humanize.Command("`kctl mirror recover %s --dry-run`", name) + " says why, and what it costs to go on",
 	}
 }
 

@@ -1,8 +1,6 @@
 package mirror
 
 import (
-	"fmt"
-
 	"github.com/karstlog/karst/internal/humanize"
 )
 
@@ -114,9 +112,9 @@ func SkipAdvice(group, topic string, share bool) string {
 	if share {
 		noun = "share-group"
 	}
-	return fmt.Sprintf("if a test has done that, run `kctl %s delete-offsets %s --topic %s --yes` here, or the group "+
-		"skips records; if its consumers have moved here, start them, or delete those offsets at the source",
-		noun, humanize.ShellWord(group), topic)
+	command := humanize.Command("`kctl "+noun+" delete-offsets %s --topic %s --yes`", group, humanize.ShellWord(topic))
+	return "if a test has done that, run " + command + " here, or the group skips records; " +
+		"if its consumers have moved here, start them, or delete those offsets at the source"
 }
 
 // DecideOffset returns the position to commit, if any.

@@ -53,7 +53,7 @@ func (t Target) Recover(r Recovery) (a Action, failed error) {
 		if !listed || len(s.Epochs) < len(local.Partitions) && !deletes {
 			failed = refused("the source has no topic %s with at least %s; keep the copy with "+
 				"`kctl mirror failover %s --topics %[1]s`, or delete it with `kctl topic delete %[1]s`",
-				mt.Name, humanize.Count(len(local.Partitions), "partition"), t.Mirror.Name)
+				humanize.ShellWord(mt.Name), humanize.Count(len(local.Partitions), "partition"), humanize.ShellWord(t.Mirror.Name))
 			return
 		}
 		for _, n := range t.toRecover(mt, r) {

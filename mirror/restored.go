@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -129,7 +130,7 @@ func (d *differ) warnOfRestoredTopics() {
 		_, copied := d.copyAtSource(t)
 		if !listed && !copied && d.Settings.Selects(t.Name) && !metadata.CopyOf(t).Foreign() {
 			text := fmt.Sprintf("topic %s is in this restored cluster, but not at the source; if it was deleted "+
-				"after the backup, run `kctl topic delete %[1]s` here", t.Name)
+				"after the backup, run `kctl topic delete %[1]s` here", humanize.ShellWord(t.Name))
 			d.Skipped = append(d.Skipped, private.MirrorNote{Kind: private.NoteWarning, Topic: t.Name, Text: text})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -32,7 +33,7 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 		case len(kept) > 0:
 			text = fmt.Sprintf("topic %s keeps %s, and so deletes records that the source keeps; to keep them, run "+
 				"`kctl topic alter %[1]s %[3]s` here before the cut-over",
-				mt.Name, strings.Join(kept, " and "), strings.Join(flags, " "))
+				humanize.ShellWord(mt.Name), strings.Join(kept, " and "), strings.Join(flags, " "))
 			if compacted {
 				text += "; compaction here may have removed some already"
 			}
@@ -41,7 +42,7 @@ func (t Target) Shortfalls(choice private.DeletionsChoice, progress Progresses,
 			text = fmt.Sprintf("compaction here may have removed records of topic %s that the source still has; if "+
 				"`kctl mirror verify %s --topics %[1]s` finds such records, save those that only this site has, "+
 				"and run `kctl topic delete %[1]s` here before the cut-over, so that it is copied anew",
-				mt.Name, t.Mirror.Name)
+				humanize.ShellWord(mt.Name), humanize.ShellWord(t.Mirror.Name))
 			loses = choice != private.DeleteNothing // no setting ends this doubt, and one choice excludes the other
 		default:
 			continue
@@ -81,7 +82,7 @@ func stricterSettings(declined []metadata.PendingSetting, local config.Layers) (
 			stricter = (hasRetention(policy.Value) || len(kept) > 0) && keepsMore(s.Name, value, have.Value)
 		}
 		if stricter {
-			kept, flags = append(kept, s.Name+"="+have.Value), append(flags, "-c "+s.Name+"="+value)
+			kept, flags = append(kept, s.Name+"="+have.Value), append(flags, "-c "+s.Name+"="+humanize.ShellWord(value))
 		}
 	}
 	return kept, flags

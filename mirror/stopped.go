@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -88,14 +89,15 @@ func (t Target) Outdated(source []SourceTopic, ends map[string][]SourceEnd) (not
 			})
 			continue
 		case !complete:
-			why = "only `kctl mirror verify " + t.Mirror.Name + "` can tell whether the source has gained records since"
+			why = "only " + humanize.Command("`kctl mirror verify %s`", t.Mirror.Name) +
+				" can tell whether the source has gained records since"
 		default:
 			continue
 		}
 		notes = append(notes, private.MirrorNote{Topic: mt.Name, Text: fmt.Sprintf(
 			"the copy of topic %s has ended earlier, and %s; to keep the topic as it is here, add it to %s; to give it "+
 				"up and copy it anew, delete it here and run `kctl mirror resume %s`",
-			mt.Name, why, TopicsExclude, t.Mirror.Name)})
+			mt.Name, why, TopicsExclude, humanize.ShellWord(t.Mirror.Name))})
 	}
 	return notes
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -94,13 +95,13 @@ func (t Target) noteKeptSettings(a *Action, topics []*metadata.MirrorTopic) {
 			if value.As == config.Inherited && t.Defaults != nil && t.Defaults.TopicHas(p.Name, p.Value) {
 				flags = append(flags, "--unset "+p.Name)
 			} else {
-				flags = append(flags, "-c "+p.Name+"="+value.Value)
+				flags = append(flags, "-c "+p.Name+"="+humanize.ShellWord(value.Value))
 			}
 		}
 		if len(kept) > 0 && !t.isDeletedLocally(mt) {
 			a.note(mt.Name, "topic %s keeps %s, because the source's newer settings would delete records; "+
 				"to apply those, run `kctl topic alter %[1]s %[3]s`",
-				mt.Name, strings.Join(kept, " and "), strings.Join(flags, " "))
+				humanize.ShellWord(mt.Name), strings.Join(kept, " and "), strings.Join(flags, " "))
 		}
 	}
 }
@@ -118,7 +119,7 @@ func (t Target) noteGuards(a *Action, topics []*metadata.MirrorTopic) {
 			if (own.As == config.Guard || lifted) && !pending && t.settings.copiesSetting(name) {
 				a.note(mt.Name, "topic %s keeps %s=%s, which no user has chosen: a mirror has set it to keep records; "+
 					"to change it, run `kctl topic alter %[1]s -c %[2]s=VALUE` after the cut-over",
-					mt.Name, name, own.Value)
+					humanize.ShellWord(mt.Name), humanize.ShellWord(name), own.Value)
 			}
 		}
 	}

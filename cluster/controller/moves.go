@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/planner"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -126,7 +127,7 @@ func PlanEvacuation(v View, id metadata.BrokerID, m Measures) (planner.Plan, err
 		advice := "Add a broker."
 		if e.Replicas > 1 {
 			advice = fmt.Sprintf("Add a broker, or keep fewer replicas: "+
-				"`kctl partition reassign %s -r %d --away-from %d --yes`", e.Topic, e.Replicas-1, id)
+				"`kctl partition reassign %s -r %d --away-from %d --yes`", humanize.ShellWord(e.Topic), e.Replicas-1, id)
 		}
 		return plan, badAssignment("Partition %s-%d has %d replicas, and there is no other broker for the one on %d. %s",
 			e.Topic, e.Index, e.Replicas, id, advice)

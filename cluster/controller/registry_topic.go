@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 // The schema registry's topic is an ordinary topic until it has the setting config.RegistryOwner,
@@ -87,7 +88,7 @@ func MarkRegistryTopic(v View, name string, owned bool) (metadata.SetConfigs, er
 		err = badRequest("The topic %s has %d partitions, and a registry needs exactly one.", name, len(t.Partitions))
 	case strings.TrimSpace(policy.Value) != "compact":
 		err = badRequest("The topic %s has cleanup.policy=%s, under which retention deletes schemas. "+
-			"Run `kctl topic alter %s -c cleanup.policy=compact` first.", name, policy.Value, name)
+			"Run `kctl topic alter %s -c cleanup.policy=compact` first.", name, policy.Value, humanize.ShellWord(name))
 	}
 	return configChangeCommand(r, l.Topic, after, v.Image.ConfigVersion(r)), err
 }

@@ -16,8 +16,10 @@ func ShellWord(s string) string {
 	if plainWord().MatchString(s) {
 		return s
 	}
-	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError }) {
-		var b strings.Builder // a terminal would act on such characters, and a page spells them out
+	// A terminal would act on unprintable characters, and a page spells them out. A backquote would
+	// end the command in the text around it, and what follows could pass for a command of its own.
+	if strings.ContainsFunc(s, func(r rune) bool { return !unicode.IsPrint(r) || r == utf8.RuneError || r == '`' }) {
+		var b strings.Builder
 		for _, c := range []byte(s) {
 			fmt.Fprintf(&b, `\x%02x`, c)
 		}

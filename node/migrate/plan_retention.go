@@ -61,7 +61,7 @@ func (p *Plan) disprovesRetention(t topic, had config.Layers) (bool, error) {
 		p.note("these settings would at once delete %s of %s that Kafka has kept, so the topic keeps every record for "+
 			"now: compare log.retention.* with Kafka's, because it applies to the other topics too; to delete the "+
 			"records, run `kctl topic alter %[2]s -c %s`",
-			humanize.Count(int(records), "record"), t.Name, strings.Join(settings, " -c "))
+			humanize.Count(int(records), "record"), humanize.ShellWord(t.Name), strings.Join(settings, " -c "))
 	}
 	return records > 0, nil
 }

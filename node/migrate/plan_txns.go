@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/storage/inspect"
 )
 
@@ -78,7 +79,7 @@ func (p *Plan) planProducers() error {
 			case t == nil || !slices.Contains(t.partitions, l.TopicPartition) || info.Epoch < t.Epoch:
 				p.note("%s has an open transaction of producer %d whose outcome is unknown, and read_committed consumers stop "+
 					"there; to abort it: kctl txn abort --topic %s --partition %d --start-offset %d",
-					l, info.ID, l.Topic, l.Partition, info.TxnFirst)
+					l, info.ID, humanize.ShellWord(l.Topic), l.Partition, info.TxnFirst)
 			}
 		}
 	}

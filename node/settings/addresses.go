@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/forming"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/security/certs"
 )
 
@@ -246,7 +247,7 @@ func (p *addressChooser) firstCertifiedHost(hosts []string) string {
 func Uncovered(leaf *x509.Certificate, host string) string {
 	return fmt.Sprintf("the certificate is valid for %s, but other brokers reach this one as %s and would refuse it; "+
 		"issue one with `kctl cluster certs %[2]s`, or give a host that it covers with --cluster-advertise",
-		describeHosts(leaf), host)
+		describeHosts(leaf), humanize.ShellWord(host))
 }
 
 func describeHosts(leaf *x509.Certificate) string {

@@ -10,7 +10,7 @@ import (
 // UncheckedNote says what the plan of a restore does not show. A restore starts at once, so it
 // reads no records before it does. from is the URL of another object store, or empty.
 func UncheckedNote(backup, from string) private.Note {
-	verify := "kctl backup verify " + backup + " --deep"
+	verify := "kctl backup verify " + humanize.ShellWord(backup) + " --deep"
 	if from != "" {
 		verify += " --from " + humanize.ShellWord(from)
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -88,7 +89,8 @@ func KeptAfterDeletion(ctx context.Context, c ops.Client, topics ...string) (not
 	for _, t := range archivedTopics(ctx, c) {
 		if t.ArchivedBytes > 0 && slices.Contains(topics, t.Name) {
 			notes = append(notes, fmt.Sprintf("the uploaded records of %s stay in the object store until the last backup "+
-				"with them expires; until then, `kctl backup restore --topic %[1]s --partial` brings them back", t.Name))
+				"with them expires; until then, `kctl backup restore --topic %[1]s --partial` brings them back",
+				humanize.ShellWord(t.Name)))
 		}
 	}
 	return notes

@@ -71,7 +71,7 @@ func refuseTrim(t kmsg.MetadataResponseTopic, policy []ops.ConfigRow) error {
 			return &fault.Error{
 				Kind: fault.Precondition,
 				Text: "topic " + *t.Topic + " is compacted and cannot be trimmed: that would delete the last value of keys",
-				Advice: "write tombstones, or allow deletion with `kctl topic alter " + *t.Topic +
+				Advice: "write tombstones, or allow deletion with `kctl topic alter " + humanize.ShellWord(*t.Topic) +
 					" -c cleanup.policy=compact,delete`, which also turns on retention.ms",
 			}
 		}
@@ -95,7 +95,7 @@ func trimRows(ctx context.Context, c ops.Client, t kmsg.MetadataResponseTopic, w
 		case to > g.End:
 			return nil, &fault.Error{
 				Kind: fault.Invalid, Text: fmt.Sprintf("%s ends at %d, before %d", g.TopicPartition, g.End, to),
-				Advice: "`kctl topic describe " + g.Topic + " --partitions` shows start and end",
+				Advice: humanize.Command("`kctl topic describe %s --partitions`", g.Topic) + " shows start and end",
 			}
 		case to > g.Start:
 			rows = append(rows, TrimRow{g, to, ops.Planned})

@@ -38,8 +38,8 @@ func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
 func hasMembers(group string, cause error) error {
 	return &fault.Error{
 		Kind: fault.Precondition, Text: "group " + group + " has members, so its offsets cannot be changed", Err: cause,
-		Advice: "stop its consumers first; `kctl group members " + humanize.ShellWord(group) + "` lists them, " +
-			"`kctl group wait " + humanize.ShellWord(group) + " --state Empty` waits" +
+		Advice: "stop its consumers first; " + humanize.Command("`kctl group members %s`", group) + " lists them, " +
+			humanize.Command("`kctl group wait %s --state Empty`", group) + " waits" +
 			"; `kctl group reset --live` moves a consumer group while it runs",
 	}
 }

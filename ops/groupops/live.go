@@ -72,8 +72,9 @@ func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []Of
 	}
 	for _, topic := range slices.Sorted(maps.Keys(unknown)) {
 		c.Warn("the group has no offset in %s:%s, so with auto.offset.reset=latest its members skip what is written "+
-			"there while they rejoin; `kctl group reset %s --topic %[1]s:%[2]s --to end --allow-new-topics --live --yes` "+
-			"beforehand prevents that", topic, strings.Join(unknown[topic], ","), humanize.ShellWord(group))
+			"there while they rejoin; %s beforehand prevents that", topic, strings.Join(unknown[topic], ","),
+			humanize.Command("`kctl group reset %s --topic %s --to end --allow-new-topics --live --yes`",
+				group, humanize.ShellWord(topic+":"+strings.Join(unknown[topic], ","))))
 	}
 	return keep
 }
@@ -136,7 +137,7 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 	case unsure:
 		return a, &fault.Error{
 			Text: "it is unknown whether " + about + " was reset", Err: err,
-			Advice: "`kctl group describe " + humanize.ShellWord(q.Group) + "` shows its offsets",
+			Advice: humanize.Command("`kctl group describe %s`", q.Group) + " shows its offsets",
 		}
 	case fault.IsUnsupported(err):
 		text := about + ": its coordinator is older than Karst 0.6.0, or is not Karst, and cannot reset a running group"

@@ -154,9 +154,9 @@ func adviceForDifference(d private.Difference) string {
 		return files
 	}
 	fix := fmt.Sprintf("set one value for all brokers: `kctl config set broker default %s=%s`",
-		o.Name, cmp.Or(d.InForce, "VALUE"))
+		humanize.ShellWord(o.Name), humanize.ShellWord(cmp.Or(d.InForce, "VALUE")))
 	for _, id := range d.Dynamic {
-		fix += fmt.Sprintf(", then `kctl config unset broker %d %s --yes`", id, o.Name)
+		fix += fmt.Sprintf(", then `kctl config unset broker %d %s --yes`", id, humanize.ShellWord(o.Name))
 	}
 	if len(d.Dynamic) > 0 {
 		return fix

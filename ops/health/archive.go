@@ -121,7 +121,7 @@ func archiveLost(s *Snapshot) (out []Finding) {
 		}
 		fix := fmt.Sprintf("bring the objects back from the bucket's versions or a copy. Or give up all records of "+
 			"the partition up to the last lost one: `kctl topic trim %s --before-offset %d:%d --yes`",
-			l.Topic, l.Partition, l.End)
+			humanize.ShellWord(l.Topic), l.Partition, l.End)
 		if l.Keyless {
 			fix = bringKeyBack + ". If that key is gone for good, " + fix
 		}
@@ -163,7 +163,8 @@ func backupDamaged(b *private.BackupStatus, _ time.Time) Finding {
 		Severity: Warning, Topic: l.Topic,
 		Evidence: "backup " + l.Point + andMore(b.DamagedBackups) + " cannot be restored whole: " + l.Text,
 		Fix: "bring the objects back from the bucket's versions or a copy, let it expire, or delete it, and " +
-			"with it the deleted topics and records that no other backup has: `kctl backup delete " + l.Point + " --yes`",
+			"with it the deleted topics and records that no other backup has: " +
+			humanize.Command("`kctl backup delete %s --yes`", l.Point),
 	}
 	if b.LastGoodMs == 0 && b.Enabled {
 		f.Severity, f.Fix = Critical, "no good backup is left: `kctl backup create` makes one, or says what is in the way"

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -26,7 +27,7 @@ func (s *Snapshot) otherCopies(topic string, c private.Copies, from, to int64) (
 	default:
 		all = append(all, otherCopy{
 			source + " has the records, unless it has deleted them",
-			commandOn("`kctl mirror recover %s --topics %s --yes`", c.Mirror, onlyTopic(topic)) +
+			humanize.Command("`kctl mirror recover %s --topics %s --yes`", c.Mirror, onlyTopic(topic)) +
 				" copies the records again, if the mirror's source still has them",
 		})
 	}
@@ -58,7 +59,8 @@ func archivedCopy(topic string, c private.Copies) otherCopy {
 	fix := "a restore of the whole cluster brings back what was backed up before the loss (docs/backup.md)"
 	if !strings.HasPrefix(topic, "__") {
 		fix = fmt.Sprintf("`kctl backup restore --topic=%s --as=%.240[1]s-restored --yes` brings what was backed up "+
-			"before the loss into a new topic; if that lacks the records, choose an earlier backup with --at", topic)
+			"before the loss into a new topic; if that lacks the records, choose an earlier backup with --at",
+			humanize.ShellWord(topic))
 	}
 	return otherCopy{"the backup" + offsets, fix}
 }

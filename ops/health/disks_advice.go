@@ -148,7 +148,8 @@ func (d Crowded) deletion() (advice string, topics []string) {
 	if d.Lacks == 0 || freed <= d.Lacks {
 		return "", nil
 	}
-	return commandOn("`kctl topic trim %s --before-offset %s --yes`", d.Largest[0].Topic, strings.Join(ends, ",")) +
+	return humanize.Command("`kctl topic trim %s --before-offset %s --yes`",
+		d.Largest[0].Topic, humanize.ShellWord(strings.Join(ends, ","))) +
 		" frees " + humanize.Size(freed) + " here, but deletes ALL records of " + humanize.Count(len(ends), "partition") +
 		", read or not; the segments are too large for retention.bytes to help", []string{d.Largest[0].Topic}
 }
@@ -171,7 +172,7 @@ func (d Crowded) retentionThatFrees(wanted int64) (keep, freed int64, topics []s
 	return 0, 0, nil
 }
 
-// lowerRetention is like commandOn for several topics, whose names need no quotes.
+// lowerRetention is like humanize.Command for several topics, whose names need no quotes.
 func lowerRetention(topics []string, keep int64) string {
 	names, flags := strings.Join(topics, " "), fmt.Sprintf("-c retention.bytes=%d --yes", keep)
 	if strings.Contains(" "+names, " -") {

@@ -129,7 +129,7 @@ func joinedFix(all []Finding) string {
 // targetMark stands in a shared fix for the list of topics.
 const targetMark = "\x00"
 
-// sharedCommand matches the commands, as commandOn writes them, that have a form for many topics.
+// sharedCommand matches the commands, as humanize.Command writes them, that have a form for many topics.
 // Those that give up records are left out on purpose: a person decides that for each topic.
 var sharedCommand = pattern.Lazy(`kctl\s(?:config set topic (?:-- )?([\w.-]+) ([\w.]+=[\w-]+)` +
 	`|partition reassign (?:([\w.:,-]+) (-r \d+ --yes)|(-r \d+ --yes) -- ([\w.:,-]+)))`)

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/internal/humanize"
 )
 
 func TestEqualFindingsAreFolded(t *testing.T) {
@@ -57,7 +59,7 @@ func TestFindingsWithOtherReasonsOrCommandsStayApart(t *testing.T) {
 		name := fmt.Sprint("n", i)
 		found = append(found,
 			Finding{Subject: "group " + name, Group: name, Evidence: fmt.Sprint([]string{"Stuck ", "Lost "}[i%2], i)},
-			Finding{Subject: name, Topic: name, Fix: commandOn("kctl config set topic %s a.b=%d", name, i%2)})
+			Finding{Subject: name, Topic: name, Fix: humanize.Command("kctl config set topic %s a.b=%d", name, i%2)})
 	}
 	folds := Fold(found)
 	if len(folds) != 4 || folds[2].Subject != "4 groups: n1, n3, n5 and 1 more" ||

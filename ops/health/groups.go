@@ -234,7 +234,8 @@ func (t topicProgress) lostToRetention() []Sentence {
 	advice := "its consumers go on where auto.offset.reset says"
 	if t.members == 0 { // otherwise the offsets cannot be reset
 		advice += "; to go on with the oldest records that are left: " +
-			commandOn("`kctl group reset %s --topic %s --to current --yes`", groupArgument(t.group), t.Topic)
+			humanize.Command("`kctl group reset %s --topic %s --to current --yes`",
+				groupArgument(t.group), humanize.ShellWord(t.Topic))
 	}
 	return []Sentence{{
 		Reason: Lost, Severity: Warning, weight: float64(t.Lost),
@@ -251,8 +252,8 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 	if len(t.Beyond) == 0 {
 		return nil
 	}
-	reset := commandOn("`kctl group reset %s --topic %s:%s --to start --yes`",
-		groupArgument(t.group), t.Topic, humanize.IDs(t.Beyond))
+	reset := humanize.Command("`kctl group reset %s --topic %s:%s --to start --yes`",
+		groupArgument(t.group), humanize.ShellWord(t.Topic), humanize.IDs(t.Beyond))
 	if t.members > 0 {
 		reset = "stop its members, then " + reset
 	}
@@ -290,7 +291,8 @@ func (t topicProgress) retentionRisk() []Sentence {
 	return []Sentence{{
 		Reason: WillLose, Severity: Warning, Text: text, weight: -left,
 		Advice: "let it catch up or, if the disks have room, raise the limit: " +
-			commandOn("`kctl config set topic %s %s=%s`", t.Topic, setting, enough),
+			humanize.Command("`kctl config set topic %s %s=%s`",
+				t.Topic, humanize.ShellWord(setting), humanize.ShellWord(enough)),
 	}}
 }
 
@@ -344,7 +346,7 @@ func (t topicProgress) stuck() []Sentence {
 // inspectAdvice returns the advice for a partition in which a group makes no progress.
 func (t topicProgress) inspectAdvice(s private.Standing) string {
 	return "read its member's log, and the next record: " +
-		commandOn("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
+		humanize.Command("`kctl consume %s -p %d -s %d -n 1`", t.Topic, s.Partition, s.Offset)
 }
 
 func (t topicProgress) throttled() []Sentence {
@@ -538,7 +540,7 @@ func displayName(name string) string {
 	return strconv.Quote(name)
 }
 
-// groupArgument is a group's name for commandOn, or a placeholder if no command can show it.
+// groupArgument is a group's name for humanize.Command, or a placeholder if no command can show it.
 func groupArgument(name string) string {
 	unfit := func(r rune) bool { return r == '`' || !unicode.IsPrint(r) }
 	if len(name) > 255 || strings.ContainsFunc(name, unfit) {

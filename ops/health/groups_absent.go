@@ -33,7 +33,7 @@ func (t topicProgress) stopped() (s Sentence, ok bool) {
 	s.check = groupStoppedID
 	s.Text += fmt.Sprintf(" %s at %s, and records have arrived since.", what, clockTime(last, t.now))
 	s.Advice = "start its consumers, and read their logs; if the group is no longer needed: " +
-		commandOn("`kctl group delete %s --yes`", groupArgument(t.group))
+		humanize.Command("`kctl group delete %s --yes`", groupArgument(t.group))
 	// The producers of a test may end a little after its consumers.
 	grows := t.ArrivalMs-a.LastMs >= troubleFrom.Milliseconds()
 	// A short return that has left most of the pause's records unread was no run of a job.
@@ -82,7 +82,7 @@ func (t topicProgress) expiring() []Sentence {
 		Text: fmt.Sprintf("Its offsets%s expire %s, with %s unread. Its consumers then start where auto.offset.reset says.",
 			t.topicPhrase("in"), when, humanize.Count(t.Lag-t.Uncommitted, "record")),
 		Advice: "start its consumers, or keep the offsets for another offsets.retention.minutes: " +
-			commandOn("`kctl group reset %s --to current --yes`", groupArgument(t.group)),
+			humanize.Command("`kctl group reset %s --to current --yes`", groupArgument(t.group)),
 	}
 	returnMs := t.activity.LastMs + t.activity.PauseMs
 	returnsInTime := t.now.UnixMilli() < returnMs && returnMs < t.ExpiresAtMs
@@ -107,6 +107,6 @@ func (t topicProgress) missed() []Sentence {
 		Text: fmt.Sprintf("Has lost %s%s, which were deleted %s.",
 			humanize.Count(records, "record"), t.topicPhrase("of"), when),
 		Advice: "unless the topic was trimmed on purpose, raise its retention; a backup may still have the records. " +
-			commandOn("Then `kctl group dismiss-loss %s --yes` ends this", groupArgument(t.group)),
+			humanize.Command("Then `kctl group dismiss-loss %s --yes` ends this", groupArgument(t.group)),
 	}}
 }

@@ -79,7 +79,7 @@ func groupFinding(p private.GroupProgress, s Sentence) Finding {
 	return Finding{
 		Severity: s.Severity, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: s.Topic,
 		Evidence: s.Text, Loss: s.Reason == Lost,
-		Fix: cmp.Or(s.Advice, commandOn("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
+		Fix: cmp.Or(s.Advice, humanize.Command("`kctl group describe %s`", groupArgument(p.Group))+" says more"),
 	}
 }
 

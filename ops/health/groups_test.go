@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -196,7 +197,7 @@ func TestGroupArgument(t *testing.T) {
 	for name, want := range map[string]string{
 		"app.1": "app.1", "it's $HOME": `'it'\''s $HOME'`, "a`b": "GROUP", "a\nb": "GROUP", "--yes": "-- --yes",
 	} {
-		if got := commandOn("%s", groupArgument(name)); got != want {
+		if got := humanize.Command("%s", groupArgument(name)); got != want {
 			t.Errorf("%q: got %s, want %s", name, got, want)
 		}
 	}

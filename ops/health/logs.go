@@ -90,8 +90,8 @@ func replicasDiffer(s *Snapshot) []Finding {
 			Fix: fmt.Sprintf("read both: `kctl log dump %s --records --from %d` on its machine, and likewise on the "+
 				"leader's. Then copy the wrong replica anew; for that on broker %d: %s, then %s",
 				directoryOf(l), l.From, broker,
-				commandOn("`kctl partition reassign %s --away-from %d -r %d --wait --yes`", partition, broker, replicas-1),
-				commandOn("`kctl partition reassign %s -r %d --wait --yes`", partition, replicas)),
+				humanize.Command("`kctl partition reassign %s --away-from %d -r %d --wait --yes`", partition, broker, replicas-1),
+				humanize.Command("`kctl partition reassign %s -r %d --wait --yes`", partition, replicas)),
 		}
 	})
 }
@@ -100,7 +100,7 @@ func replicasAhead(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogAhead, func(_ int32, l private.Log) Finding {
 		return Finding{
 			Severity: Critical, Evidence: atOffsets(l),
-			Fix: "keep this replica's files. If the leader (" + commandOn("`kctl partition list %s`", l.Topic) +
+			Fix: "keep this replica's files. If the leader (" + humanize.Command("`kctl partition list %s`", l.Topic) +
 				") does not hand over by itself, stop that broker at once",
 		}
 	})
@@ -145,7 +145,7 @@ func trimAdvice(t Topic, l private.Log) string {
 	case t.CleanupPolicy == "compact":
 		return "to delete what is there, write tombstones or set cleanup.policy=compact,delete"
 	}
-	return commandOn("`kctl topic trim %s --before-offset %d:%d --yes`", t.Name, l.Partition, l.To) +
+	return humanize.Command("`kctl topic trim %s --before-offset %d:%d --yes`", t.Name, l.Partition, l.To) +
 		" deletes these records now"
 }
 
@@ -160,12 +160,13 @@ func logsHeld(s *Snapshot) []Finding {
 		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
 		case strings.Contains(cause, "timestamps"):
 			f.Fix = trimAdvice(s.topic(l.Topic), l) + "; " +
-				commandOn("`kctl config set topic %s message.timestamp.after.max.ms=3600000`", l.Topic) +
+				humanize.Command("`kctl config set topic %s message.timestamp.after.max.ms=3600000`", l.Topic) +
 				" refuses new ones that are more than an hour ahead"
 		case strings.Contains(cause, "transaction"):
-			f.Fix = fmt.Sprintf("`kctl txn find-hanging --topic %s` says whether it hangs, and how to end it", l.Topic)
+			f.Fix = fmt.Sprintf("`kctl txn find-hanging --topic %s` says whether it hangs, and how to end it",
+				humanize.ShellWord(l.Topic))
 		case strings.Contains(cause, "replicas"):
-			f.Fix = commandOn("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
+			f.Fix = humanize.Command("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
 		case strings.Contains(l.Reason, "must be freed"):
 			f.Fix = "compaction needs that much room once: enlarge the disk, or free it in other topics"
 		default:
@@ -187,7 +188,7 @@ func unknownPolicies(s *Snapshot) (out []Finding) {
 		f := Finding{
 			Severity: Warning, Subject: topic, Topic: topic,
 			Evidence: "the cleanup policy that it came with is not known, so it keeps every record and grows without limit",
-			Fix: "set its cleanup.policy (docs/migration.md); to keep every record: " + commandOn(
+			Fix: "set its cleanup.policy (docs/migration.md); to keep every record: " + humanize.Command(
 				"`kctl topic alter %s -c cleanup.policy=delete -c retention.ms=-1 -c retention.bytes=-1`", topic),
 		}
 		if running[topic] {
@@ -206,7 +207,7 @@ func raisedRetention(s *Snapshot) (out []Finding) {
 		for _, r := range a.Raised {
 			value, flag := r.Name+"="+r.Value, " --unset "+r.Name
 			if r.Before != "" {
-				flag = " -c " + r.Name + "=" + r.Before
+				flag = " -c " + r.Name + "=" + humanize.ShellWord(r.Before)
 			}
 			if !slices.Contains(values[r.Topic], value) { // every broker repeats them
 				values[r.Topic], flags[r.Topic] = append(values[r.Topic], value), flags[r.Topic]+flag
@@ -219,7 +220,7 @@ func raisedRetention(s *Snapshot) (out []Finding) {
 			Evidence: "a restore has set " + strings.Join(values[topic], " and ") +
 				", so it keeps records for longer than it did",
 			Fix: "when its oldest records may expire: " +
-				commandOn("`kctl topic alter %s"+flags[topic]+" --yes`", topic),
+				humanize.Command("`kctl topic alter %s%s --yes`", topic, flags[topic]),
 		})
 	}
 	return out
@@ -256,7 +257,7 @@ func outdated(s *Snapshot) (out []Finding) {
 				f.Topic = name
 			}
 			if v.Set != "" {
-				f.Fix += "; to keep today's meaning: " + commandOn("`kctl config set "+kind+" %s %s`", name, v.Set)
+				f.Fix += "; to keep today's meaning: " + humanize.Command("`kctl config set "+kind+" %s %s`", name, v.Set)
 			}
 			out = append(out, f)
 		}

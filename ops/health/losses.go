@@ -85,10 +85,10 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 		"broker. Otherwise write the records again, from their source, a backup or a standby")
 	if more := len(losses) - len(texts); more > 0 {
 		texts = append(texts, fmt.Sprintf("%s lists %d more",
-			commandOn("`kctl partition dismiss-loss %s --dry-run`", topic), more))
+			humanize.Command("`kctl partition dismiss-loss %s --dry-run`", topic), more))
 	}
 	f.Evidence = strings.Join(texts, "; ")
-	f.Fix += ". Then " + commandOn("`kctl partition dismiss-loss %s --yes`", topic) + " ends this finding"
+	f.Fix += ". Then " + humanize.Command("`kctl partition dismiss-loss %s --yes`", topic) + " ends this finding"
 	return f
 }
 

@@ -38,7 +38,7 @@ func mirrorWideACLs(_ *Snapshot, m private.Mirror) []Finding {
 		Evidence: fmt.Sprintf("it has copied an ACL that reaches more than its topics and groups: %q%s",
 			m.WideACLs[0].Text, andMore(len(m.WideACLs))),
 		Fix: "if the source may decide about all permissions here, run " +
-			commandOn("`kctl mirror alter %s -c 'acls.include=.*'`", m.Name) + ". Otherwise create the ACLs that your " +
+			humanize.Command("`kctl mirror alter %s -c 'acls.include=.*'`", m.Name) + ". Otherwise create the ACLs that your " +
 			"clients need in their place, and delete these: " + strings.Join(commands, ", "),
 	}}
 }

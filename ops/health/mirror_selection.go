@@ -23,7 +23,7 @@ func mirrorUncopied(_ *Snapshot, m private.Mirror) (out []Finding) {
 }
 
 func alterFilter(m private.Mirror, setting, patterns string) string {
-	return commandOn("`kctl mirror alter %s -c %s`", m.Name, humanize.ShellWord(setting+"="+patterns))
+	return humanize.Command("`kctl mirror alter %s -c %s`", m.Name, humanize.ShellWord(setting+"="+patterns))
 }
 
 func mirrorOtherSchemas(_ *Snapshot, m private.Mirror) (out []Finding) {
@@ -34,7 +34,7 @@ func mirrorOtherSchemas(_ *Snapshot, m private.Mirror) (out []Finding) {
 		out = append(out, Finding{
 			Severity: Warning, Topic: n.Topic, Evidence: n.Text,
 			Fix: "read the copied topics with the source's registry. Or give up the schemas that were registered here: " +
-				"run `kctl schema release` and " + commandOn("`kctl topic delete %s --yes`", n.Topic) +
+				"run `kctl schema release` and " + humanize.Command("`kctl topic delete %s --yes`", n.Topic) +
 				", and change the mirror's filters so that they select the source's schemas",
 		})
 	}
@@ -61,7 +61,8 @@ func mirrorTokenURL(_ *Snapshot, m private.Mirror) []Finding {
 	}
 	return []Finding{{
 		Severity: Warning, Evidence: "it fetches tokens from a URL that is not in karst.sasl.oauthbearer.allowed.urls",
-		Fix: commandOn("`kctl mirror status %s -o wide`", m.Name) + " shows the URL; if you trust it, add it to that " +
+		Fix: humanize.Command("`kctl mirror status %s -o wide`", m.Name) +
+			" shows the URL; if you trust it, add it to that " +
 			"setting on all brokers, and restart them",
 	}}
 }

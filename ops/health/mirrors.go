@@ -98,23 +98,25 @@ func mirrorFailed(m private.Mirror, t private.MirrorTopic) Finding {
 		Severity: Critical, Evidence: fmt.Sprintf("partitions %s are FAILED and stay readable: %s", firstTenIDs(ids), why),
 		Fix: fmt.Sprintf("if the source still has the topic, %s shows which records must go, and %s removes them here "+
 			"and copies the source's. Otherwise, or to keep them, end the copy: %s",
-			commandOn("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
-			commandOn("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failover(m, t.Name)),
+			humanize.Command("`kctl mirror recover %s --topics %s --dry-run`", m.Name, onlyTopic(t.Name)),
+			humanize.Command("`kctl mirror recover %s --topics %s --yes`", m.Name, onlyTopic(t.Name)), failover(m, t.Name)),
 	}
 }
 
 func failover(m private.Mirror, topic string) string {
-	return commandOn("`kctl mirror failover %s --topics %s --yes`", m.Name, onlyTopic(topic))
+	return humanize.Command("`kctl mirror failover %s --topics %s --yes`", m.Name, onlyTopic(topic))
 }
 
-func mirrorStatus(m private.Mirror) string { return commandOn("`kctl mirror status %s`", m.Name) }
+func mirrorStatus(m private.Mirror) string {
+	return humanize.Command("`kctl mirror status %s`", m.Name)
+}
 
 func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
 	add := func(topic, evidence string) {
 		out = append(out, Finding{
 			Severity: Critical, Topic: topic, Evidence: evidence,
 			Fix: "move the remaining producers to this cluster, and send those records again. When all topics have " +
-				"moved, " + commandOn("`kctl mirror delete %s --yes`", m.Name) + " stops counting them",
+				"moved, " + humanize.Command("`kctl mirror delete %s --yes`", m.Name) + " stops counting them",
 		})
 	}
 	for _, t := range m.Topics {
@@ -122,7 +124,7 @@ func mirrorLateWrites(_ *Snapshot, m private.Mirror) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Critical, Topic: t.Name,
 				Evidence: fmt.Sprintf("%d records of the source are not here, because the topic was failed over", t.LateRecords),
-				Fix: "after a rehearsal, delete the topic here and run " + commandOn("`kctl mirror resume %s`", m.Name) +
+				Fix: "after a rehearsal, delete the topic here and run " + humanize.Command("`kctl mirror resume %s`", m.Name) +
 					". If its clients have moved here, send those records again, and add it to the mirror's topics.exclude",
 			})
 		} else if t.LateRecords > 0 {
@@ -147,7 +149,7 @@ func mirrorSourceDown(_ *Snapshot, m private.Mirror) []Finding {
 	return []Finding{{
 		Severity: Warning, Evidence: evidence,
 		Fix: "check the source and the network. If it has moved: " +
-			commandOn("`kctl mirror alter %s --from HOST:PORT`", m.Name) + "; --mirror-config FILE gives the login",
+			humanize.Command("`kctl mirror alter %s --from HOST:PORT`", m.Name) + "; --mirror-config FILE gives the login",
 	}}
 }
 
@@ -169,7 +171,7 @@ func mirrorStalled(s *Snapshot, m private.Mirror) (out []Finding) {
 		if why := stallReason(t); why != "" && later[t.Name] {
 			out = append(out, Finding{
 				Severity: Warning, Topic: t.Name, Evidence: why,
-				Fix: commandOn("`kctl mirror status %s --partitions`", m.Name) + " shows each partition and its leader",
+				Fix: humanize.Command("`kctl mirror status %s --partitions`", m.Name) + " shows each partition and its leader",
 			})
 		}
 	}
@@ -221,11 +223,11 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 		case t.Unselected:
 			f.Evidence = "it is paused and read-only, because the mirror no longer selects it"
 			f.Fix = "keep it as an ordinary topic: " + failover(m, t.Name) + "; or delete it here: " +
-				commandOn("`kctl topic delete %s --yes`", t.Name)
+				humanize.Command("`kctl topic delete %s --yes`", t.Name)
 		case deletes:
 			f.Setting, f.Evidence = true, fmt.Sprintf("it is paused, and the source had %s=%s", p.Setting, p.Value)
 			f.Fix = "if that is a mistake, first undo it at the source; then " +
-				commandOn("`kctl mirror resume %s --topics %s`", m.Name, onlyTopic(t.Name))
+				humanize.Command("`kctl mirror resume %s --topics %s`", m.Name, onlyTopic(t.Name))
 		default:
 			plain++
 			if trimmed == "" && len(t.Pending) > 0 {
@@ -238,7 +240,7 @@ func mirrorPaused(_ *Snapshot, m private.Mirror) (out []Finding) {
 	if plain == 0 && m.State != private.Paused {
 		return out
 	}
-	fix := commandOn("kctl mirror resume %s", m.Name)
+	fix := humanize.Command("kctl mirror resume %s", m.Name)
 	var first []string
 	if len(out) > 0 {
 		first = append(first, "resolve the findings about its other paused topics")
@@ -288,7 +290,7 @@ func pendingSetting(t private.MirrorTopic) (private.MirrorPending, bool) {
 // a paused topic, so mirrorPaused reports those.
 func mirrorDeletionPending(m private.Mirror, t private.MirrorTopic) Finding {
 	p, pending := pendingSetting(t)
-	pause := commandOn("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
+	pause := humanize.Command("`kctl mirror pause %s --topics %s`", m.Name, onlyTopic(t.Name))
 	switch trims := mirror.PendingTrims(t); {
 	case t.State == private.Paused || !pending && len(trims) == 0:
 		return Finding{}

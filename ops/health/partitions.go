@@ -74,14 +74,14 @@ func leaderless(s *Snapshot) []Finding {
 	out, n := s.topicsWhere(func(_ Topic, p Partition) bool { return p.Leader < 0 }, func(t Topic, ids []int32) Finding {
 		f := Finding{
 			Severity: Critical, Evidence: "nobody leads " + firstTenIDs(ids), brokers: s.blamedForOutOfSync(t, ids),
-			Fix: "start the brokers that hold them (" + commandOn("`kctl partition list %s`", t.Name) + ")" +
+			Fix: "start the brokers that hold them (" + humanize.Command("`kctl partition list %s`", t.Name) + ")" +
 				s.adviceIfBrokersLost(t),
 		}
 		f.ownFix = !slices.ContainsFunc(f.brokers, s.isImpaired)
 		if s.Controller >= 0 && !slices.ContainsFunc(f.brokers, func(id int32) bool { return !s.alive(id) }) {
 			f.Fix = "all their brokers run, but none is known to have every committed record. If one was started " +
 				"without its disk, restart it with that disk; otherwise " +
-				commandOn("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
+				humanize.Command("`kctl partition elect --unclean %s`", t.Name) + " goes on with the longest log"
 		}
 		if lost := s.lostMajority(); len(lost) > 0 && slices.ContainsFunc(f.brokers, s.brokerAnswers) {
 			f.brokers, f.ownFix = lost, false // a live replica would lead if there were a controller
@@ -119,7 +119,7 @@ func (s *Snapshot) adviceIfBrokersLost(t Topic) string {
 	slices.Sort(down)
 	switch {
 	case len(down) == 0:
-		return "; if they are lost, " + commandOn("`kctl partition elect --unclean %s`", t.Name) +
+		return "; if they are lost, " + humanize.Command("`kctl partition elect --unclean %s`", t.Name) +
 			" goes on with a live replica, which may be empty, and gives up the records that it lacks"
 	case len(s.Nodes) == 0:
 		return "; if they are lost, start empty brokers with their ids"
@@ -187,7 +187,7 @@ func underMinISR(s *Snapshot) []Finding {
 	}
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		missing := s.blamedForOutOfSync(t, ids)
-		fix := "bring brokers back; " + commandOn("`kctl partition list %s`", t.Name) + " shows who is missing"
+		fix := "bring brokers back; " + humanize.Command("`kctl partition list %s`", t.Name) + " shows who is missing"
 		for _, b := range s.Brokers {
 			if b.State == "draining" && slices.Contains(missing, b.ID) {
 				fix += fmt.Sprintf(". Broker %d joins no ISR while it is draining: "+
@@ -313,8 +313,8 @@ func (s *Snapshot) adviceForSlack(t Topic, ids []int32) string {
 			least = min(least, len(p.Replicas))
 		}
 	}
-	lower := commandOn("kctl config set topic %s min.insync.replicas=%d", t.Name, least-1)
-	grow := commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
+	lower := humanize.Command("kctl config set topic %s min.insync.replicas=%d", t.Name, least-1)
+	grow := humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies)
 	risk := ". The alternative `" + lower + "` puts acknowledged records at risk, because they may be on one disk only"
 	switch {
 	case least >= safeCopies:
@@ -335,7 +335,7 @@ func singleReplica(s *Snapshot) []Finding {
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning, Evidence: fmt.Sprintf("one replica on %d brokers", len(s.Live)),
-			Fix: commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), min(3, usable)),
+			Fix: humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), min(3, usable)),
 		}
 	})
 	return out
@@ -349,7 +349,7 @@ func twoReplicas(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Warning,
 			Evidence: "with two replicas, the loss of a broker either stops writes or leaves new records on one disk",
-			Fix:      commandOn("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies),
+			Fix:      humanize.Command("kctl partition reassign %s -r %d --yes", partitionSelector(t, ids), safeCopies),
 		}
 	})
 	return append(out, s.hiddenPartitions()...)
@@ -397,7 +397,7 @@ func lowMinISR(s *Snapshot) (out []Finding) {
 
 // RaiseMinISR is the command that gives a topic with three replicas the minimum of a new one.
 func RaiseMinISR(topic string) string {
-	return commandOn("kctl config set topic %s min.insync.replicas=2", topic)
+	return humanize.Command("kctl config set topic %s min.insync.replicas=2", topic)
 }
 
 // tooFewBrokers reports topics that have more replicas than the cluster has brokers. It counts dead
@@ -410,7 +410,7 @@ func tooFewBrokers(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Warning, Evidence: "more replicas than the cluster's " + humanize.Count(brokers, "broker"),
 			Fix: "start or add brokers; or keep fewer copies: " +
-				commandOn("`kctl partition reassign %s -r %d --yes`", partitionSelector(t, ids), brokers),
+				humanize.Command("`kctl partition reassign %s -r %d --yes`", partitionSelector(t, ids), brokers),
 		}
 	})
 	return out
@@ -432,7 +432,7 @@ func uncleanElections(s *Snapshot) []Finding {
 	bad := func(t Topic, _ Partition) bool { return t.Unclean }
 	out, _ := s.topicsWhere(bad, func(t Topic, _ []int32) Finding {
 		return Finding{
-			Severity: Warning, Fix: commandOn("kctl config set topic %s unclean.leader.election.enable=false", t.Name),
+			Severity: Warning, Fix: humanize.Command("kctl config set topic %s unclean.leader.election.enable=false", t.Name),
 			Evidence: "unclean.leader.election.enable=true: a replica that lacks acknowledged records may lead",
 			Setting:  true,
 		}

@@ -118,7 +118,7 @@ func topicsWithoutBackup(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Info, Subject: t.Name, Topic: t.Name, Evidence: "no backup has this topic",
 				Fix: "if you need its records after a disaster, run " +
-					commandOn("`kctl config set topic %s karst.backup=true`", t.Name),
+					humanize.Command("`kctl config set topic %s karst.backup=true`", t.Name),
 			})
 		}
 	}

@@ -26,8 +26,8 @@ func gaveUp(p private.GroupProgress) []Sentence {
 		for _, partition := range slices.Sorted(maps.Keys(t.Queue.Dropped)) {
 			s := t.Queue.Dropped[partition]
 			records, lastMs, topic = records+s.Records, max(lastMs, s.LastMs), t.Topic
-			resets = append(resets, commandOn("`kctl share-group reset %s --topic %s:%d --to %d --yes`",
-				groupArgument(p.Group), t.Topic, partition, s.From))
+			resets = append(resets, humanize.Command("`kctl share-group reset %s --topic %s:%d --to %d --yes`",
+				groupArgument(p.Group), humanize.ShellWord(t.Topic), partition, s.From))
 		}
 	}
 	if records == 0 {
@@ -97,6 +97,6 @@ func (t topicProgress) waitsTooLong() []Sentence {
 		Text: fmt.Sprintf("Can lose records to retention: they wait for up to %s, but %s keeps them for %s.",
 			roundedDuration(float64(q.WaitsMs)/1000), t.Topic, roundedDuration(float64(q.RetentionMs)/1000)),
 		Advice: "shorten the waits or, if the disks have room, raise the limit: " +
-			commandOn("`kctl config set topic %s retention.ms=%d`", t.Topic, q.WaitsMs+2*lossHorizon.Milliseconds()),
+			humanize.Command("`kctl config set topic %s retention.ms=%d`", t.Topic, q.WaitsMs+2*lossHorizon.Milliseconds()),
 	}}
 }

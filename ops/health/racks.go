@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -183,7 +184,7 @@ func rackShared(s *Snapshot) []Finding {
 			Severity: Warning, Subject: name, Topic: name, Setting: true,
 			Evidence: fmt.Sprintf("the loss of a rack can leave %d replicas, and min.insync.replicas=%d then stops "+
 				"acks=all", left[name], s.topic(name).MinISR),
-			Fix: commandOn("kctl config set topic %s min.insync.replicas=%d", name, left[name]),
+			Fix: humanize.Command("kctl config set topic %s min.insync.replicas=%d", name, left[name]),
 		})
 	}
 	return out

@@ -228,7 +228,7 @@ func refusalAdvice(k refused) string {
 }
 
 func raiseBatchLimit(topic string) string {
-	return "raise the limit with " + commandOn("`kctl config set topic %s max.message.bytes=BYTES`", topic)
+	return "raise the limit with " + humanize.Command("`kctl config set topic %s max.message.bytes=BYTES`", topic)
 }
 
 // knownCauses lists the findings that can explain the refusals, the most exact first.

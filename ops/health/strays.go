@@ -42,7 +42,7 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
 			humanize.Count(len(strays.Partitions), "log"), firstTenIDs(strays.Partitions), strays.Reason),
 		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s",
-			commandOn(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic), otherwise),
+			humanize.Command(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic), otherwise),
 	}
 }
 

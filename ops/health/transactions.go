@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -100,7 +101,8 @@ func OutcomeOf(t private.OpenTxn) Outcome {
 
 // ExplainHanging says what the coordinator knows of a hanging transaction, and how to end it.
 func ExplainHanging(t private.OpenTxn) (knows, fix string) {
-	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes", t.Topic, t.Partition, t.Start)
+	where := fmt.Sprintf("--topic %s --partition %d --start-offset %d --yes",
+		humanize.ShellWord(t.Topic), t.Partition, t.Start)
 	commit, abort := "`kctl txn commit "+where+"`", "`kctl txn abort "+where+"`"
 	const unless = "unless the producer has ended another transaction since: "
 	switch OutcomeOf(t) {

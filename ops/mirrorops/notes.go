@@ -50,7 +50,8 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 	}
 	if frozen > 0 {
 		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
-			"the source refuses records for %d of these topics; `kctl mirror back %s` lifts that", frozen, m.Name)})
+			"the source refuses records for %d of these topics; `kctl mirror back %s` lifts that",
+			frozen, humanize.ShellWord(m.Name))})
 	}
 	for _, f := range mirror.FilterFaults(m.Settings) {
 		notes = append(notes, Note{Kind: "warning", Text: f.Text + ", so the mirror may copy more than was meant"})

@@ -56,7 +56,7 @@ func (s *Service) usersReport(ctx context.Context, source *kgo.Client, adopted b
 		for _, name := range slices.Sorted(maps.Keys(here)) {
 			if !atSource[name] {
 				n := notef("The user %.200q exists only here, and can still log in; if it was deleted at the "+
-					"source, run `kctl user delete %s` here.", name, humanize.ShellWord(name))
+					"source, run %s here.", name, humanize.Command("`kctl user delete %s`", name))
 				n.Kind = private.NoteWarning
 				e.Skipped = append(e.Skipped, n)
 			}

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/failpoint"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops"
@@ -76,7 +77,7 @@ func (j Job) Run(ctx context.Context) ([]Row, error) {
 }
 
 func adviceFor(mirror string, err error) string {
-	cancel := "`kctl mirror back " + mirror + " --cancel` opens the topics here again"
+	cancel := humanize.Command("`kctl mirror back %s --cancel`", mirror) + " opens the topics here again"
 	if several, ok := errors.AsType[*fault.Several](err); ok {
 		err = several.First()
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -69,7 +70,7 @@ func (j Job) groupsReadingTopics(ctx context.Context, described []groupops.Consu
 			if reads || slices.ContainsFunc(m.Assigned, func(p ops.TopicPartition) bool { return ours[p.Topic] }) {
 				return nil, &fault.Error{
 					Kind: fault.Precondition, Err: fmt.Errorf("group %s %w", d.ID, errActive),
-					Advice: "stop its consumers; `kctl group members " + d.ID + "` lists them",
+					Advice: "stop its consumers; " + humanize.Command("`kctl group members %s`", d.ID) + " lists them",
 				}
 			}
 		}

@@ -143,7 +143,10 @@ func (p *Properties) protocol() string { return dial.Settings(p.Values).Security
 func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
 	found FoundFile,
 ) *Properties {
-	return &Properties{Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins, found: found}
+	return &Properties{
+		Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins,
+		found: found,
+	}
 }
 
 // Plain returns the security protocol and the TLS and SASL settings as literal values that a broker

@@ -131,7 +131,7 @@ func (p *topicPlan) planTopic(t manifestTopic) error {
 		return &exit.Error{
 			Status: exit.Precondition,
 			Text:   fmt.Sprintf("%s has %s, the file says %d", r, humanize.Count(old.replicas, "replica"), t.ReplicationFactor),
-			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", t.Name, t.ReplicationFactor),
+			Advice: fmt.Sprintf("kctl partition reassign %s -r %d", humanize.ShellWord(t.Name), t.ReplicationFactor),
 		}
 	case t.Partitions > old.partitions:
 		p.grow = append(p.grow, kmsg.CreatePartitionsRequestTopic{Topic: t.Name, Count: t.Partitions})

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -88,7 +89,8 @@ func noSuchSetting(r ops.Resource, key string) error {
 	if slices.Contains(known, key) {
 		hint = ""
 		if r.Name == "" {
-			hint = fmt.Sprintf("; it is not set cluster-wide, and `kctl config get broker ID %s` shows a broker's value", key)
+			hint = fmt.Sprintf("; it is not set cluster-wide, and `kctl config get broker ID %s` shows a broker's value",
+				humanize.ShellWord(key))
 		}
 	}
 	return &exit.Error{Status: exit.NotFound, Text: fmt.Sprintf("%s has no setting %s%s", r, key, hint)}

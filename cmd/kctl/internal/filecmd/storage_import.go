@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/launch"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/node/migrate"
 	"github.com/karstlog/karst/node/settings"
@@ -113,12 +114,12 @@ func storageImport(s *ui.Session, c *cli.Context) ([]inspect.ImportedTopic, erro
 
 // serveCommandLine is the command that imports the copy with the same settings.
 func serveCommandLine(c *cli.Context, logDir string) string {
-	line := "kctl serve --data " + c.String("data") + " --import"
+	line := "kctl serve --data " + humanize.ShellWord(c.String("data")) + " --import"
 	if c.Bool("accept-loss") {
 		line += " --accept-loss"
 	}
 	if c.IsSet("config") {
-		line += " --config " + c.String("config") + " --set log.dirs=" + logDir
+		line += " --config " + humanize.ShellWord(c.String("config")) + " --set log.dirs=" + humanize.ShellWord(logDir)
 	}
 	if c.IsSet("set") {
 		line += ", and the same --set" // not repeated: they may hold secrets

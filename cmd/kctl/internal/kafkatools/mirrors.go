@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/mirrorconfig"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -183,7 +184,8 @@ func recoverMirrorTopics(ctx context.Context, a *aliasCall, m mirrorops.Client) 
 	for _, l := range planned.Losses {
 		if l.To != l.From {
 			return toolError("%s-%d would lose the offsets from %d up to %d, which may be the last copy; "+
-				"`kctl mirror recover %s` shows all losses and asks", l.Topic, l.Partition, l.From, l.To, q.Name)
+				"`kctl mirror recover %s` shows all losses and asks",
+				l.Topic, l.Partition, l.From, l.To, humanize.ShellWord(q.Name))
 		}
 	}
 	return changeMirrorTopics(private.MirrorRecover, "Recovered")(ctx, a, m)

@@ -124,7 +124,8 @@ func (b banner) summary() string {
 		fmt.Fprintf(w, "  schemas   %s\n", b.registry)
 	}
 	if b.cluster != "" {
-		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %[2]s\n", b.cluster, b.gossip)
+		fmt.Fprintf(w, "  brokers   %s   gossip %s\n  others join with --join %s\n",
+			b.cluster, b.gossip, humanize.ShellWord(b.gossip))
 	}
 	fmt.Fprintf(w, "  partitions %d\n", b.partitions)
 	return w.String()

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/ops/mirrorops/back"
@@ -165,7 +166,8 @@ func warnOfRemovedRecords(s *ui.Session, rows []back.Row, dryRun bool) {
 	}
 	for _, topic := range slices.Compact(topics) {
 		s.Warn("the source keeps old records of %s that were deleted here; to delete them there too, run "+
-			"`kctl topic trim %s --before-offset %s` at the source", topic, topic, strings.Join(starts[topic], ","))
+			"`kctl topic trim %s --before-offset %s` at the source",
+			topic, humanize.ShellWord(topic), humanize.ShellWord(strings.Join(starts[topic], ",")))
 	}
 	if tombstones > 0 && dryRun {
 		s.Say("would make %s again that compaction has removed here", units.Count(tombstones, "tombstone"))

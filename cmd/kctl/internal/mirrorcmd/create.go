@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
@@ -189,7 +190,8 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 	case "planned":
 		fmt.Fprintf(s.Out, "mirror %s would copy %s; nothing was changed\n", p.name, p.total())
 	case "done":
-		fmt.Fprintf(s.Out, "mirror %s copies %s\nfollow it with: kctl mirror status %[1]s --watch\n", p.name, p.total())
+		fmt.Fprintf(s.Out, "mirror %s copies %s\nfollow it with: kctl mirror status %[1]s --watch\n",
+			humanize.ShellWord(p.name), p.total())
 	}
 	return nil
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -79,7 +80,7 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 		} else if !planned.Keeps {
 			return nil, &exit.Error{
 				Status: exit.Precondition, Text: "--keep-records needs brokers of cluster level 4",
-				Advice: "upgrade them, or keep the records with `kctl mirror failover " + ch.q.Name + "`",
+				Advice: "upgrade them, or keep the records with " + humanize.Command("`kctl mirror failover %s`", ch.q.Name),
 			}
 		}
 	case c.Bool("yes"):
@@ -168,7 +169,8 @@ func (ch change) checkFrozen(s *ui.Session, ended mirrorops.Ended) (err error) {
 			Advice: "to make its producers fail, set max.message.bytes=78 on the topic there",
 		}
 	} else if unfrozen >= 0 {
-		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them", ch.q.Name)
+		s.Say("the source still accepts writes; for a day, `kctl mirror status %s` reports them",
+			humanize.ShellWord(ch.q.Name))
 	}
 	return err
 }
@@ -224,7 +226,7 @@ func (ch change) reportEnd(s *ui.Session, ended mirrorops.Ended, status string, 
 	reportNotes(s, ended.Notes)
 	switch {
 	case errors.Is(err, context.Canceled) && !errors.Is(err, ops.ErrNotAgreed):
-		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", ch.q.Name)
+		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", humanize.ShellWord(ch.q.Name))
 	case status == ops.Done:
 		warnOfOmissions(s, ended.Mirror)
 		s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", units.Count(len(ended.Open), "topic"),

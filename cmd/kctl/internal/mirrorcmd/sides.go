@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/ops/mirrorops/verify"
@@ -72,7 +73,7 @@ func requireTopics(m private.Mirror, patterns []string) error {
 		if !slices.ContainsFunc(m.Topics, func(t private.MirrorTopic) bool { return one.Match(t.Name) }) {
 			return &exit.Error{
 				Status: exit.NotFound, Text: "the mirror " + m.Name + " has no topic that matches " + p,
-				Advice: "`kctl mirror status " + m.Name + "` lists its topics",
+				Advice: humanize.Command("`kctl mirror status %s`", m.Name) + " lists its topics",
 			}
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -273,7 +274,8 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	if errors.Is(err, context.DeadlineExceeded) {
 		return &exit.Error{
 			Status: exit.Timeout, Text: fmt.Sprintf("mirror %s has not caught up after %s%s", name, limit, why),
-			Advice: "look with `kctl mirror status " + name + "`, or raise --timeout; while producers write, " +
+			Advice: "look with " + humanize.Command("`kctl mirror status %s`", name) +
+				", or raise --timeout; while producers write, " +
 				"--max-lag N accepts some lag",
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/mirrorops/verify"
 )
 
@@ -150,7 +151,7 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 	if unknown := t.named(verify.Unknown, ""); unknown != "" {
 		s.Warn("not compared, or not completely: %s", unknown)
 	}
-	advice := "`kctl mirror status " + name + "` shows lag and failures"
+	advice := humanize.Command("`kctl mirror status %s`", name) + " shows lag and failures"
 	different := t.named(verify.Different, units.Count(t.partitions[verify.Different], "partition"))
 	incomplete := t.named(verify.Incomplete,
 		fmt.Sprintf("%d of %s", t.partitions[verify.Incomplete], units.Count(t.all, "partition")))

@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -181,7 +182,8 @@ func profileUse(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 	})
 	name := c.Args().First()
 	if err == nil && !slices.ContainsFunc(rows, func(r profileRow) bool { return r.current && r.name == name }) {
-		s.Warn("%s is not in use here, because a variable or the project's .kctl.yaml decides; --profile %[1]s wins", name)
+		s.Warn("%s is not in use here, because a variable or the project's .kctl.yaml decides; --profile %[1]s wins",
+			humanize.ShellWord(name))
 	}
 	return rows, err
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/groupstart"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/transient"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
@@ -333,8 +334,8 @@ func (r *subscriber) noteSilence() error {
 	// A new group waits 3 s for more members, and a stall has its own warning.
 	if r.Group != "" && !r.hinted && silence >= 2*Silence && len(r.stalls.failed) == 0 {
 		r.hinted = true
-		r.s.Say("group %s waits for records or for its turn in a rebalance; `kctl group describe %[1]s` shows it",
-			r.Group)
+		r.s.Say("group %s waits for records or for its turn in a rebalance; %s shows it",
+			r.Group, humanize.Command("`kctl group describe %s`", r.Group))
 	}
 	return nil
 }

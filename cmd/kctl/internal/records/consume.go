@@ -304,7 +304,7 @@ func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.Is
 		end, _ := ends.Lookup(g.Topic, g.Partition)
 		if stable, ok := stables.Lookup(g.Topic, g.Partition); ok && stable.Err == nil && stable.Offset < end.Offset {
 			l.Session.Say("an open transaction holds back %s from offset %d on; `kctl txn producers %s` lists all that are open", g, stable.Offset,
-				g.Topic)
+				humanize.ShellWord(g.Topic))
 			return
 		}
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/firstusers"
 	"github.com/karstlog/karst/security/scram"
@@ -180,7 +181,7 @@ func addFirstUser(s *ui.Session, c *cli.Context, name string, want ops.Credentia
 		return err
 	}
 	s.Say("the next start with --data %s creates user %s; if that user exists, it keeps its old password",
-		c.String("data"), name)
+		humanize.ShellWord(c.String("data")), name)
 	return nil
 }
 

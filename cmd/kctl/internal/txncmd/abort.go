@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/txnops"
 )
 
@@ -60,7 +61,8 @@ func txnAbort(s *ui.Session, c *cli.Context) ([]txnEnded, error) {
 	case id != "" && !c.Bool("fence"):
 		return nil, exit.Usagef("--txn-id needs --fence: the producer of %s will be refused", id)
 	case topic != "" && (c.Int("partition") < 0 || c.Int64("start-offset") < 0):
-		return nil, exit.Usagef("--topic needs --partition and --start-offset; `kctl txn producers %s` shows them", topic)
+		return nil, exit.Usagef("--topic needs --partition and --start-offset; `kctl txn producers %s` shows them",
+			humanize.ShellWord(topic))
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/health"
@@ -75,7 +76,7 @@ func endInPartition(ctx context.Context, c *cli.Context, l *admin.Client, m mark
 	if i < 0 {
 		return nil, &exit.Error{
 			Status: exit.NotFound, Text: "no open transaction begins at " + what,
-			Advice: "`kctl txn producers " + topic + "` shows those that are open",
+			Advice: humanize.Command("`kctl txn producers %s`", topic) + " shows those that are open",
 		}
 	}
 	p := all[i]

@@ -1,0 +1,121 @@
+package tidy
+
+import (
+	"go/ast"
+	"go/token"
+	"go/types"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+var (
+	// openCommand matches a text that ends within a command: one in backquotes, or one of kctl up to
+	// the next punctuation.
+	openCommand = regexp.MustCompile("(`(kctl|kafka-[a-z-]+|chmod|chown|sudo|rm|mv|cp|curl|docker) [^`]*" +
+		"|(^|[ (\n])kctl [a-z%]([^`;:,()\n]|[:,][^ `])*)$")
+	formatVerb = regexp.MustCompile(`%[-+# 0-9.]*(?:\[(\d+)\])?([a-zA-Z%])`)
+)
+
+// Tenants choose names, and administrators paste the commands that Karst prints. So each text that
+// is put into a command comes from humanize.ShellWord, or is the name of a humanize.Command.
+// notNames has the exceptions.
+func TestNamesInPrintedCommandsAreQuoted(t *testing.T) {
+	for _, s := range sources(t) {
+		if covers("test/...", s.pkg) {
+			continue
+		}
+		bare := map[ast.Expr]bool{}
+		for n := range ast.Preorder(s.file) {
+			for _, e := range putIntoCommands(n) {
+				bare[e] = !isQuoted(e) && !slices.Contains(notNames[s.path], types.ExprString(e))
+			}
+		}
+		for e, wrong := range bare {
+			if wrong {
+				t.Errorf("%s: quote %s with humanize.ShellWord", s.fset.Position(e.Pos()), types.ExprString(e))
+			}
+		}
+	}
+}
+
+func endsInCommand(text string) bool {
+	return (strings.Contains(text, "kctl ") || strings.Contains(text, "`")) && openCommand.MatchString(text)
+}
+
+func isQuoted(e ast.Expr) bool {
+	call, ok := e.(*ast.CallExpr)
+	return ok && slices.Contains(quoting, types.ExprString(call.Fun))
+}
+
+// putIntoCommands returns the texts that a sum or a call with a format puts into a command.
+func putIntoCommands(n ast.Node) (values []ast.Expr) {
+	if sum, ok := n.(*ast.BinaryExpr); ok && sum.Op == token.ADD {
+		if _, literal := sum.Y.(*ast.BasicLit); !literal && endsInCommand(textOfSum(sum.X)) {
+			return []ast.Expr{sum.Y}
+		}
+	}
+	call, ok := n.(*ast.CallExpr)
+	if !ok {
+		return nil
+	}
+	for i, arg := range call.Args {
+		format, next := textOfSum(arg), 0
+		for _, at := range formatVerb.FindAllStringSubmatchIndex(format, -1) {
+			verb := format[at[4]:at[5]]
+			if at[2] >= 0 {
+				next, _ = strconv.Atoi(format[at[2]:at[3]]) // they are digits
+			} else if verb != "%" {
+				next++
+			}
+			isName := next == 1 && types.ExprString(call.Fun) == "humanize.Command"
+			if strings.Contains("sqv", verb) && !isName && i+next < len(call.Args) && endsInCommand(format[:at[0]]) {
+				values = append(values, call.Args[i+next])
+			}
+		}
+	}
+	return values
+}
+
+// textOfSum joins the literals of a sum of texts, with an x for every other term.
+func textOfSum(e ast.Expr) string {
+	switch e := e.(type) {
+	case *ast.BinaryExpr:
+		return textOfSum(e.X) + textOfSum(e.Y)
+	case *ast.BasicLit:
+		text, _ := strconv.Unquote(e.Value) // a number has none
+		return text
+	}
+	return "x"
+}
+
+// quoting are the functions whose results a shell can take as they are.
+var quoting = []string{"humanize.ShellWord", "humanize.Command", "humanize.IDs", "onlyTopic", "directoryOf"}
+
+// notNames has, for each file, what is no name: words of the program itself, and lists whose names
+// are quoted already.
+var notNames = map[string][]string{
+	"cmd/kctl/internal/admin/tls.go":             {"used"},
+	"cmd/kctl/internal/clustercmd/rotate.go":     {"step", "what"},
+	"cmd/kctl/internal/cmdline/guesses.go":       {"strings.Join(meant, \"` or `kctl \")"},
+	"cmd/kctl/internal/cmdline/guesses_flags.go": {"Guesses[word][0]"},
+	"cmd/kctl/internal/cmdline/habits.go":        {"name"},
+	"cmd/kctl/internal/groupcmd/share.go":        {"a", "c.Name"},
+	"cmd/kctl/internal/metricscmd/metrics.go":    {"file", "name"},
+	"cmd/kctl/internal/securitycmd/token.go":     {"c.Command.Name"},
+	"console/mirror_forms.go":                    {"c.action"},
+	"mirror/offsets.go":                          {"noun"},
+	"mirror/shortfalls.go":                       {`strings.Join(flags, " ")`},
+	"mirror/topic_settings_end.go":               {`strings.Join(flags, " ")`},
+	"node/migrate/plan_retention.go":             {`strings.Join(settings, " -c ")`},
+	"ops/health/disks_advice.go":                 {"flags", "names"},
+	"ops/health/fold.go":                         {"first.ID", "m[2]", "m[4]", "m[5]", "targetMark"},
+	"ops/health/logs.go":                         {"flags[topic]", "kind", "v.Set"},
+	"ops/health/losses.go":                       {"metadataLog"},
+	"ops/health/mirror_acls.go":                  {"resource", "strings.ToLower(b.Operation)", "strings.ToLower(b.Permission)"},
+	"ops/health/security.go":                     {"allHosts"},
+	"ops/health/strays.go":                       {"flag"},
+	"ops/health/transactions.go":                 {"where"},
+}
