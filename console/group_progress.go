@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group/lag"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
 	"github.com/karstlog/karst/ops/health"
@@ -65,13 +66,14 @@ func rateTiles(v *visit, p private.GroupProgress) {
 // queueTiles adds how many records of a share group wait, and how many it has given up.
 func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
 	var waiting, givenUp lag.Total
-	unmeasured := 0
+	unmeasured, atMost := 0, false
 	for _, t := range g.Topics {
 		unmeasured += len(t.Positions)
 	}
 	for _, t := range p.Topics {
 		waiting.Add(t.Queue.Paused + t.Queue.Delayed)
 		givenUp.Add(t.Queue.GivenUp)
+		atMost = atMost || t.Queue.AtMost
 		unmeasured -= t.Queue.Measured
 	}
 	if unmeasured > 0 {
@@ -79,7 +81,12 @@ func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
 		givenUp.Add(lag.Unknown)
 	}
 	v.Tile("Waiting", readmodel.Count(waiting.Sum()))
-	v.Tile("Given up", readmodel.Count(givenUp.Sum()))
+	n := givenUp.Sum()
+	if atMost {
+		v.Tile("Given up", page.Shown{As: humanize.Number(n) + " at most", Export: n})
+	} else {
+		v.Tile("Given up", readmodel.Count(n))
+	}
 }
 
 // offsetsTable adds the table of a group's offsets and lag by partition. For a share group it

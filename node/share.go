@@ -39,7 +39,7 @@ func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *brok
 		Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
 		CreateDeadLetterTopic: n.createDeadLetterTopic,
 	})
-	o.ShareBacklog = queues.Backlog
+	o.ShareQueues = queues
 	groups = coordinator.New(o)
 	return groups, &broker.Share{Store: states, Admin: admin.New(groups, states, n.log), Delivery: queues}
 }

@@ -17,7 +17,6 @@ import (
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/protocol/private"
 )
 
 const (
@@ -104,8 +103,9 @@ type place struct {
 	offset    int64
 	unseen    int32 // see coordinator.Unseen; 0 if the log has no such records
 
-	shareGroup string // see private.Place
-	resetMs    int64
+	shareGroup  string // see private.Place
+	resetMs     int64
+	dismissedMs int64
 }
 
 // probe is a request to a partition's leader for the next record from a place on, and its answer.
@@ -194,8 +194,8 @@ func (m *Model) readShareOffsets(ctx context.Context, groups []*groupState) {
 		g.unreadable, g.starts = err != nil, map[group.TopicPartition]coordinator.Lag{}
 		for _, l := range lags {
 			g.setCommitted(l.Topic, l.Partition, l.Offset)
-			for _, s := range []private.Streak{l.GivenUp.Deleted, l.GivenUp.Unread} {
-				g.addMissed(l.Topic, private.Missed{Records: s.Records, LastMs: s.LastMs})
+			if s, ms := l.GivenUp.Deleted, g.Progress.Activity.DismissedMs; s.Records > 0 && s.LastMs <= ms {
+				l.DismissedMs, l.GivenUp.Deleted.Records = ms, 0
 			}
 			g.starts[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 		}
@@ -232,6 +232,7 @@ func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartit
 				topic: t.ID, partition: tp.Partition, epoch: t.Partitions[i].LeaderEpoch,
 				offset: int64(g.Topics[j].Positions[i].Committed), unseen: unseen[tp],
 				shareGroup: g.starts[tp].ShareGroup, resetMs: g.starts[tp].ResetMs,
+				dismissedMs: g.starts[tp].DismissedMs,
 			})
 		}
 	}
@@ -240,12 +241,12 @@ func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartit
 // probeFor returns the probe for a group's offset, or nil if the leader need not be asked. A broker
 // of an older release is always asked, because it gives its log end in no other way.
 func (s *lagMeasurement) probeFor(leader metadata.BrokerID, log *replica.LogStats, at place) *probe {
-	if log.Leads {
+	if log.Leads && at.shareGroup == "" {
 		at.offset = max(at.offset, log.Start)
-		if at.offset >= log.HighWatermark && at.unseen == 0 && at.shareGroup == "" {
+		if at.offset >= log.HighWatermark && at.unseen == 0 {
 			return nil
 		}
-	} else if !errors.Is(s.failed[leader], ErrOldRelease) {
+	} else if !log.Leads && !errors.Is(s.failed[leader], ErrOldRelease) {
 		return nil
 	}
 	p := s.used[at]
@@ -304,7 +305,7 @@ func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*prob
 		t, _ := im.TopicByID(p.topic)
 		lags[i].Place = coordinator.Place{
 			Topic: t.Name, Partition: p.partition, Offset: p.offset, Unseen: p.unseen,
-			ShareGroup: p.shareGroup, ResetMs: p.resetMs,
+			ShareGroup: p.shareGroup, ResetMs: p.resetMs, DismissedMs: p.dismissedMs,
 		}
 	}
 	m.o.Groups.MeasureAll(ctx, lags)

@@ -153,6 +153,7 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	if len(g.shared) > 0 {
 		waits = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
 	}
+	occupied := len(g.shared) > 0 && g.locks().Occupy(g.Members)
 	for i, read := range g.Topics {
 		t := g.metadata[i]
 		o := observation{TopicProgress: private.TopicProgress{
@@ -160,7 +161,13 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 		}}
 		s.observe(&o, g, i)
 		o.Missed = g.missed[t.Name]
-		o.Queue.Deleted = min(o.Queue.Deleted, o.Missed.Records) // without what is dismissed
+		if len(g.shared) > 0 {
+			o.Queue.Deleted = o.Missed.Records // without what is dismissed
+			o.Queue.Compacted = m.retentionOf(s, t.Name).Compact
+		}
+		if occupied && o.Queue.Full == 0 {
+			o.waiting = nil
+		}
 		g.Progress.Unsure = g.Progress.Unsure || o.Unmeasured > 0 || anyUnanswered(g.probes[i]) ||
 			g.absent() && anyUnanswered(s.tails[t])
 		if g.absent() {
@@ -176,6 +183,16 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	}
 }
 
+// locks sums up the locks of a share group in all its topics.
+func (s *groupState) locks() (all private.Locks) {
+	for _, p := range slices.Concat(s.probes...) {
+		if p != nil {
+			all.Add(p.found.Queue.Locks)
+		}
+	}
+	return all
+}
+
 // observe fills in a group's positions in one of its Topics, and an observation of them.
 func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	t, positions := g.metadata[topic], g.Topics[topic].Positions
@@ -184,12 +201,14 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	for i, log := range s.leaderLogs(t) { // a log is zero if an earlier release leads it
 		p := &positions[i]
 		at, measured := positionOf(p.Committed, log, g.probes[topic][i])
+		if stored, ok := g.starts[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
+			at.Done, at.Queue.GivenUp = stored.Complete, stored.GivenUp
+			lost := at.GivenUp(s.now).Deleted
+			g.addMissed(t.Name, private.Missed{Records: lost.Records, LastMs: lost.LastMs})
+		}
 		if !measured || g.unreadable {
 			o.Unmeasured++
 			continue
-		}
-		if stored, ok := g.starts[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
-			at.Done, at.Queue.GivenUp = stored.Complete, stored.GivenUp
 		}
 		p.End, p.Lag, p.TimeLagMs = Count(at.End), Count(at.Offsets()), Count(at.AgeMs(s.now))
 		// A mirrored or restored partition may get its offsets before its records.
@@ -319,7 +338,8 @@ func (o *observation) setRetentionRisk(limit config.Retention, waits time.Durati
 // rebalancesWithMemberLoss returns the recent rebalances in which the group lost a member.
 func rebalancesWithMemberLoss(g *group.Group, now time.Time) (all []private.Rebalance) {
 	for _, r := range g.History() {
-		lost := r.Late != "" || r.Cause == group.CauseLeft || r.Cause == group.CauseSession
+		left := r.Cause == group.CauseLeft && g.Type() != group.Share // a worker that leaves interrupts nobody
+		lost := r.Late != "" || left || r.Cause == group.CauseSession
 		if lost && now.Sub(time.UnixMilli(r.Started)) < recentRebalances {
 			all = append(all, DescribeRebalance(r))
 		}

@@ -164,7 +164,11 @@ func (s scene) showsFigures(want standing) error {
 }
 
 func (s scene) givesVerdicts(want standing) {
-	status := func(figure int) int { return []int{checkcmd.Unknown, exit.OK, checkcmd.Critical}[1+min(figure, 1)] }
+	good := exit.OK
+	if strings.HasPrefix(want.sentence, "Has lost") {
+		good = checkcmd.Warning
+	}
+	status := func(figure int) int { return []int{checkcmd.Unknown, good, checkcmd.Critical}[1+min(figure, 1)] }
 	s.says("check lag --crit 1 "+want.group, status(want.behind))
 	s.says("check lag --time-lag 10s "+want.group, status(want.hours))
 	if want.behind >= 0 {

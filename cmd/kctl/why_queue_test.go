@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
@@ -63,6 +64,7 @@ func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 	s.answer(worker, 104+2, kgo.AckRelease)
 	s.explains("retries", "gave-up",
 		"Has given up 105 records without a dead letter, the last at "+s.now().UTC().Format("15:04 UTC."))
+	s.says("check lag retries", 1, "Has given up 105 records")
 	if page := s.page("/group?name=retries&format=json"); !strings.Contains(page, `"given_up":105`) {
 		t.Errorf("the console shows %s", page)
 	}
@@ -76,4 +78,45 @@ func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 	s.millis.Add(time.Hour.Milliseconds())
 	s.explains("retries", "up-to-date", "Up to date.")
 	s.says("share-group describe retries", 0, "given up 105")
+}
+
+func TestAllSurfacesTellOfLostJobs(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newScene(t, karsttest.Topic("jobs", 1))
+	s.says("config set group g share.auto.offset.reset=earliest", 0, "!already")
+	s.says("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
+	s.says("config set group g share.auto.offset.reset=latest", 0, "already has start offsets in jobs")
+	s.write(s.cl, "jobs", 0, 21)
+	for _, c := range []struct{ total, lost string }{{"20", "20 records"}, {"21", "1 record"}} {
+		s.says("topic trim jobs --yes --before-offset "+c.total, 0)
+		text := "Has lost " + c.lost + " at most, deleted while unfinished."
+		s.explains("g", "lost", text+" The count is exact unless the topic had transactions or compaction.")
+		s.says("share-group describe g", 0, "given up "+c.total+" at most")
+		s.says("check lag g", 1, text)
+		s.says("group wait g --lag 1", 0, text)
+		s.says("doctor --only group-lost-records", exit.Unhealthy, text)
+		s.says("group dismiss-loss g --yes", 0)
+		s.says("check lag g", 0)
+		s.passMinute()
+	}
+	s.says("config set topic jobs cleanup.policy=compact --yes", 0)
+	s.says("doctor --only group-trouble", exit.Unhealthy, "jobs is compacted")
+}
+
+func TestLongJobIsNoTrouble(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := newScene(t, karsttest.Topic("jobs", 1), karsttest.Setting("group.share.record.lock.duration.ms", "1h"),
+		karsttest.Setting("group.share.max.record.lock.duration.ms", "1h"))
+	s.says("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
+	s.write(s.cl, "jobs", 0, 6)
+	for range 4 {
+		s.says("share-group work g --topic jobs -n 1 -- true", 0)
+		s.millis.Add(2000)
+	}
+	s.answer(s.client(kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"), kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()),
+		1, kgo.AckRenew)
+	for range 4 {
+		s.says("share-group describe g", 0, "^Works on 1 long job.*1 more record", "!Rebalances every")
+		s.passMinute()
+	}
 }

@@ -60,8 +60,8 @@ type Options struct {
 	Failures *failing.Tracker
 	Registry prometheus.Registerer // nil: nothing is counted
 	// ShareStates has the start offsets of share groups.
-	ShareStates  *store.Store
-	ShareBacklog ShareBacklog
+	ShareStates *store.Store
+	ShareQueues ShareQueues
 	// Remote measures offsets in partitions that another broker leads and returns the results in order. Missing results
 	// count as unknown. It may be nil.
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
@@ -84,7 +84,7 @@ type Coordinator struct {
 	groups   *group.Config
 	settings *Settings
 	states   *store.Store
-	backlog  ShareBacklog
+	queues   ShareQueues
 	codec    batch.Codec
 	remote   func(context.Context, metadata.BrokerID, []Place) []Distance
 	sync     func(context.Context) error
@@ -121,8 +121,8 @@ func New(o Options) *Coordinator {
 			MinSession: o.Config.MinSession, MaxSession: o.Config.MaxSession, InitialDelay: max(o.Config.InitialDelay, minInitialDelay),
 			MaxSize: o.Config.MaxSize, MaxMetadataLength: o.Config.MaxMetadataBytes,
 		},
-		states:  o.ShareStates,
-		backlog: o.ShareBacklog, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
+		states: o.ShareStates,
+		queues: o.ShareQueues, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
 	c.failures, c.sync = o.Failures, o.Sync

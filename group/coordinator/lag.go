@@ -24,8 +24,10 @@ type Place struct {
 	Offset    int64 // -1: the log start
 	Unseen    int32 // see Unseen
 
-	ShareGroup string // see private.Place
-	ResetMs    int64
+	ShareGroup  string // see private.Place
+	ResetMs     int64
+	DismissedMs int64
+	NewGroup    string
 }
 
 // Distance is what a partition's leader says about a Place. It travels as private.Distance, which
@@ -42,6 +44,7 @@ type Distance struct {
 	Waits     *private.Waits
 
 	RefusedBelow int64
+	First        *int64
 }
 
 // From returns the position of a group at the offset that was measured. d must be Known.
@@ -162,6 +165,11 @@ func (c *Coordinator) Measure(p Place) Distance {
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
 		Marker: at.Next.Offset > from, Waits: waits, RefusedBelow: replica.RefusedBelow(part),
+	}
+	if p.NewGroup != "" && c.queues != nil {
+		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.Unseen); found {
+			d.First = &first
+		}
 	}
 	if at.Committed < p.Offset {
 		d.Back = &at.Committed

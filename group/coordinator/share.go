@@ -1,10 +1,14 @@
 package coordinator
 
 import (
+	"cmp"
 	"context"
+	"fmt"
+	"math"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/lag"
@@ -66,18 +70,60 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 	return lags, nil
 }
 
-// ShareBacklog asks the queues of this broker; see delivery.Service.Backlog.
-type ShareBacklog func(key share.Key, start, created, logEnd int64) share.Backlog
+// ShareQueues asks the queues of this broker; see delivery.Service.
+type ShareQueues interface {
+	Backlog(key share.Key, stored private.Place, logEnd int64) share.Backlog
+	FirstOffset(part *replica.Partition, group string, unseen int32) (offset int64, found bool)
+}
+
+// ChooseShareStarts applies share.auto.offset.reset to the New operations that have no start offset.
+// It returns an error if a partition stays without one because its leader does not answer.
+func (c *Coordinator) ChooseShareStarts(ctx context.Context, ops []share.Op) (err error) {
+	var lags []Lag
+	var asked []*share.Op
+	im := c.set.Image()
+	for i := range ops {
+		op := &ops[i]
+		t, ok := im.TopicByID(op.Key.Topic)
+		if !ok || !op.New || op.Start != share.NoStart || int(op.Key.Partition) >= len(t.Partitions) {
+			continue
+		}
+		p := &t.Partitions[op.Key.Partition]
+		op.UnseenEpoch = cmp.Or(op.UnseenEpoch, int32(p.LeaderEpoch)+1)
+		if op.Awaited && p.Copying == nil { // a mirror or a restore brings older records
+			op.Start = 0
+		} else if p.Leader != metadata.NoBroker {
+			asked, lags = append(asked, op), append(lags, Lag{Place: Place{
+				Topic: t.Name, Partition: op.Key.Partition, Offset: math.MaxInt64, Unseen: op.UnseenEpoch,
+				NewGroup: op.Key.Group,
+			}})
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
+	defer cancel()
+	c.MeasureAll(ctx, lags)
+	for i, l := range lags {
+		switch conf := c.Config(l.NewGroup).Share; {
+		case !l.Known:
+			err = fmt.Errorf("the leader of %s-%d does not tell where the group begins", l.Topic, l.Partition)
+		case l.First != nil:
+			asked[i].Start = *l.First
+		case conf.OffsetReset == "latest": // the leader runs an earlier release
+			asked[i].Start = min(l.End, *cmp.Or(l.Back, &l.End))
+		}
+	}
+	return err
+}
 
 // skipRetries lets the search for a share group's next record begin after its retries, and returns
 // what waits. It returns nil for other groups.
 func (c *Coordinator) skipRetries(p Place, at *lag.Position) *private.Waits {
 	t, ok := c.set.Image().Topic(p.Topic)
-	if !ok || p.ShareGroup == "" || c.backlog == nil {
+	if !ok || p.ShareGroup == "" || c.queues == nil {
 		return nil
 	}
 	key := share.Key{Group: p.ShareGroup, TopicPartition: share.TopicPartition{Topic: t.ID, Partition: p.Partition}}
-	b := c.backlog(key, at.Next.Offset, p.ResetMs, at.End)
+	b := c.queues.Backlog(key, private.Place(p), at.End)
 	if b.Retries > 0 { // otherwise only the stored state counts
 		at.Next.Offset = max(at.Next.Offset, b.Next)
 	}

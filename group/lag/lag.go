@@ -73,8 +73,11 @@ func (p Position) NextIsDue() bool { return p.Next.Offset < p.End-p.Queue.Delaye
 
 // Lost counts the offsets that were deleted before the group read them. Most clients commit the
 // offset after their last record, which is that of its transaction's marker. So a single deleted
-// offset is no loss.
+// offset is no loss. What a share group's leader counts is in GivenUp instead.
 func (p Position) Lost() int64 {
+	if p.Queue.Counting || p.Queue.Counted != nil {
+		return 0
+	}
 	if lost := p.Start - p.Committed; p.Committed >= 0 && lost > 1 {
 		return lost
 	}

@@ -5,8 +5,8 @@ import "github.com/karstlog/karst/protocol/private"
 // Queue is the part of a Position that only a share group has.
 type Queue struct {
 	private.Waits
-	Known   bool // the partition's leader reports Waits and counts GivenUp
-	GivenUp private.GivenUp
+	Known   bool            // the partition's leader reports Waits and counts GivenUp
+	GivenUp private.GivenUp // as stored; see Position.GivenUp
 }
 
 // QueueOf returns the Queue for a leader's report, which may be nil.
@@ -17,8 +17,29 @@ func QueueOf(waits *private.Waits) Queue {
 	return Queue{Waits: *waits, Known: true}
 }
 
+// GivenUp returns a share group's counts, with the deleted records that its leader has yet to count.
+func (p Position) GivenUp(nowMs int64) private.GivenUp {
+	g := p.Queue.GivenUp
+	if p.Queue.Counted != nil {
+		g = *p.Queue.Counted
+	}
+	if n := p.uncounted(); n > 0 {
+		g.Records, g.Deleted.Records, g.Deleted.LastMs = g.Records+n, g.Deleted.Records+n, nowMs
+	}
+	return g
+}
+
+// uncounted is an upper bound: it takes the records that are Done to be in the log, if they fit.
+func (p Position) uncounted() int64 {
+	if !p.Queue.Counting || p.Committed < 0 {
+		return 0
+	}
+	return max(0, min(p.Start-p.Committed, p.Offsets()))
+}
+
 func (p Position) addQueueTo(t *private.QueueProgress, partition int32, nowMs int64) {
 	q := p.Queue
+	q.GivenUp = p.GivenUp(nowMs)
 	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.GivenUp.Records
 	if q.Known {
 		t.Measured++
@@ -26,9 +47,9 @@ func (p Position) addQueueTo(t *private.QueueProgress, partition int32, nowMs in
 	if q.Full {
 		t.Full++
 	}
-	if s := q.GivenUp.Deleted; s.Lasts(nowMs) {
-		t.Deleted += s.Records
-	}
+	t.Deleted, t.Uncounted = t.Deleted+q.GivenUp.Deleted.Records, t.Uncounted+p.uncounted()
+	t.AtMost = t.AtMost || q.GivenUp.AtMost()
+	t.Locks.Add(q.Locks)
 	if s := q.GivenUp.Dropped; s.Lasts(nowMs) {
 		if t.Dropped == nil {
 			t.Dropped = map[int32]private.Streak{}

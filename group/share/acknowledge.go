@@ -107,6 +107,7 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 		p.giveUp(r)
 	case Renew:
 		p.events.Renewed += r.Len()
+		r.prolonged += max(time.Millisecond, now+p.Config.LockDuration-r.until)
 		r.until = now + p.Config.LockDuration
 	}
 }

@@ -43,6 +43,8 @@ func (p *Partition) inFlightRoom() int64 {
 	room := int64(p.Config.MaxLocks) - (p.end - p.start)
 	if p.Config.Backoff > 0 {
 		room += p.complete
+	} else {
+		room += max(0, p.logStart-p.start)
 	}
 	return room
 }
@@ -63,6 +65,7 @@ func (p *Partition) Acquire(now time.Duration, a *Acquisition, first, last int64
 		p.extendInFlight(at + n)
 		p.eachRun(at, at+n-1, func(r *offsetRun) {
 			r.Status, r.member, r.until = Acquired, a.Member, now+p.Config.LockDuration
+			r.prolonged = 0
 			r.Deliveries++
 			a.add(r.Batch)
 		})

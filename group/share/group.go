@@ -186,6 +186,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		}
 		return err
 	}
+	first := g.Len() == 0
 	m, changed, err := g.Admit(s, caller, nil, conf.MaxSize)
 	if err != nil {
 		return err
@@ -205,7 +206,7 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 		}
 	}
 	g.Save(s, m)
-	if g.refreshTopics(s) || changed {
+	if g.refreshTopics(s, first) || changed {
 		g.Bump(s)
 	}
 	interval := conf.AssignmentInterval
@@ -230,8 +231,8 @@ func (g *Group) heartbeat(s *group.Step, h *Heartbeat) error {
 }
 
 // refreshTopics adds new partitions of the subscribed topics to the group's list of states, and
-// reports whether the assignor's input changed.
-func (g *Group) refreshTopics(s *group.Step) bool {
+// reports whether the assignor's input changed. first says that the group had no member until now.
+func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 	version := g.env.Version()
 	if g.fresh && version == g.version {
 		return false
@@ -247,6 +248,10 @@ func (g *Group) refreshTopics(s *group.Step) bool {
 			g.verifyAt = 0
 		}
 	}
+	if first { // a reset may have left partitions without a start offset
+		g.verifyAt = 0
+	}
+	g.noteAwaited(first)
 	g.saveLedger(s)
 	before := g.hash
 	g.hash, g.version, g.fresh = g.currentHash(), version, true

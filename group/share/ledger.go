@@ -24,7 +24,13 @@ type ledger struct {
 	names                     map[uuid.UUID]string
 	initializing, initialized roster.Partitions
 	deleting                  map[uuid.UUID]bool
+	// awaited names, in order, the topics that members have subscribed to since before their creation,
+	// until they have states. All their records are younger than the group.
+	awaited []string
 }
+
+// tagAwaited is far from Kafka's tags. Its readers and earlier releases skip it.
+const tagAwaited = 100
 
 // The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then
 // reports with Synced. The caller runs one such sequence per group at a time.
@@ -55,6 +61,21 @@ func (l *ledger) markForInit(name string, tp TopicPartition) {
 		l.names[tp.Topic] = name
 		l.initializing.Add(tp.Topic, tp.Partition)
 	}
+}
+
+// noteAwaited renews the list of awaited topics. first says that the group had no member until now.
+func (g *Group) noteAwaited(first bool) {
+	l, missed := &g.ledger, map[string]bool{}
+	for _, name := range l.awaited {
+		missed[name] = true
+	}
+	for id, name := range l.names {
+		missed[name] = missed[name] || !g.topicExists(id)
+	}
+	l.awaited = slices.DeleteFunc(g.Subscriptions(), func(name string) bool {
+		id, partitions := g.env.Topic(name)
+		return partitions > 0 && (first || !missed[name] || len(l.initialized[id]) > 0)
+	})
 }
 
 func (l *ledger) dropTopic(id uuid.UUID) {
@@ -96,7 +117,10 @@ func (g *Group) pendingOps(s *group.Step) (ops []Op) {
 	for _, id := range sortedIDs(l.names) {
 		add := func(kind OpKind, start int64, partitions ...int32) {
 			for _, p := range partitions {
-				ops = append(ops, g.newOp(kind, TopicPartition{id, p}, start))
+				op := g.newOp(kind, TopicPartition{id, p}, start)
+				op.New = kind == OpEnsure && l.initializing.Has(id, p)
+				_, op.Awaited = slices.BinarySearch(l.awaited, l.names[id])
+				ops = append(ops, op)
 			}
 		}
 		switch {
@@ -205,13 +229,17 @@ func (l *ledger) encode() []byte {
 	for _, id := range sortedIDs(l.deleting) {
 		w = w.UUID(id).String(l.names[id]).Tags()
 	}
-	return w.Tags()
+	var tags [tagAwaited + 1]codec.Writer
+	if len(l.awaited) > 0 {
+		tags[tagAwaited] = codec.Writer{}.Strings(l.awaited)
+	}
+	return w.Tags(tags[:]...)
 }
 
 // decodeLedger returns an empty ledger for a missing or damaged value. Later heartbeats list the
 // partitions again, and the stored share states are kept.
 func decodeLedger(value []byte) ledger {
-	l := ledger{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}}
+	l := ledger{map[uuid.UUID]string{}, roster.Partitions{}, roster.Partitions{}, map[uuid.UUID]bool{}, nil}
 	r := codec.ReadValue(value)
 	for _, set := range []roster.Partitions{l.initializing, l.initialized, nil} {
 		for range r.Count(len(uuid.UUID{})) {
@@ -225,6 +253,11 @@ func decodeLedger(value []byte) ledger {
 			r.Tags(nil)
 		}
 	}
+	r.Tags(func(tag uint64, data []byte) {
+		if tag == tagAwaited {
+			l.awaited = sortedUnique(codec.ReadTag(data).Strings())
+		}
+	})
 	if r.Err != nil && value != nil {
 		return decodeLedger(nil)
 	}

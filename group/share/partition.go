@@ -25,6 +25,8 @@ type Partition struct {
 	complete   int64       // the offsets of runs that are acknowledged or archived
 	dirty      bool
 	events     Events
+	logStart   int64 // above start only while members hold deleted records
+	expiries   expiries
 
 	observed group.Now  // the time of the last Observe
 	arrivals []logPoint // when the log reached which end, in order; only with a delay
@@ -39,6 +41,8 @@ type offsetRun struct {
 	// since is when the pause of a Paused run began, and afterwards when it ended. It is 0 for
 	// records that were not paused.
 	since time.Duration
+	// prolonged is by how much renewals have moved until, which is about for how long the job has run.
+	prolonged time.Duration
 }
 
 // Events counts records by what happened to them.
@@ -110,7 +114,9 @@ func (p *Partition) Count(s Status) (n int64) {
 
 // Expire releases the records whose locks have timed out, and ends the waits that are over.
 func (p *Partition) Expire(now time.Duration) {
-	p.events.Expired += p.releaseIf(now, func(r *offsetRun) bool { return r.until <= now })
+	n := p.releaseIf(now, func(r *offsetRun) bool { return r.until <= now })
+	p.events.Expired += n
+	p.expiries.note(now, n, p.Config.LockDuration)
 	p.endWaits(now)
 }
 
@@ -220,27 +226,37 @@ func (p *Partition) Skip(first, last int64) {
 	p.advanceStartAndMerge()
 }
 
-// Trim drops the offsets below the start of the log. Those that no member works on count as given
-// up if they have failed before, or if the group's settings may have held them back. The others
-// are unread, but a single offset is no loss: it is mostly a transaction marker.
+// Trim gives up the unfinished offsets below the start of the log, and counts them as lost. A record
+// that a member holds may yet be accepted, so it is left to a call after its lock has ended.
 func (p *Partition) Trim(logStart int64) {
 	if logStart <= p.start {
 		return
 	}
+	p.logStart = logStart
 	p.extendInFlight(logStart)
 	p.eachRun(p.start, logStart-1, func(r *offsetRun) {
-		switch {
-		case r.Status.complete() || r.Status == Acquired:
-		case r.Deliveries > 0 || HasWaits(p.Config):
-			p.archiveRecords(r)
-			p.extend(&p.owner.GivenUp.Deleted, r.Batch)
-		case r.Len() > 1:
-			p.extend(&p.owner.GivenUp.Unread, r.Batch)
+		if r.Status.complete() || r.Status == Acquired {
+			return
 		}
-		r.setStatus(Archived)
+		p.archiveRecords(r)
+		lost := &p.owner.GivenUp.Deleted
+		lost.Records, lost.LastMs = lost.Records+r.Len(), max(p.observed.Wall, lost.LastMs+1)
 	})
 	p.advanceStartAndMerge()
 }
+
+// Dismiss begins a new count of lost records, if the last of them was counted by a time.
+func (p *Partition) Dismiss(throughMs int64) {
+	if lost := &p.owner.GivenUp.Deleted; lost.Records > 0 && lost.LastMs <= throughMs {
+		lost.Records, p.dirty = 0, true
+	}
+}
+
+// GivenUp returns the counts, which may not be saved yet.
+func (p *Partition) GivenUp() private.GivenUp { return p.owner.GivenUp }
+
+// Unread returns the offset from which on nothing was delivered or skipped.
+func (p *Partition) Unread() int64 { return p.end }
 
 // extendInFlight extends the range of offsets in flight up to end.
 func (p *Partition) extendInFlight(end int64) {

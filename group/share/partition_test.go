@@ -66,8 +66,10 @@ func TestOnlyTheStartOffsetFreesLocks(t *testing.T) {
 	same(t, take(p, Acquisition{Left: 5000}, 100, 5000), "0-1999#1")
 	is(t, p.Acknowledge(0, "", []Ack{{1, 1999, []int8{Accept}}}), nil)
 	same(t, take(p, Acquisition{Left: 1}, 100, 5000), "")
+	p.ReleaseAll(0, "")
 	p.Trim(1)
 	same(t, take(p, Acquisition{Left: 1}, 100, 5000), "2000-2099#1")
+	p.ReleaseAll(0, "")
 	p.Trim(1 << 40)
 	same(t, p.Snapshot().Start, 1<<40)
 }

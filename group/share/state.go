@@ -94,8 +94,9 @@ type State struct {
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
-	// UnseenEpoch is the leader epoch of the last OpSave plus one, or 0 before the first. The state
-	// covers no record that was appended in that epoch or later. Kafka has no such field.
+	// UnseenEpoch is one more than the leader epoch of the last OpSave, or of the group's beginning;
+	// 0 if there was neither. The state covers no record that was appended in that epoch or later.
+	// Kafka has no such field.
 	UnseenEpoch int32
 	GivenUp     private.GivenUp // Kafka has no such field either
 }
@@ -124,7 +125,7 @@ const (
 	OpWrite                        // merges Start and Batches
 	OpDelete                       // removes the state unless its StateEpoch is newer
 	OpSummary                      // returns the state
-	OpEnsure                       // OpInitialize if there is no state
+	OpEnsure                       // OpInitialize if there is no state, or one that lacks its Start
 	OpClaim                        // OpRead that takes ownership, and fences every earlier reader
 	OpSave                         // OpWrite, accepted only from the current owner
 )
@@ -137,6 +138,9 @@ type Op struct {
 	// Current says that the metadata has no newer leader epoch than this OpClaim. Such an operation
 	// also wins against a higher stored epoch, which an import from Kafka can leave behind.
 	Current bool
+	// New marks an OpEnsure for a partition that the group has not read before, and Awaited one whose
+	// topic was created while members subscribed to it. Neither is sent to the store.
+	New, Awaited bool
 }
 
 // Apply returns the state after the operation, or old itself if nothing must be written. Nil is the absent state.
@@ -144,7 +148,7 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	switch {
 	case op.Kind < OpInitialize || op.Kind > OpSave:
 		return old, ErrInvalidState
-	case op.Kind == OpSummary, op.Kind == OpEnsure && old != nil:
+	case op.Kind == OpSummary, op.Kind == OpEnsure && old != nil && !op.givesStartTo(old):
 		return old, nil
 	case op.StateEpoch < 0 || op.LeaderEpoch < 0 || slices.ContainsFunc(op.Batches, Batch.malformed):
 		return old, ErrInvalidState
@@ -158,6 +162,13 @@ func (op *Op) Apply(old *State, now int64) (*State, error) {
 	return op.write(old, now)
 }
 
+// givesStartTo reports whether an OpEnsure brings the start offset that a state lacks. An offset
+// from a later leader epoch would skip the records since the group began.
+func (op *Op) givesStartTo(s *State) bool {
+	return s.Start == NoStart && op.Start > NoStart && op.StateEpoch >= s.StateEpoch &&
+		(s.UnseenEpoch == 0 || s.UnseenEpoch == op.UnseenEpoch)
+}
+
 func (op *Op) replace(old *State, now int64) (*State, error) {
 	if old != nil && op.StateEpoch < old.StateEpoch {
 		return old, ErrStateEpoch
@@ -166,8 +177,9 @@ func (op *Op) replace(old *State, now int64) (*State, error) {
 		return nil, nil
 	}
 	next := &State{StateEpoch: op.StateEpoch, Start: max(op.Start, NoStart), Created: now, Written: now}
+	next.UnseenEpoch = op.UnseenEpoch
 	if old != nil {
-		next.SnapshotEpoch = old.SnapshotEpoch + 1
+		next.SnapshotEpoch, next.Created = old.SnapshotEpoch+1, max(now, old.Created+1)
 	}
 	if next.Start == NoStart {
 		next.Complete = -1
@@ -215,12 +227,10 @@ func (s *State) merged(update *State) *State {
 	next := *s
 	next.LeaderEpoch, next.Start = max(s.LeaderEpoch, update.LeaderEpoch), max(s.Start, update.Start)
 	next.Batches = overlay(next.Batches, normalize(update.Batches), next.Start)
-	if update.GivenUp.Records > s.GivenUp.Records {
-		next.GivenUp = update.GivenUp
-	}
-	next.GivenUp.Unread = s.GivenUp.Unread
-	if update.GivenUp.Unread.Records > 0 && update.Start > s.Start { // such a loss moves the start offset
-		next.GivenUp.Unread = update.GivenUp.Unread
+	// Of two counts with the same total, the one whose loss is dismissed is the later.
+	was, is := s.GivenUp, update.GivenUp
+	if cmp.Or(is.Records-was.Records, was.Deleted.Records-is.Deleted.Records) > 0 {
+		next.GivenUp = is
 	}
 	var complete int64
 	for _, b := range next.Batches {

@@ -68,7 +68,6 @@ func storedFields(g *private.GivenUp) []*int64 {
 	return []*int64{
 		&g.Records, &g.Dropped.Records, &g.Dropped.From, &g.Dropped.LastMs,
 		&g.Deleted.Records, &g.Deleted.From, &g.Deleted.LastMs,
-		&g.Unread.Records, &g.Unread.From, &g.Unread.LastMs, // zero if an older release wrote the field
 	}
 }
 

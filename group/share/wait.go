@@ -144,8 +144,16 @@ type Backlog struct {
 func (p *Partition) Backlog(logEnd int64) Backlog {
 	b := Backlog{Known: p.isDelayed(), Next: p.end, Unread: p.end, Created: p.owner.Created}
 	b.Full = p.inFlightRoom() <= 0 && p.end < logEnd
+	if e := p.expiries; e.records > 0 {
+		b.Locks = private.Locks{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
+	}
 	for _, r := range p.runs {
 		switch {
+		case r.Status == Acquired && r.prolonged > 0:
+			b.Retries += r.Len()
+			b.Locks.Add(private.Locks{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
+		case r.Status == Acquired && r.First < p.logStart:
+			b.Retries += r.Len()
 		case r.Status == Paused:
 			b.Retries, b.Paused = b.Retries+r.Len(), b.Paused+r.Len()
 		case r.since > 0:

@@ -127,11 +127,11 @@ func TestRecordsThatAreGivenUpAreCounted(t *testing.T) {
 		fail(2*time.Hour, int64(3+i), Release)
 		p.Archive(p.DeadLetters(10), dropped)
 	}
-	p.Trim(6) // without waits, that is plain retention
+	p.Trim(6)
 	p.Config.Delay = time.Hour
 	p.Trim(9)
 	same(t, save(t, p, state).GivenUp, private.GivenUp{
-		Records: 8, Dropped: private.Streak{Records: 1, From: 4, LastMs: 7_200_000},
-		Deleted: private.Streak{Records: 3, From: 6, LastMs: 7_200_000},
+		Records: 9, Dropped: private.Streak{Records: 1, From: 4, LastMs: 7_200_000},
+		Deleted: private.Streak{Records: 4, LastMs: 7_200_001},
 	})
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/groupops"
 	"github.com/karstlog/karst/ops/mirrorops"
 )
 
@@ -33,6 +34,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		}
 		mirrorops.WarnOfOverwrites(ctx, c, changes)
 		WarnOfWeakening(ctx, c, changes)
+		groupops.WarnOfLateStart(ctx, c, changes)
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
 		return ops.Partly(len(sent), err)

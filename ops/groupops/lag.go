@@ -37,6 +37,7 @@ type GroupPartition struct {
 	exists      bool          // false for an offset left over from a deleted topic
 	Rate        *float64      `json:"-"` // records consumed per second between two samples
 	at          *lag.Position // nil if the leader has not answered
+	atMost      bool          // GivenUp is an upper bound
 	earlier     bool          // committed under an earlier leader, whose last records may be lost
 }
 
@@ -177,7 +178,9 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 	p.at, p.Start, p.End = &at, &at.Start, &at.End
 	p.Lag, p.TimeLag = ifKnown(at.Offsets()), secondsIfKnown(at.AgeMs(now.UnixMilli()))
 	if at.Queue.Known {
-		p.Waiting, p.GivenUp, p.WindowFull = new(at.Waiting()), &at.Queue.GivenUp.Records, &at.Queue.Full
+		givenUp := at.GivenUp(now.UnixMilli())
+		p.Waiting, p.GivenUp, p.WindowFull = new(at.Waiting()), &givenUp.Records, &at.Queue.Full
+		p.atMost = givenUp.AtMost()
 	}
 }
 

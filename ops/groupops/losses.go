@@ -3,10 +3,13 @@ package groupops
 import (
 	"cmp"
 	"context"
+	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
@@ -35,6 +38,12 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none priva
 // Losses lists a group's losses that nobody has dismissed.
 func Losses(ctx context.Context, c ops.Client, group string) (losses []Loss, _ error) {
 	progress, err := storedProgress(ctx, c, group)
+	// A share group's loss can be dismissed only once its leader has given it a time.
+	uncounted := func(t private.TopicProgress) bool { return t.Queue.Uncounted > 0 }
+	for err == nil && slices.ContainsFunc(progress.Topics, uncounted) {
+		tick.Sleep(ctx.Done(), 100*time.Millisecond)
+		progress, err = storedProgress(ctx, c, group)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +80,11 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 	return ops.Change{
 		Word: group, Losses: ops.Loses("the report of " + humanize.Count(all.Records, "lost record")),
 		Apply: func(ctx context.Context) error {
-			return retryCoordinator(ctx, func() error { return dismiss(ctx) })
+			err := retryCoordinator(ctx, func() error { return dismiss(ctx) })
+			if err == nil { // a measurement tells a share group's leaders; if this one fails, the next does
+				_, _ = storedProgress(ctx, c, group)
+			}
+			return err
 		},
 	}
 }

@@ -3,6 +3,7 @@ package groupops
 import (
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/ops"
@@ -70,4 +71,16 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 		}
 	}
 	return out
+}
+
+// LossText returns what Explain has found about records that the group will never finish, or "". A lag
+// of 0 does not show them.
+func (g *ConsumerGroup) LossText() string {
+	var texts []string
+	for _, s := range g.Why {
+		if s.Reason == health.Lost || s.Reason == health.GaveUp {
+			texts = append(texts, s.Text)
+		}
+	}
+	return strings.Join(texts, " ")
 }

@@ -123,6 +123,11 @@ func (g *ConsumerGroup) GivenUp() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.GivenUp) }).Sum())
 }
 
+// GivenUpAtMost reports whether GivenUp is an upper bound; see private.GivenUp.AtMost.
+func (g *ConsumerGroup) GivenUpAtMost() bool {
+	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.atMost })
+}
+
 // TimeLag returns the largest time lag of its partitions, in seconds, or nil like Lag.
 func (g *ConsumerGroup) TimeLag() *float64 { return secondsIfKnown(g.ages().Max()) }
 

@@ -24,15 +24,18 @@ const (
 	WillLose      Reason = "will-lose"
 	Held          Reason = "held"
 	Rebalancing   Reason = "rebalancing"
+	LocksExpire   Reason = "locks-expire"
 	Stuck         Reason = "stuck"
 	WindowFull    Reason = "window-full"
 	Throttled     Reason = "throttled"
 	FallingBehind Reason = "falling-behind"
+	Compacted     Reason = "compacted"
 	NotKnown      Reason = "unknown"
 	NoMembers     Reason = "no-members"
 	WillExpire    Reason = "expiring"
 	Behind        Reason = "behind"
 	CatchingUp    Reason = "catching-up"
+	Working       Reason = "working"
 	Waiting       Reason = "waiting"
 	KeepsUp       Reason = "keeps-up"
 	UpToDate      Reason = "up-to-date"
@@ -40,8 +43,8 @@ const (
 
 // reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
-	Lost, GaveUp, WillLose, Held, Rebalancing, Stuck, WindowFull, Throttled, FallingBehind, NotKnown, NoMembers,
-	WillExpire, Behind, CatchingUp, Waiting, KeepsUp, UpToDate,
+	Lost, GaveUp, WillLose, Held, Rebalancing, LocksExpire, Stuck, WindowFull, Throttled, FallingBehind,
+	Compacted, NotKnown, NoMembers, WillExpire, Behind, CatchingUp, Working, Waiting, KeepsUp, UpToDate,
 }
 
 const (
@@ -101,8 +104,13 @@ func allSentences(p private.GroupProgress) []Sentence {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
 	}
 	all := slices.Concat(rebalancing(p), gaveUp(p), waiting(p))
+	locks := locksOf(p)
+	all = slices.Concat(all, locksExpire(p, locks), working(p, locks))
 	for _, t := range p.Topics {
-		x := topicProgress{t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1, p.Activity, p.Replaced}
+		x := topicProgress{
+			t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1, p.Activity, p.Replaced,
+			locks.Occupy(p.Members),
+		}
 		for _, s := range x.sentences() {
 			s.Topic = t.Topic
 			all = append(all, s)
@@ -171,6 +179,7 @@ type topicProgress struct {
 	several  bool // the group has other topics, so sentences name this one
 	activity private.Activity
 	replaced bool
+	occupied bool // see private.Locks.Occupy
 }
 
 // topicPhrase returns the preposition and the topic's name, for a sentence about a group with
@@ -197,7 +206,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 	abandoned := t.members > 0 && !t.Subscribed
 	if !abandoned {
 		all = slices.Concat(all, t.lostToRetention(), t.committedBeyondEnd(), t.retentionRisk(), t.held(), t.stuck(),
-			t.throttled(), t.waitsTooLong(), t.windowFull())
+			t.throttled(), t.waitsTooLong(), t.windowFull(), t.compacted())
 	}
 	all = slices.Concat(all, t.missed(), t.expiring())
 	if t.Ahead > 0 && (abandoned || len(t.Beyond) == 0) {
@@ -220,7 +229,10 @@ func (t topicProgress) sentences() (all []Sentence) {
 	if !t.Subscribed && t.Read == 0 || t.members == 0 && t.activity.Joined {
 		return append(all, t.unreadTopicSentence())
 	}
-	explained := slices.ContainsFunc(all, func(s Sentence) bool {
+	if t.waitsForLongJobs() {
+		return all
+	}
+	explained := t.Queue.Locks.Again || slices.ContainsFunc(all, func(s Sentence) bool {
 		return s.Reason == Held || s.Reason == Stuck || s.Reason == Throttled ||
 			s.Reason == WindowFull && t.Queue.Paused > 0
 	})
@@ -446,6 +458,8 @@ func (t topicProgress) hasOutlier() bool {
 // partition.
 func (t topicProgress) speedUpAdvice() string {
 	switch {
+	case t.Queue.Measured > 0:
+		return "add members, or make them faster; if it reads nothing, read their logs"
 	case t.members == 0:
 		return "start its consumers; if they run and assign partitions to themselves, make them faster"
 	case t.Read == 0:

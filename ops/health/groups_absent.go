@@ -98,14 +98,15 @@ func (t topicProgress) missed() []Sentence {
 	if records == 0 {
 		return nil
 	}
-	when := "while they waited"
-	if records > t.Queue.Deleted {
-		when = "before it read them; it went on at " + clockTime(time.UnixMilli(t.Missed.LastMs), t.now)
+	lost := humanize.Count(records, "record") + t.topicPhrase("of")
+	text := fmt.Sprintf("Has lost %s, which were deleted before it read them; it went on at %s.",
+		lost, clockTime(time.UnixMilli(t.Missed.LastMs), t.now))
+	if t.Queue.Deleted > 0 {
+		text = fmt.Sprintf("Has lost %s at most, deleted while unfinished. "+
+			"The count is exact unless the topic had transactions or compaction.", lost)
 	}
 	return []Sentence{{
-		Reason: Lost, Severity: Warning, weight: float64(records), check: groupLostID,
-		Text: fmt.Sprintf("Has lost %s%s, which were deleted %s.",
-			humanize.Count(records, "record"), t.topicPhrase("of"), when),
+		Reason: Lost, Severity: Warning, weight: float64(records), check: groupLostID, Text: text,
 		Advice: "unless the topic was trimmed on purpose, raise its retention; a backup may still have the records. " +
 			humanize.Command("Then `kctl group dismiss-loss %s --yes` ends this", groupArgument(t.group)),
 	}}

@@ -45,7 +45,8 @@ func HasFinding(p private.GroupProgress) bool {
 // groupsInTrouble makes a finding of each group with a problem. For a group without members its
 // severity is only Info, because every experiment with a consumer leaves such a group. The same
 // holds for a group that is throttled and has no other problem. No experiment leaves an offset
-// beyond the end, so that is always a warning. So is a loss of a service or a periodic job.
+// beyond the end, so that is always a warning. So is a loss of a service or a periodic job, and a
+// queue that compaction thins out while its workers are away.
 func groupsInTrouble(s *Snapshot) (out []Finding) {
 	for _, p := range s.Groups {
 		first, ok := Trouble(p)
@@ -53,7 +54,8 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 			continue
 		}
 		f := groupFinding(p, first)
-		matters := p.Members > 0 || first.skips || f.Loss && p.Activity.Established() && !p.Replaced
+		matters := p.Members > 0 || first.skips || first.Reason == Compacted ||
+			f.Loss && p.Activity.Established() && !p.Replaced
 		if !matters || first.Severity != Warning {
 			f.Severity = Info
 		}

@@ -100,3 +100,66 @@ func (t topicProgress) waitsTooLong() []Sentence {
 			humanize.Command("`kctl config set topic %s retention.ms=%d`", t.Topic, q.WaitsMs+2*lossHorizon.Milliseconds()),
 	}}
 }
+
+func (t topicProgress) compacted() []Sentence {
+	if !t.Queue.Compacted {
+		return nil
+	}
+	return []Sentence{{
+		Reason: Compacted, Severity: Warning,
+		Text: fmt.Sprintf("Can lose records uncounted: %s is compacted, so a record goes when a later one has its key.",
+			t.Topic),
+		Advice: "keep jobs in a topic with cleanup.policy=delete",
+	}}
+}
+
+func locksOf(p private.GroupProgress) (all private.Locks) {
+	for _, t := range p.Topics {
+		all.Add(t.Queue.Locks)
+	}
+	return all
+}
+
+// locksExpire is no warning for a single expiry, as when the machine of a member has failed.
+func locksExpire(p private.GroupProgress, l private.Locks) []Sentence {
+	if l.Expired == 0 || p.Members == 0 {
+		return nil
+	}
+	s := Sentence{
+		Reason: LocksExpire, Severity: Info,
+		Text: fmt.Sprintf("Repeats work: %s expired lately, because members did not acknowledge within %s.",
+			humanize.Count(l.Expired, "lock"), roundedDuration(float64(l.DurationMs)/1000)),
+		Advice: "let the members take fewer records at once (max.poll.records, and in Java " +
+			"share.acquire.mode=record_limit) or renew their locks, or raise share.record.lock.duration.ms",
+	}
+	if l.Again {
+		s.Severity = Warning
+	}
+	return []Sentence{s}
+}
+
+func working(p private.GroupProgress, l private.Locks) []Sentence {
+	if l.Renewed == 0 {
+		return nil
+	}
+	others := -l.Renewed
+	for _, t := range p.Topics {
+		others += t.Lag
+	}
+	s := Sentence{Reason: Working, Text: fmt.Sprintf("Works on %s, for up to %s so far",
+		humanize.Count(l.Renewed, "long job"), roundedDuration(float64(l.RunningMs)/1000))}
+	if others > 0 {
+		s.Text += ", and has " + humanize.Count(others, "more record") + " to read"
+	}
+	s.Text += "."
+	if l.RunningMs >= private.LongJobMs {
+		s.Severity, s.Advice = Info, "if no job takes that long, restart the member that keeps renewing its lock"
+	}
+	return []Sentence{s}
+}
+
+// waitsForLongJobs reports whether rates would mislead, because jobs take longer than a measurement.
+func (t topicProgress) waitsForLongJobs() bool {
+	return t.Lag <= t.Queue.Locks.Renewed ||
+		t.occupied && t.Read <= int64(t.members) && t.TimeLagMs < private.LongJobMs
+}

@@ -111,6 +111,10 @@ type Place struct {
 	// ShareGroup is set if Offset is a start offset. ResetMs is when its state was made or reset.
 	ShareGroup string `json:"share_group,omitempty"`
 	ResetMs    int64  `json:"reset_ms,omitempty"`
+	// DismissedMs is set if that state still has a loss that a user has dismissed; see Activity.
+	DismissedMs int64 `json:"dismissed_ms,omitempty"`
+	// NewGroup names a share group that begins to read the partition.
+	NewGroup string `json:"new_group,omitempty"`
 }
 
 // Measured holds the results in request order.
@@ -139,4 +143,6 @@ type Distance struct {
 	Waits *Waits `json:"waits,omitempty"`
 	// RefusedBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
 	RefusedBelow int64 `json:"refused_below,omitempty"`
+	// First is where the NewGroup begins. Brokers up to level 5 leave it out.
+	First *int64 `json:"first,omitempty"`
 }

@@ -2,7 +2,8 @@ package private
 
 // Waits is what a partition's leader knows of records that a share group's settings hold back.
 type Waits struct {
-	// Retries counts the unfinished records that have begun a pause, and Paused those still in one.
+	// Retries counts the unfinished records that the group has gone past: those that have begun a
+	// pause, whose lock was renewed, or that were deleted while locked. Paused are still in a pause.
 	Retries int64 `json:"retries,omitempty"`
 	Paused  int64 `json:"paused,omitempty"`
 	// OverdueMs is the longest time for which one of the other Retries has been due.
@@ -12,6 +13,38 @@ type Waits struct {
 	DelayMs int64 `json:"delay_ms,omitempty"`
 	// Full says that the window has no room for the next record of the log.
 	Full bool `json:"full,omitempty"`
+
+	Locks Locks `json:"locks,omitzero"`
+	// Counted is newer than the stored counts, and covers all deleted records. Without it, Counting
+	// says that the leader is about to count those. Brokers up to level 5 set neither.
+	Counted  *GivenUp `json:"counted,omitempty"`
+	Counting bool     `json:"counting,omitempty"`
+}
+
+// Locks tells how the members of a share group fare with their locks.
+type Locks struct {
+	// Renewed counts the records that are held under a renewed lock, the oldest for RunningMs.
+	Renewed   int64 `json:"renewed,omitempty"`
+	RunningMs int64 `json:"running_ms,omitempty"`
+	// Expired counts the locks that have lately run out after DurationMs. Again says that this repeats.
+	Expired    int64 `json:"expired,omitempty"`
+	DurationMs int64 `json:"duration_ms,omitempty"`
+	Again      bool  `json:"again,omitempty"`
+}
+
+// Add includes the locks of another partition.
+func (l *Locks) Add(o Locks) {
+	l.Renewed, l.RunningMs = l.Renewed+o.Renewed, max(l.RunningMs, o.RunningMs)
+	l.Expired, l.DurationMs, l.Again = l.Expired+o.Expired, max(l.DurationMs, o.DurationMs), l.Again || o.Again
+}
+
+// LongJobMs is for how long a running job explains why other records wait.
+const LongJobMs = 3_600_000
+
+// Occupy reports whether long jobs explain why members take no other records. Half of the members are
+// enough, because a job shows only from its first renewal on.
+func (l Locks) Occupy(members int) bool {
+	return l.Renewed > 0 && 2*l.Renewed >= int64(members) && l.RunningMs < LongJobMs
 }
 
 // GivenUp counts the records of a partition that a share group has finished without accepting them,
@@ -19,12 +52,14 @@ type Waits struct {
 type GivenUp struct {
 	Records int64 `json:"records,omitempty"`
 	// Dropped are the latest that ran out of deliveries without a dead letter, or whose dead letter
-	// was refused. Deleted are the latest that left the log while they waited.
+	// was refused.
 	Dropped Streak `json:"dropped,omitzero"`
+	// Deleted left the log unfinished. It lasts until a user dismisses it, which keeps only LastMs.
 	Deleted Streak `json:"deleted,omitzero"`
-	// Unread are the latest that left the log before their turn. Records does not count them.
-	Unread Streak `json:"unread,omitzero"`
 }
+
+// AtMost reports whether Records includes deleted offsets, some of which may have held no record.
+func (g GivenUp) AtMost() bool { return g.Deleted.LastMs != 0 }
 
 // Streak counts records that were given up with less than StreakMs between one and the next.
 type Streak struct {
@@ -46,12 +81,17 @@ type QueueProgress struct {
 	Delayed int64 `json:"delayed,omitempty"`
 	Full    int   `json:"full,omitempty"` // partitions whose window is full
 	GivenUp int64 `json:"given_up,omitempty"`
-	// Dropped, by partition, and Deleted are from the streaks that last. A reset to a streak's From
-	// skips no unfinished record.
-	Dropped map[int32]Streak `json:"dropped,omitempty"`
-	Deleted int64            `json:"deleted,omitempty"`
+	AtMost  bool  `json:"at_most,omitempty"` // see GivenUp.AtMost
+	// Dropped has the streaks that last, by partition. A reset to a streak's From skips no unfinished
+	// record. Deleted are lost and not dismissed, and Uncounted of them are still to be stored.
+	Uncounted int64            `json:"uncounted,omitempty"`
+	Dropped   map[int32]Streak `json:"dropped,omitempty"`
+	Deleted   int64            `json:"deleted,omitempty"`
 	// Measured counts the partitions whose leader has reported these figures.
 	Measured int `json:"measured,omitempty"`
+
+	Locks     Locks `json:"locks,omitzero"`
+	Compacted bool  `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
 
 	// WaitsMs is the sum of the delay and all pauses of one record. It and the topic's RetentionMs
 	// are set only if the retention is too short for it.

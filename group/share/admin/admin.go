@@ -43,7 +43,7 @@ func (a *Admin) SyncLater(id string) {
 	}
 	started := a.tasks.Go(func(ctx context.Context) {
 		defer a.unlock(id)
-		if err := a.requestAndApplyOps(ctx, id, share.Sync{}); err != nil && ctx.Err() == nil {
+		if err := a.requestAndApplyOps(ctx, id, share.Sync{}, a.applyWithStarts); err != nil && ctx.Err() == nil {
 			a.logger.Warn("cannot initialize the state of a share group; the next heartbeat retries", "group", id, "err", err)
 		}
 	})
@@ -55,10 +55,10 @@ func (a *Admin) SyncLater(id string) {
 // Reset sets start offsets in an empty group, which it creates if need be.
 func (a *Admin) Reset(ctx context.Context, id string, positions []share.Position) error {
 	return a.withGroupLock(ctx, id, func() error {
-		if err := a.requestAndApplyOps(ctx, id, share.Sync{}); err != nil && !errors.Is(err, group.ErrNotFound) {
+		if err := a.requestAndApplyOps(ctx, id, share.Sync{}, a.apply); err != nil && !errors.Is(err, group.ErrNotFound) {
 			return err
 		}
-		return a.requestAndApplyOps(ctx, id, share.Reset(positions))
+		return a.requestAndApplyOps(ctx, id, share.Reset(positions), a.apply)
 	})
 }
 
@@ -88,24 +88,37 @@ func (a *Admin) deleteStates(ctx context.Context, id string, f share.Forget) (ma
 	if err != nil {
 		return nil, err
 	}
-	return answer.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.Sync{})
+	return answer.(map[string]uuid.UUID), a.requestAndApplyOps(ctx, id, share.Sync{}, a.apply)
 }
 
 // requestAndApplyOps sends a request to the group, which answers with operations on share states.
 // It applies those operations and reports the success to the group.
-func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any) error {
+func (a *Admin) requestAndApplyOps(ctx context.Context, id string, request any,
+	apply func(context.Context, []share.Op) error,
+) error {
 	answer, err := a.callShareGroup(ctx, id, request)
 	ops, _ := answer.([]share.Op)
 	if len(ops) == 0 {
 		return err
 	}
-	for _, r := range a.store.Do(ctx, ops...) {
+	if err := apply(ctx, ops); err != nil {
+		return err
+	}
+	_, err = a.callShareGroup(ctx, id, share.Synced(ops))
+	return err
+}
+
+func (a *Admin) apply(ctx context.Context, ops []share.Op) error {
+	return firstError(a.store.Do(ctx, ops...))
+}
+
+func firstError(results []store.Result) error {
+	for _, r := range results {
 		if r.Err != nil {
 			return r.Err
 		}
 	}
-	_, err = a.callShareGroup(ctx, id, share.Synced(ops))
-	return err
+	return nil
 }
 
 func (a *Admin) callShareGroup(ctx context.Context, id string, body any) (group.Answer, error) {

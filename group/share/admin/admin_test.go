@@ -149,7 +149,7 @@ func TestIntentOutlivesAFailureOfTheStore(t *testing.T) {
 		r.openStore()
 		r.wantStarts("[]", "[]")
 		r.SyncLater("g")
-		testkit.Eventually(t, "the states to exist", func() bool { return r.starts("jobs") == "[-1 -1]" })
+		testkit.Eventually(t, "the states to exist", func() bool { return r.starts("jobs") == "[0 0]" })
 	})
 }
 

@@ -38,6 +38,9 @@ type queue struct {
 	closed  atomic.Bool
 	reading sync.Mutex // held while a fetch reads the log, so that two do not read the same records
 
+	dismissedMs atomic.Int64 // see private.Place
+	deliverable atomic.Int64 // one more than the offset at which settle has last found a record
+
 	mu             sync.Mutex
 	sharePartition *share.Partition // nil until loaded
 	failure        error            // of the last load or save; nothing is acquired meanwhile
@@ -165,6 +168,10 @@ func (q *queue) loadAndSaveState(ctx context.Context) {
 		q.sharePartition = p
 		q.noteOutcomeLocked(err)
 		q.wakeLocked()
+		q.mu.Unlock()
+		q.settle()
+		q.flush()
+		q.mu.Lock()
 	}
 	for q.next != nil {
 		w, op := q.next, share.Op{Kind: share.OpSave, Key: q.key, State: q.sharePartition.Snapshot()}
@@ -240,22 +247,14 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	if r.Err != nil {
 		return nil, r.Err
 	}
-	conf, reset := q.s.o.Settings(q.key.Group), ends.HighWatermark
-	if conf.ReadCommitted {
-		reset = ends.Stable
-	}
-	switch {
-	case r.State.Start > share.NoStart:
-	case conf.OffsetReset == "earliest":
-		reset = ends.Start
-	case conf.OffsetReset == "by_duration":
-		since := max(0, q.s.o.Wall().Add(-conf.ResetDuration).UnixMilli())
-		at, found, err := q.part.OffsetForTime(ctx, since, reset, nil)
-		if err != nil {
-			return nil, err
+	conf, reset := q.s.o.Settings(q.key.Group), r.State.Start
+	if reset == share.NoStart { // the group's coordinator could not ask a leader
+		began := q.s.o.Wall()
+		if r.State.UnseenEpoch > 0 {
+			began = time.UnixMilli(r.State.Created)
 		}
-		if found {
-			reset = at.Offset
+		if reset, err = firstOffset(ctx, q.part, ends, conf, began, r.State.UnseenEpoch); err != nil {
+			return nil, err
 		}
 	}
 	return share.NewPartition(q.s.clocks(), q.withoutLostRecords(*r.State), reset, conf), nil
@@ -283,12 +282,7 @@ func (q *queue) sweep() {
 		return
 	}
 	now := q.s.now()
-	q.update(func(p *share.Partition) {
-		if share.HasWaits(p.Config) { // only the leader can tell which of the deleted records were unfinished
-			p.Trim(ends.Start)
-		}
-		p.Observe(q.s.clocks(), ends.HighWatermark)
-	})
+	q.settle()
 	q.mu.Lock()
 	p := q.sharePartition
 	// If waits began again with each visit, a worker that comes only now and then would get nothing.

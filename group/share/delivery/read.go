@@ -137,7 +137,8 @@ func (r *partitionRead) loadAndAcquire(res *replica.ReadResult, at int64) (next 
 func (r *partitionRead) acquireBatches(p *share.Partition, chunk []byte, at int64, res *replica.ReadResult,
 ) (int64, bool, error) {
 	now := r.queue.s.now()
-	for !r.Full() {
+	// A marker goes with the last record before it: if it stayed, its deletion would look like a loss.
+	for !r.Full() || len(chunk) >= batch.HeaderSize && batch.Batch(chunk).Control() {
 		b, rest, err := batch.Next(chunk)
 		if errors.Is(err, batch.ErrShort) {
 			return at, true, nil

@@ -100,9 +100,7 @@ func TestShareGroupSettings(t *testing.T) {
 		run(policy[:6], func(r *shareRig) {
 			r.want(r.cl.ProduceSync(r.Context(), &kgo.Record{Timestamp: time.Now().Add(-2 * time.Hour)}, &kgo.Record{}).FirstErr(), nil)
 			r.want(r.heartbeat("a", 0).HeartbeatIntervalMillis, 70)
-			r.await("-1+-1", r.position)
-			s := r.session("a")
-			r.await(want, func() any { s.fetch(1, 0); return r.position() })
+			r.await(want, r.position) // without a fetch
 		}, "share.auto.offset.reset="+policy)
 	}
 	for level, want := range map[string]string{"read_committed": "2-2#1", "read_uncommitted": "0-0#1 2-2#1 4-4#1"} {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // setAlarmLocked ends a wait on time, which wakes the fetches. A distant one is left to a later
@@ -19,24 +20,31 @@ func (q *queue) setAlarmLocked(due time.Duration) {
 	}
 }
 
-// Backlog describes a share group's unfinished records in a partition that this broker leads. start
-// and created are from the stored state. It loads no queue, because that would count as a read by
-// the group. Without a queue, no pause has begun.
-func (s *Service) Backlog(key share.Key, start, created, logEnd int64) share.Backlog {
+// Backlog describes a share group's unfinished records in a partition that this broker leads. It does
+// not wait for a queue to load. Without a queue, no pause has begun.
+func (s *Service) Backlog(key share.Key, stored private.Place, logEnd int64) share.Backlog {
+	logStart, _ := replica.LogStart(s.o.Set, key.Topic, key.Partition)
+	start := max(stored.Offset, logStart)
 	b, loaded := share.Backlog{Next: start, Unread: start}, false
 	s.mu.Lock()
 	q := s.queues[key]
 	s.mu.Unlock()
 	if q != nil && !q.closed.Load() {
+		q.noteDismissal(stored.DismissedMs)
+		q.settle()
 		q.update(func(p *share.Partition) {
-			p.Observe(s.clocks(), logEnd)
-			if own := p.Backlog(logEnd); own.Created == created { // otherwise the queue has yet to learn of a reset
+			if own := p.Backlog(logEnd); own.Created == stored.ResetMs {
 				b, loaded = own, true
+				b.Counted = new(p.GivenUp())
+			} else {
+				p.Touch() // the failure of its save tells the queue of the reset
 			}
 		})
+		q.flush()
 	}
 	b.DelayMs = s.o.Settings(key.Group).Delay.Milliseconds()
 	part, err := s.o.Set.ByID(key.Topic, key.Partition)
+	b.Counting = err == nil && !loaded && s.loadIfUnsettled(key, part, stored)
 	if err != nil || b.DelayMs == 0 || b.Known || b.Unread >= logEnd {
 		return b
 	}

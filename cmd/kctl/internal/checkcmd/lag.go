@@ -30,7 +30,8 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 		Name:      "lag",
 		Usage:     "check how far a group is behind",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Status 0 is good, 1 a warning, 2 critical, 3 not known. Prints performance data behind a bar.",
+		Description: cmdline.Describe("Status 0 is good, 1 a warning, 2 critical, 3 not known. Prints performance data behind a bar. "+
+			"A group whose diagnosis is lost or gave-up gets at least a warning.",
 			"kctl check lag billing --warn 1000 --crit 10000",
 			"kctl check lag billing --time-lag 60s"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -79,6 +80,11 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if c.IsSet("crit") && lag >= c.Int64("crit") || limit > 0 && behind >= limit.Seconds() {
 		status = Critical
 	}
+	groupops.Explain(ctx, l.Ops(), groups)
+	state := strings.ToLower(g.State)
+	if loss := g.LossText(); loss != "" {
+		status, state = max(status, Warning), state+". "+loss
+	}
 	if doubt != "" && status == exit.OK {
 		return unknown
 	}
@@ -90,5 +96,5 @@ func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	}
 	r.figures = output.Object{{Key: "lag", Value: lag}, {Key: "time_lag_seconds", Value: g.TimeLag()}}
 	return r.report(s, status, fmt.Sprintf("%s is %d records and %s behind, %s | lag=%d;%s;%s time_lag=%s",
-		g.ID, lag, age, strings.ToLower(g.State), lag, bound("warn"), bound("crit"), measured))
+		g.ID, lag, age, state, lag, bound("warn"), bound("crit"), measured))
 }

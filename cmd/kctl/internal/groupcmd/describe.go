@@ -159,6 +159,9 @@ func summary(g *groupops.ConsumerGroup) []string {
 	}
 	if n := g.GivenUp(); n != nil {
 		parts = append(parts, "given up "+units.FormatCount(*n))
+		if g.GivenUpAtMost() {
+			parts[len(parts)-1] += " at most"
+		}
 	}
 	if t := g.Topology; t != nil && len(t.Missing) > 0 {
 		parts = append(parts, "missing topics "+strings.Join(t.Missing, ","))
@@ -354,7 +357,8 @@ func groupWaitCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "GROUP",
 		Description: cmdline.Describe("All conditions that are given must hold at once. Exits with 6 when they do not within --timeout. A "+
 			"group that does not exist yet is waited for. Transaction markers, aborted records and gaps before its "+
-			"next record do not count as lag. A lag that is unknown meets no condition.",
+			"next record do not count as lag. A lag that is unknown meets no condition. "+
+			"If the group has lost records, the command succeeds with a warning.",
 			"kctl group wait billing --lag 0 --timeout 5m",
 			"kctl group wait billing --state Stable --members 3",
 			"kctl group wait billing --state Empty"),
@@ -390,6 +394,9 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		if err == nil {
 			if lacks = missing(&groups[0]); lacks == "" {
 				groupops.Explain(ctx, l.Ops(), groups)
+				if loss := groups[0].LossText(); loss != "" {
+					s.Warn("group %s: %s", groups[0].ID, loss)
+				}
 				return groups, nil
 			}
 		}

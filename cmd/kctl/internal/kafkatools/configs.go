@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/ops/groupops"
 )
 
 func configsAlias(*ui.Session) Alias {
@@ -243,6 +244,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 		a.s.Warn("%s", loss)
 	}
 	configops.WarnOfWeakening(ctx, l.Ops(), changes)
+	groupops.WarnOfLateStart(ctx, l.Ops(), changes)
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.Resources = append(req.Resources, ops.AlterResource(r, changes))
 	if err := ops.CheckLevel(ctx, l.Ops(), req); err != nil {

@@ -1,0 +1,30 @@
+package health
+
+import (
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestDiagnosisSpeaksOfLocks(t *testing.T) {
+	expired := private.Locks{Expired: 300, DurationMs: 15_000, Again: true}
+	long := private.Locks{Renewed: 1, RunningMs: 180_000}
+	for _, c := range []struct {
+		locks     private.Locks
+		timeLagMs int64
+		severity  Severity
+		text      string
+	}{
+		{expired, 60_000, Warning, "Repeats work: 300 locks expired lately, because members did not acknowledge within 15 seconds."},
+		{long, 180_000, "", "Works on 1 long job, for up to 3 minutes so far, and has 99 more records to read."},
+		{long, private.LongJobMs, Warning, "Reads 0/s while 0.1/s arrive, and is 100 records behind."},
+	} {
+		got := Explain(private.GroupProgress{Group: "g", AtMs: 1, Members: 1, Topics: []private.TopicProgress{{
+			Topic: "jobs", Subscribed: true, Lag: 100, TimeLagMs: c.timeLagMs, SpanMs: 60_000, Arrived: 6,
+			Queue: private.QueueProgress{Measured: 1, Locks: c.locks},
+		}}})[0]
+		if got.Severity != c.severity || got.Text != c.text {
+			t.Errorf("got %s %q, want %s %q", got.Severity, got.Text, c.severity, c.text)
+		}
+	}
+}
