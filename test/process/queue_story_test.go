@@ -1,0 +1,299 @@
+package process
+
+import (
+	"encoding/json"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; -run TestQueueStory/^N$ repeats one")
+
+// storyProgram exits with 0 after a signal, as many programs do, although its job is not done.
+const storyProgram = `trap 'exit 0' INT TERM; job=$(cat)
+case $job in bad*) exit 65;; flaky*) [ "$JOB_DELIVERY" -ge 2 ] || exit 1;; esac
+sleep 0.05; echo "$job" >> done`
+
+// queueStory is the group g on the topic jobs, whose partition 0 never has a transaction.
+type queueStory struct {
+	*proc.Cluster
+	*rand.Rand
+	t         *testing.T
+	dir       string
+	committed bool // the group's isolation level
+	workers   []*exec.Cmd
+	written   int
+	jobs      []*kgo.Record // all that the group must account for
+	aborted   []*kgo.Record // it must not run these
+	first     [3]int64      // no earlier offset may be counted
+}
+
+// TestQueueStory draws starts, signals, restarts, deletions and transactions. Each job must then be
+// done, waiting, a dead letter or counted as lost.
+func TestQueueStory(t *testing.T) {
+	testkit.SlowParallel(t)
+	for seed := 1; seed <= *queueSeeds; seed++ {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			s := &queueStory{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), t: t, dir: t.TempDir()}
+			s.Cluster = proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100",
+				"share.coordinator.state.topic.num.partitions=3", "group.share.min.heartbeat.interval.ms=100",
+				"group.share.heartbeat.interval.ms=100", "group.share.min.record.lock.duration.ms=3000")
+			t.Cleanup(s.stopWorkers)
+			s.begin()
+			steps := []func(){
+				s.startWorker, s.startWorker, s.signalWorker, s.signalWorker, s.stopWorkers, s.restartBroker,
+				s.trim, s.expire, s.transact, s.transact,
+			}
+			for _, i := range s.Perm(len(steps)) {
+				s.jobs = append(s.jobs, s.write()...)
+				steps[i]()
+			}
+			s.stopWorkers()
+			testkit.AwaitCostly(t, s.judge)
+			s.startWorker()
+			s.kctl("group wait g --timeout 2m")
+			s.stopWorkers()
+			testkit.AwaitCostly(t, s.judge)
+		})
+	}
+}
+
+func (s *queueStory) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// kctl repeats a command until it succeeds, since leaders may be moving.
+func (s *queueStory) kctl(format string, args ...any) (out string) {
+	line := fmt.Sprintf(format, args...)
+	testkit.AwaitCostly(s.t, func() error {
+		stdout, said, status := s.Kctl(strings.Fields(line)...)
+		out = stdout
+		return testkit.Unless(status == 0, "kctl %s: %s\n%s", line, said, s.file("said"))
+	})
+	return out
+}
+
+func (s *queueStory) file(name string) string {
+	text, _ := os.ReadFile(filepath.Join(s.dir, name)) // no worker may have written it yet
+	return string(text)
+}
+
+func (s *queueStory) begin() {
+	s.Start()
+	s.AwaitHealth()
+	policy, level := []string{"latest", "latest", "earliest"}[s.IntN(3)], "read_uncommitted"
+	if s.committed = s.IntN(2) == 0; s.committed {
+		level = "read_committed"
+	}
+	s.kctl("topic create jobs -p 3 -r 3")
+	s.kctl("topic create dlq.jobs -r 3 -c errors.deadletterqueue.group.enable=true")
+	s.kctl("config set group g share.auto.offset.reset=%s share.isolation.level=%s karst.share.retry.backoff.ms=%d "+
+		"errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true "+
+		"share.record.lock.duration.ms=3000", policy, level, 100*s.IntN(2))
+	earlier, down := s.write(), s.IntN(6)
+	s.t.Logf("%s, %s, a broker is down: %t", policy, level, down < 3)
+	if down < 3 { // its successor may not know yet that the earlier jobs are committed
+		s.Brokers[down].Kill()
+		defer s.AwaitHealth()
+		defer s.Brokers[down].Start()
+	} else if policy == "latest" {
+		for _, r := range earlier {
+			s.first[r.Partition] = max(s.first[r.Partition], r.Offset+1)
+		}
+	}
+	s.startWorker()
+	testkit.AwaitCostly(s.t, func() error {
+		out := s.kctl("share-group describe g --members")
+		return testkit.Unless(strings.Contains(out, "jobs:0"), "the worker has no partitions: %s", out)
+	})
+	if policy == "earliest" {
+		s.jobs = earlier
+	} else if down >= 3 {
+		demandText(s.t, s.file("said"), fmt.Sprintf("skips up to %d earlier records", len(earlier)))
+	}
+	s.jobs = append(s.jobs, s.write()...)
+}
+
+func (s *queueStory) producer(opts ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers(s.Bootstrap()...), kgo.DefaultProduceTopic("jobs"),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(100*time.Millisecond))...)
+	s.must(err)
+	return cl
+}
+
+// produce writes jobs with wrong timestamps to the partitions from the lowest on.
+func (s *queueStory) produce(cl *kgo.Client, lowest int32) (jobs []*kgo.Record) {
+	for range 2 + s.IntN(8) {
+		s.written++
+		jobs = append(jobs, &kgo.Record{
+			Value:     fmt.Append(nil, []string{"good", "good", "flaky", "bad"}[s.IntN(4)], s.written),
+			Partition: lowest + s.Int32N(3-lowest), Timestamp: time.Now().Add(-time.Duration(1+s.IntN(9)) * time.Hour),
+		})
+	}
+	s.must(cl.ProduceSync(within(s.t), jobs...).FirstErr())
+	return jobs
+}
+
+func (s *queueStory) write() []*kgo.Record {
+	cl := s.producer()
+	defer cl.Close()
+	return s.produce(cl, 0)
+}
+
+func (s *queueStory) transact() {
+	cl := s.producer(kgo.TransactionalID("story"))
+	defer cl.Close()
+	s.must(cl.BeginTransaction())
+	jobs, commit := s.produce(cl, 1), s.IntN(2) == 0
+	s.must(cl.EndTransaction(within(s.t), kgo.TransactionEndTry(commit)))
+	if commit || !s.committed {
+		s.jobs = append(s.jobs, jobs...)
+	} else {
+		s.aborted = append(s.aborted, jobs...)
+	}
+}
+
+func (s *queueStory) startWorker() {
+	said, err := os.OpenFile(filepath.Join(s.dir, "said"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
+	s.must(err)
+	defer said.Close()
+	kctl, err := filepath.Abs(proc.Binary(s.t))
+	s.must(err)
+	w := exec.Command(kctl, "share-group", "work", "g", "--topic", "jobs", "--", "sh", "-c", storyProgram)
+	w.Env = append(w.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(s.Bootstrap(), ","))
+	w.Dir, w.Stdout, w.Stderr, w.SysProcAttr = s.dir, said, said, &syscall.SysProcAttr{Setpgid: true}
+	s.must(w.Start())
+	s.workers = append(s.workers, w)
+}
+
+// signalWorker signals the process group of the oldest worker, as a terminal does.
+func (s *queueStory) signalWorker() {
+	if len(s.workers) == 0 {
+		return
+	}
+	w := s.workers[0]
+	s.workers = s.workers[1:]
+	s.must(syscall.Kill(-w.Process.Pid, []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL}[s.IntN(3)]))
+	_ = w.Wait() // the status is that of the signal
+}
+
+func (s *queueStory) stopWorkers() {
+	for len(s.workers) > 0 {
+		s.signalWorker()
+	}
+}
+
+func (s *queueStory) restartBroker() {
+	b := s.Brokers[s.IntN(3)]
+	if s.IntN(2) == 0 {
+		b.Kill()
+	} else {
+		b.Stop()
+	}
+	b.Start()
+	s.AwaitHealth()
+}
+
+func (s *queueStory) trim() {
+	job := s.jobs[len(s.jobs)-1]
+	s.kctl("topic trim jobs --before-offset %d:%d --yes", job.Partition, job.Offset+1)
+}
+
+func (s *queueStory) expire() {
+	job := s.jobs[len(s.jobs)-1]
+	s.kctl("config set topic jobs retention.ms=1 --yes")
+	testkit.AwaitCostly(s.t, func() error {
+		return testkit.Unless(s.describe().Partitions[job.Partition].Start > job.Offset, "retention deletes nothing")
+	})
+	s.kctl("config unset topic jobs retention.ms --yes")
+}
+
+type describedQueue struct {
+	Why        string
+	Partitions [3]struct {
+		Start, End, Committed, Lag int64
+		GivenUp                    int64 `json:"given_up"`
+	}
+}
+
+func (s *queueStory) describe() (d describedQueue) {
+	s.must(json.Unmarshal([]byte(s.kctl("share-group describe g -o jsonl")), &d))
+	return d
+}
+
+// judge compares the counts with what the programs have done. They may be higher only by jobs whose
+// acceptance no worker has seen confirmed, and by deleted or waiting offsets that hold no job.
+func (s *queueStory) judge() error {
+	d, said, done := s.describe(), s.file("said"), strings.Fields(s.file("done"))
+	letters := strings.Fields(s.kctl("consume dlq.jobs -s start --exit"))
+	if slices.ContainsFunc(s.aborted, func(r *kgo.Record) bool { return slices.Contains(done, string(r.Value)) }) {
+		s.t.Fatal("a job of an aborted transaction has run")
+	}
+	var least, most [3]int64
+	for i, p := range d.Partitions {
+		most[i] = max(0, p.Start-s.first[i]) + p.End - max(p.Start, p.Committed)
+	}
+	for _, letter := range letters { // of an earlier job that a new leader has not left out
+		if !slices.ContainsFunc(s.jobs, func(r *kgo.Record) bool { return string(r.Value) == letter }) {
+			most[0], most[1], most[2] = most[0]+1, most[1]+1, most[2]+1
+		}
+	}
+	lost := 0
+	for _, job := range s.jobs {
+		name, p := string(job.Value), d.Partitions[job.Partition]
+		accepted := regexp.MustCompile(fmt.Sprintf(`jobs-%d offset %d, delivery \d+: accepted`, job.Partition, job.Offset)).
+			MatchString(said)
+		passed := p.Start <= job.Offset && job.Offset < p.Committed
+		if passed {
+			most[job.Partition]++
+		}
+		if accepted {
+			most[job.Partition]--
+		}
+		switch {
+		case slices.Contains(done, name):
+			continue
+		case accepted:
+			s.t.Fatalf("%s is accepted, and not done", name)
+		case slices.Contains(letters, name):
+		case passed:
+			return fmt.Errorf("%s at %d:%d was skipped: %+v\n%s", name, job.Partition, job.Offset, d, said)
+		case job.Offset < p.Start:
+			lost++
+		}
+		least[job.Partition]++
+	}
+	for i, p := range d.Partitions {
+		if n := p.GivenUp + p.Lag; n < least[i] || n > most[i] {
+			return fmt.Errorf("partition %d must count %d to %d jobs: %+v\n%s", i, least[i], most[i], p, said)
+		}
+	}
+	told := 0
+	if m := regexp.MustCompile(`Has lost (\d+)`).FindStringSubmatch(d.Why); m != nil {
+		told, _ = strconv.Atoi(m[1])
+	}
+	_, _, check := s.Kctl("check", "lag", "g")
+	found, _, _ := s.Findings("group-lost-records")
+	s.t.Logf("%d jobs, %d letters, %d lost, %d told; bounds %v %v of %v", len(s.jobs), len(letters), lost, told,
+		least, most, d.Partitions)
+	return testkit.Unless(told >= lost && check == min(told, 1) && len(found) == check,
+		"%d jobs are lost: describe says %q, check lag %d, doctor %v", lost, d.Why, check, found)
+}
