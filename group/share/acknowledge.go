@@ -54,14 +54,15 @@ func CheckAcks(acks []Ack, renewing bool) error {
 	return nil
 }
 
-// Acknowledge applies all acknowledgements or none. They must have passed CheckAcks. Offsets below the start are ignored.
+// Acknowledge applies all acknowledgements or none. They must have passed CheckAcks. Offsets below
+// the start are ignored, except that they have no lock to renew.
 func (p *Partition) Acknowledge(now time.Duration, member string, acks []Ack) error {
 	p.Expire(now)
 	for _, a := range acks {
 		if !p.Config.Renew && slices.Contains(a.Types, Renew) {
 			return ErrNoRenewal
 		}
-		if !p.holdsLocks(member, a.First, a.Last) {
+		if !p.holdsLocks(member, a.First, a.Last) || a.Last < p.start && slices.Contains(a.Types, Renew) {
 			return fmt.Errorf("offsets %d-%d: %w", a.First, a.Last, ErrNotAcquired)
 		}
 	}
@@ -101,6 +102,7 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 		p.dirty = true
 	case Release:
 		p.events.Released += r.Len()
+		r.lock = min(r.lock, renewedLock) // the job has failed, so its delivery counts
 		p.release(now, r)
 	case Reject:
 		p.events.Rejected += r.Len()
@@ -108,6 +110,7 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 	case Renew:
 		p.events.Renewed += r.Len()
 		r.prolonged += max(time.Millisecond, now+p.Config.LockDuration-r.until)
-		r.until = now + p.Config.LockDuration
+		r.until, r.lock = now+p.Config.LockDuration, renewedLock
+		p.dirty = true // also if the lock is stored already: a deposed leader must not confirm it
 	}
 }

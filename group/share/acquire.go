@@ -118,7 +118,7 @@ func (p *Partition) Undo(member string, batches []Batch) {
 	for _, b := range batches {
 		p.eachRun(b.First, b.Last, func(r *offsetRun) {
 			if r.Status == Acquired && r.member == member && r.Deliveries == b.Deliveries {
-				r.Status, r.member, r.until = Available, "", 0
+				r.Status, r.member, r.until, r.lock = Available, "", 0, plainLock
 				r.Deliveries--
 			}
 		})

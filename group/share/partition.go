@@ -38,6 +38,7 @@ type offsetRun struct {
 	Batch
 	member string        // holds the lock of an Acquired run
 	until  time.Duration // when the lock expires, on the caller's monotonic clock
+	lock   lockKind
 	// since is when the pause of a Paused run began, and afterwards when it ended. It is 0 for
 	// records that were not paused.
 	since time.Duration
@@ -57,19 +58,16 @@ type Events struct {
 // start offset, the partition starts at the offset reset.
 func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) *Partition {
 	p := &Partition{Config: conf, owner: s, start: s.Start, observed: now}
-	p.owner.Batches = nil
+	p.owner.Batches, p.owner.Locks = nil, nil
 	if s.Start <= NoStart {
 		p.start, p.dirty = reset, true
 	}
 	p.end = p.start
 	for _, b := range overlay(s.Batches, nil, p.start) {
 		p.extendInFlight(b.First)
-		r := offsetRun{Batch: b}
-		if b.Status == Available || b.Status == Acquired {
-			p.release(now.Mono, &r)
-		}
-		p.runs, p.end = append(p.runs, r), b.Last+1
+		p.runs, p.end = append(p.runs, offsetRun{Batch: b}), b.Last+1
 	}
+	p.inheritLocks(now.Mono, s.Locks)
 	p.advanceStartAndMerge()
 	return p
 }
@@ -84,7 +82,7 @@ func (p *Partition) Touch() { p.dirty = true }
 // Snapshot returns the arguments of an OpSave and clears Dirty.
 func (p *Partition) Snapshot() State {
 	s := p.owner
-	s.Start, p.dirty = p.start, false
+	s.Start, s.Locks, p.dirty = p.start, p.locksToStore(), false
 	for _, r := range p.runs {
 		if r.Status == Acquired || r.Status == Paused {
 			r.Status = Available
@@ -138,9 +136,10 @@ func (p *Partition) releaseIf(now time.Duration, match func(*offsetRun) bool) (n
 	return n
 }
 
-// release returns records for their next delivery. It needs no save below the delivery limit: an
-// acquired record is already stored as available.
+// release returns records for their next delivery. That mostly needs no save: an acquired record
+// is already stored as available.
 func (p *Partition) release(now time.Duration, r *offsetRun) {
+	p.endLock(r)
 	r.setStatus(Available)
 	if int(r.Deliveries) >= p.Config.DeliveryLimit {
 		p.events.Exhausted += r.Len()
@@ -177,7 +176,9 @@ func (p *Partition) extend(s *private.Streak, b Batch) {
 	s.Records, s.From, s.LastMs = s.Records+b.Len(), min(s.From, b.First), p.observed.Wall
 }
 
-func (r *offsetRun) setStatus(s Status) { r.Status, r.member, r.until, r.since = s, "", 0, 0 }
+func (r *offsetRun) setStatus(s Status) {
+	*r = offsetRun{Batch: Batch{r.First, r.Last, s, r.Deliveries}}
+}
 
 // DeadLetters returns the first offsets that wait for the dead-letter topic. They lie within span
 // offsets, because the caller reads the log from the first to the last.
@@ -308,7 +309,7 @@ func (p *Partition) advanceStartAndMerge() {
 		case n < 0 && r.Status.complete():
 			p.start, p.dirty = r.Last+1, true
 		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until &&
-			kept[n].since == r.since:
+			kept[n].since == r.since && kept[n].lock == r.lock:
 			kept[n].Last = r.Last
 		default:
 			kept = append(kept, r)

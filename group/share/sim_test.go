@@ -44,7 +44,9 @@ type stamp struct{ timestamp, written time.Duration }
 // fates is what happened to each offset since the last reset.
 type fates [512]struct {
 	acquired, delivered                     int
+	inherited                               int // deliveries that a change of leader has interrupted after a renewal
 	accepted, rejected, confirmed, lettered bool
+	renewed                                 bool
 }
 
 type simLeader struct {
@@ -128,6 +130,18 @@ func (w *world) elect() {
 		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{},
 		loaded: w.now, returned: map[int64]time.Duration{}, lowest: w.conf,
 	})
+	l := w.leaders[len(w.leaders)-1]
+	for _, r := range l.runs {
+		if r.Status != Acquired {
+			continue
+		}
+		l.held = append(l.held, r)
+		for _, o := range offsets(r.Batch) {
+			w.require(l.fates[o].renewed, "a lock was inherited that nobody has renewed", o)
+			l.locks[o] = r
+			l.fates[o].inherited++
+		}
+	}
 }
 
 func (w *world) reset() {
@@ -232,7 +246,7 @@ func (w *world) fetch(l *simLeader, member string) {
 		w.require(finished < 0, "delivered after its acknowledgement was confirmed", finished)
 		for _, o := range offsets(a.Batches...) {
 			l.fates[o].delivered++
-			w.require(l.fates[o].delivered <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
+			w.require(l.fates[o].delivered-l.fates[o].inherited <= w.conf.DeliveryLimit, "delivered beyond the limit", o)
 		}
 		for _, b := range a.Batches {
 			l.held = append(l.held, offsetRun{Batch: b, member: member})
@@ -267,6 +281,7 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 		l.returned[o] = w.now
 		switch kind, f := ack.Types[o-h.First], &l.fates[o]; kind {
 		case Renew:
+			f.renewed = true
 			l.locks[o] = offsetRun{member: h.member, until: w.now + w.conf.LockDuration}
 			l.held = append(l.held, offsetRun{Batch: Batch{First: o, Last: o}, member: h.member})
 		case Accept, Reject:

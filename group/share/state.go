@@ -5,7 +5,7 @@
 //   - Partition, at the leader of a partition, hands out records and tracks their locks and delivery counts.
 //   - State, at the leader of a partition of __share_group_state, is the durable copy of a Partition.
 //
-// The leader keeps the locks in memory only. It commits the start offset, the delivery counts and
+// The leader commits the start offset, the delivery counts, the locks that were renewed and
 // the acknowledgements before it answers a request, and concurrent requests share one write.
 //
 // The package is pure. Packages store, delivery and admin below it do the I/O.
@@ -94,6 +94,7 @@ type State struct {
 	Created, Written int64 // milliseconds since 1970
 	Complete         int32 // offsets from Start on that are acknowledged or archived; -1: unknown
 	Batches          []Batch
+	Locks            []Lock // those of the last write; Kafka has no such field
 	// UnseenEpoch is one more than the leader epoch of the last OpSave, or of the group's beginning;
 	// 0 if there was neither. The state covers no record that was appended in that epoch or later.
 	// Kafka has no such field.
@@ -213,7 +214,10 @@ func (op *Op) write(old *State, now int64) (*State, error) {
 		base.Start, base.Batches, base.UnseenEpoch = NoStart, nil, op.LeaderEpoch+1
 	}
 	next := base.merged(&op.State)
-	next.StateEpoch, next.Written = op.StateEpoch, now
+	next.StateEpoch, next.Written, next.Locks = op.StateEpoch, now, op.Locks
+	if !slices.Equal(next.Locks, old.Locks) {
+		return next, nil
+	}
 	sameEpochs := next.StateEpoch == old.StateEpoch && next.LeaderEpoch == old.LeaderEpoch && next.UnseenEpoch == old.UnseenEpoch
 	if sameEpochs && next.Start == old.Start && next.GivenUp == old.GivenUp && slices.Equal(next.Batches, old.Batches) {
 		return old, nil

@@ -18,6 +18,7 @@ const (
 	tagComplete    = 0
 	tagUnseenEpoch = 100 // far from Kafka's tags; its readers skip it
 	tagGivenUp     = 101
+	tagLocks       = 110
 )
 
 // StateRecord is a record of __share_group_state.
@@ -49,7 +50,7 @@ func (r StateRecord) EncodeValue() []byte {
 	for _, b := range s.Batches {
 		w = w.Int64(b.First).Int64(b.Last).Int8(int8(b.Status)).Int16(b.Deliveries).Tags()
 	}
-	var tags [tagGivenUp + 1]codec.Writer
+	var tags [tagLocks + 1]codec.Writer
 	if s.Complete != -1 {
 		tags[tagComplete] = codec.Writer{}.Int32(s.Complete)
 	}
@@ -60,6 +61,9 @@ func (r StateRecord) EncodeValue() []byte {
 		for _, n := range storedFields(&s.GivenUp) {
 			tags[tagGivenUp] = tags[tagGivenUp].Int64(*n)
 		}
+	}
+	for _, l := range s.Locks {
+		tags[tagLocks] = tags[tagLocks].Int64(l.First).Int64(l.Last).Int16(l.Deliveries).String(l.Member)
 	}
 	return w.Tags(tags[:]...)
 }
@@ -101,6 +105,8 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 		switch tag {
 		case tagComplete:
 			s.Complete = codec.ReadTag(data).Int32()
+		case tagLocks:
+			s.Locks = decodeLocks(codec.ReadTag(data))
 		case tagUnseenEpoch:
 			s.UnseenEpoch = codec.ReadTag(data).Int32()
 		case tagGivenUp:
@@ -112,6 +118,17 @@ func DecodeStateRecord(key, value []byte) (StateRecord, error) {
 	})
 	s.Batches, r.State = normalize(s.Batches), s
 	return r, errors.Join(k.Err, v.Err)
+}
+
+// decodeLocks leaves out malformed locks, which only makes their records come again.
+func decodeLocks(r *codec.Reader) (locks []Lock) {
+	for len(r.Rest) > 0 && r.Err == nil {
+		l := Lock{r.Int64(), r.Int64(), r.Int16(), r.String()}
+		if r.Err == nil && l.Deliveries > 0 && !(Batch{First: l.First, Last: l.Last}).malformed() {
+			locks = append(locks, l)
+		}
+	}
+	return locks
 }
 
 // Replay applies the record to the states of its partition of the topic.

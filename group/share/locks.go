@@ -1,0 +1,72 @@
+package share
+
+import "time"
+
+// A lock that its member has renewed belongs to a long job. A rolling restart moves a partition's
+// leader several times, and each move would start such a job again, beside its earlier run and at
+// the cost of a delivery. So a renewed lock is stored, and the next leader honours it for a whole
+// lock duration. A member that renews it there carries on. Most clients do not try that: their
+// record comes again when the lock expires, and the interrupted delivery does not count.
+//
+// Other locks are not stored, because they would stall fast consumers after each change of leader.
+
+// maxLockBytes bounds the stored locks of a share partition. Further ones end with their leader.
+const maxLockBytes = 64 << 10
+
+// lockBytes is the encoded size of a Lock whose member id is empty.
+const lockBytes = 19
+
+// Lock is a stored lock. It is valid only for the delivery that it names.
+type Lock struct {
+	First, Last int64
+	Deliveries  int16
+	Member      string
+}
+
+// lockKind says what becomes of the lock of an Acquired run when the leader changes.
+type lockKind int8
+
+const (
+	plainLock     lockKind = iota // it ends with this leader
+	renewedLock                   // it is stored
+	inheritedLock                 // it is stored, and was last renewed at an earlier leader
+)
+
+func (p *Partition) locksToStore() (locks []Lock) {
+	size := 0
+	for _, r := range p.runs {
+		if r.Status != Acquired || r.lock == plainLock {
+			continue
+		}
+		if size += lockBytes + len(r.member); size > maxLockBytes {
+			break
+		}
+		locks = append(locks, Lock{r.First, r.Last, r.Deliveries, r.member})
+	}
+	return locks
+}
+
+// inheritLocks gives the stored locks back to their members, and releases the other records that
+// the previous leader had delivered.
+func (p *Partition) inheritLocks(now time.Duration, locks []Lock) {
+	for _, l := range locks {
+		p.eachRun(l.First, l.Last, func(r *offsetRun) {
+			if r.Status == Available && r.Deliveries == l.Deliveries {
+				r.Status, r.member, r.until, r.lock = Acquired, l.Member, now+p.Config.LockDuration, inheritedLock
+			}
+		})
+	}
+	for i := range p.runs {
+		if r := &p.runs[i]; r.Status == Available || r.Status == Acquired && r.lock == plainLock {
+			p.release(now, r)
+		}
+	}
+}
+
+// endLock is the part of a release that concerns a stored lock.
+func (p *Partition) endLock(r *offsetRun) {
+	if r.lock == inheritedLock {
+		r.Deliveries--
+	}
+	p.dirty = p.dirty || r.lock != plainLock
+}
