@@ -205,6 +205,9 @@ func (n *Node) Run(ctx context.Context) (err error) {
 	parts := &stages{fail: fail}
 	defer func() {
 		n.enterPhase("stopping")
+		if n.share != nil {
+			n.share.Delivery.KeepLocks()
+		}
 		err = parts.stop(err)
 	}()
 	n.registerMetrics()

@@ -227,15 +227,28 @@ func TestSimulationOfMembers(t *testing.T) {
 	}
 }
 
+func TestEveryMemberGetsAllPartitionsOfItsTopics(t *testing.T) {
+	a, b := uuid.UUID{'a'}, uuid.UUID{'b'}
+	topics := map[string][]TopicPartition{"a": {{a, 0}, {a, 1}, {a, 2}}, "b": {{b, 0}, {b, 1}}}
+	for n := 2; n <= maxSharing; n++ {
+		subscriptions := append(slices.Repeat([][]string{{"a", "b"}}, n-1), []string{"b"})
+		targets := assign(topics, subscriptions, make([]roster.Partitions, n))
+		for _, set := range targets[:n-1] {
+			same(t, fmt.Sprint(set[a], set[b]), "[0 1 2] [0 1]")
+		}
+		same(t, fmt.Sprint(targets[n-1][a], targets[n-1][b]), "[] [0 1]")
+	}
+}
+
 func TestAssignmentIsEvenAndSticky(t *testing.T) {
-	for partitions := 1; partitions <= 12; partitions++ {
+	for partitions := 1; partitions <= 3*maxSharing; partitions += 7 {
 		topics := map[string][]TopicPartition{}
 		for p := range partitions {
 			name := members[p%2]
 			topics[name] = append(topics[name], TopicPartition{uuid.UUID{name[0]}, int32(p / 2)})
 		}
-		var previous []roster.Partitions
-		for n := 1; n <= 15; n++ {
+		previous := assign(topics, slices.Repeat([][]string{{"a", "b"}}, maxSharing), nil)
+		for n := maxSharing + 1; n <= maxSharing+15; n++ {
 			next := assign(topics, slices.Repeat([][]string{{"a", "b"}}, n), append(previous, nil))
 			loads, readers := make([]int, n), map[TopicPartition]int{}
 			for m, set := range next {

@@ -30,7 +30,8 @@ type PartitionAcks struct {
 
 // Fetch is what a ShareFetch asks for.
 type Fetch struct {
-	Deadline              time.Time
+	MaxWait               time.Duration
+	Deadline              time.Time // when MaxWait is over
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
 	Exact                 bool         // MaxRecords is a hard limit (KIP-1206)
@@ -81,7 +82,14 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 		}
 	}
 	x.Partitions = nil // free the memory, since a fetch may wait long
-	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
+	answer := func(ctx context.Context) {
+		reply(x.finish(ctx))
+		if x.Fetch != nil && x.Epoch != CloseSession {
+			x.results, x.index = nil, nil
+			x.callBack(ctx)
+		}
+	}
+	if !s.tasks.Go(answer) {
 		return ErrNoSession
 	}
 	return nil
@@ -114,7 +122,13 @@ func (x *shareCall) acknowledge(res *Result, acks []share.Ack) error {
 	if err := share.CheckAcks(acks, x.Renewing); err != nil {
 		return err
 	}
-	err = share.ErrNotAcquired // a queue that is not loaded has no locks
+	err = share.ErrNotAcquired // unless the queue is loaded
+	if x.Renewing {            // the lock may be from an earlier leader
+		x.s.trackPartition(x.session, res.TopicPartition)
+		if q.beginLoad() {
+			return errClosed
+		}
+	}
 	q.update(func(p *share.Partition) { err = p.Acknowledge(x.s.now(), x.Member, acks) })
 	res.acked = q
 	return err

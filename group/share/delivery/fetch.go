@@ -30,22 +30,18 @@ func (x *shareCall) fetch(ctx context.Context) {
 	appends := replica.Waiter{Wake: func() { tick.Wake(wake) }}
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
-	for done := false; !done; {
+	for done, turnEnded := false, false; !done; {
 		fetchable, failed := x.watchPartitions(wake)
-		last := failed || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
+		last := failed || turnEnded || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
 			x.waiting.Err() != nil || ctx.Err() != nil
 		done = (last || x.hasMinBytes(fetchable)) && x.tryAcquire(ctx, fetchable, wake) || last
 		x.flushAcks()
 		if !done {
-			appends.Arm(1, len(fetchable))
-			for _, src := range fetchable {
-				src.part.Park(&appends, src.seen)
-				if src.pending != nil {
-					appends.FireAfter(src.pending)
-				}
-			}
+			park(&appends, fetchable)
 			select {
 			case <-wake:
+			case <-x.session.turns.ended:
+				turnEnded = true
 			case <-deadline.C:
 			case <-x.waiting.Done():
 			case <-ctx.Done():
@@ -63,6 +59,24 @@ func (x *shareCall) fetch(ctx context.Context) {
 	}
 }
 
+// park makes appends fire when one of the partitions has more to read.
+func park(appends *replica.Waiter, partitions []fetchedPartition) {
+	appends.Arm(1, len(partitions))
+	for _, src := range partitions {
+		src.part.Park(appends, src.seen)
+		if src.pending != nil {
+			appends.FireAfter(src.pending)
+		}
+	}
+}
+
+// watched begins an attempt, which the caller ends with unwatch.
+func (q *queue) watched(wake signal) fetchedPartition {
+	src := fetchedPartition{queue: q, seen: q.part.Readable()}
+	src.ready, src.failure = q.watch(wake)
+	return src
+}
+
 // watchPartitions looks up the session's partitions and reports whether one has an error for the
 // client.
 func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, failed bool) {
@@ -76,9 +90,7 @@ func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, 
 			x.result(tp).Err, failed = err, true
 			continue
 		}
-		src := fetchedPartition{queue: q, seen: q.part.Readable()}
-		src.ready, src.failure = q.watch(wake)
-		fetchable = append(fetchable, src)
+		fetchable = append(fetchable, q.watched(wake))
 	}
 	return fetchable, failed
 }

@@ -98,6 +98,16 @@ func (q *queue) watch(c signal) (ready bool, failure error) {
 	return q.sharePartition != nil && q.failure == nil, q.failure
 }
 
+// beginLoad starts loading the state, and reports whether it is still to come.
+func (q *queue) beginLoad() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.sharePartition == nil && q.failure == nil && !q.closed.Load() {
+		q.startWorkerLocked()
+	}
+	return q.sharePartition == nil && !errors.Is(q.failure, share.ErrNoState)
+}
+
 func (q *queue) unwatch(c signal) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -10,6 +10,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -37,6 +38,8 @@ type Options struct {
 	Config   config.Share
 	Settings func(group string) *config.ShareGroup
 	Peers    wire.Caller
+	// TurnPeers makes the calls of wire.EndTurn, which need a higher cluster level.
+	TurnPeers wire.Caller
 	// CreateDeadLetterTopic creates a topic that accepts dead letters.
 	CreateDeadLetterTopic func(ctx context.Context, name string) error
 	Wall                  func() time.Time
@@ -47,11 +50,12 @@ type Options struct {
 
 // Service serves the fetches and acknowledgements of share groups.
 type Service struct {
-	o       Options
-	tasks   *tasks.Group
-	started time.Time // the origin of the monotonic time
-	metrics *metrics
-	sweeper sync.Once
+	o        Options
+	tasks    *tasks.Group
+	started  time.Time // the origin of the monotonic time
+	metrics  *metrics
+	sweeper  sync.Once
+	stopping atomic.Bool
 
 	mu       sync.Mutex
 	queues   map[share.Key]*queue
@@ -69,6 +73,9 @@ func New(o Options) *Service {
 
 // Run lets the service's goroutines run until ctx ends.
 func (s *Service) Run(ctx context.Context) error { return s.tasks.Run(ctx) }
+
+// KeepLocks says that the broker is stopping, so a closed connection no longer releases records.
+func (s *Service) KeepLocks() { s.stopping.Store(true) }
 
 func (s *Service) now() time.Duration { return time.Since(s.started) }
 
@@ -98,6 +105,18 @@ func (s *Service) queue(key share.Key) (*queue, error) {
 	}
 	q.used.Store(int64(s.now()))
 	return q, nil
+}
+
+// openQueues returns those queues of a group's partitions that are in memory.
+func (s *Service) openQueues(group string, partitions []share.TopicPartition) (open []*queue) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, tp := range partitions {
+		if q := s.queues[share.Key{Group: group, TopicPartition: tp}]; q != nil && !q.closed.Load() {
+			open = append(open, q)
+		}
+	}
+	return open
 }
 
 func (s *Service) allQueues() []*queue {

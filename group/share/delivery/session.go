@@ -6,7 +6,9 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group/share"
 )
 
@@ -35,6 +37,7 @@ type session struct {
 	// fetching is locked from the time a fetch acquires records until it either sends or returns
 	// them.
 	fetching sync.Mutex
+	turns    turns
 
 	// Guarded by Service.mu.
 	epoch      int32                  // expected next
@@ -60,6 +63,7 @@ func (s *Service) advanceSession(x *shareCall) error {
 			return ErrSessionLimit
 		}
 		ss = &session{key: key, holds: map[share.TopicPartition]struct{}{}, unhook: func() bool { return false }, interrupt: func() {}}
+		ss.turns = turns{ended: make(signal, 1), paused: map[metadata.BrokerID]time.Duration{}}
 	case ss == nil:
 		return ErrNoSession
 	case x.Epoch == CloseSession:
@@ -114,6 +118,7 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
 	ss.fetches++
+	ss.turns.noteFetchLocked(s.now(), x.Fetch)
 	return nil
 }
 
@@ -128,7 +133,9 @@ func (s *Service) endOnDisconnect(ss *session, conn context.Context) {
 	defer s.mu.Unlock()
 	if s.sessions[ss.key] == ss && ss.conn == conn {
 		s.removeLocked(ss)
-		s.tasks.Go(func(context.Context) { s.releaseRecords(ss) })
+		if !s.stopping.Load() { // otherwise the member is well, and can renew its locks at the next leader
+			s.tasks.Go(func(context.Context) { s.releaseRecords(ss) })
+		}
 	}
 }
 

@@ -1,0 +1,135 @@
+package delivery
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/protocol"
+)
+
+// Some members fetch from one broker at a time, so that they hold no record that they cannot begin:
+// librdkafka's, and those with a hard limit of records. They would sit out a whole wait at each
+// empty broker while another one has work. So a broker keeps looking for records after it has
+// answered such a member. When it has some, it asks the other brokers to end the member's turn, and
+// they answer its current or next fetch at once.
+//
+// That happens at most once for each fetch here, so it cannot make a member spin, and an idle group
+// causes no call. A lost call costs only the wait.
+
+const (
+	// headStart is how long new records are left to the fetches that wait at this broker.
+	headStart = time.Millisecond
+	// turnCallPause is the time limit of a call, and the pause after one that was of no use.
+	turnCallPause = time.Second
+)
+
+// turns is the part of a session that concerns its member's other brokers.
+type turns struct {
+	ended signal // another broker has records for the member
+
+	// Guarded by Service.mu.
+	taken  bool                                // the member seems to fetch from one broker at a time
+	dueAt  time.Duration                       // a member that comes back later has waited elsewhere
+	paused map[metadata.BrokerID]time.Duration // until when a broker is not called
+}
+
+// noteFetchLocked finds out whether the member takes turns. It also says so of one that is only
+// slow, for which a few more calls do not matter.
+func (t *turns) noteFetchLocked(now time.Duration, f *Fetch) {
+	t.taken = t.taken || f.Exact || t.dueAt > 0 && now > t.dueAt
+}
+
+// callBack follows the answer to a fetch. It returns at the latest with the session's next fetch.
+func (x *shareCall) callBack(ctx context.Context) {
+	s, t := x.s, &x.session.turns
+	s.mu.Lock()
+	t.dueAt = s.now() + x.Fetch.MaxWait/2
+	taken := t.taken
+	s.mu.Unlock()
+	if !taken || len(s.o.Set.Image().Brokers()) == 1 || !x.awaitRecords(ctx) {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, b := range s.o.Set.Image().Brokers() {
+		if b.ID != s.o.BrokerID && !b.Fenced && s.now() >= t.paused[b.ID] {
+			s.tasks.Go(func(ctx context.Context) { s.endTurnAt(ctx, b.ID, x.session) })
+		}
+	}
+}
+
+// awaitRecords reports whether records have become available before the session's next fetch.
+func (x *shareCall) awaitRecords(ctx context.Context) bool {
+	wake := make(signal, 1)
+	appends := replica.Waiter{Wake: func() { tick.Wake(wake) }}
+	for ctx.Err() == nil && x.waiting.Err() == nil {
+		var watched []fetchedPartition
+		for _, q := range x.s.openQueues(x.Group, x.fetchable) {
+			watched = append(watched, q.watched(wake))
+		}
+		found := slices.ContainsFunc(watched, fetchedPartition.hasRecords)
+		if !found {
+			park(&appends, watched)
+			select {
+			case <-wake:
+				tick.Sleep(x.waiting.Done(), headStart)
+			case <-x.waiting.Done():
+			case <-ctx.Done():
+			}
+			appends.Disarm()
+			appends.Unpark()
+		}
+		for _, src := range watched {
+			src.unwatch(wake)
+		}
+		if found {
+			return true
+		}
+	}
+	return false
+}
+
+// hasRecords reports whether a fetch would read the log. It is also true if the leader has changed,
+// which the member should come and learn.
+func (src fetchedPartition) hasRecords() bool {
+	ends, err := src.part.Ends(src.epoch)
+	if err != nil || !src.ready {
+		return err != nil
+	}
+	src.mu.Lock()
+	defer src.mu.Unlock()
+	at, open := src.sharePartition.Next(0)
+	if src.sharePartition.Config.ReadCommitted {
+		return open && at < ends.Stable
+	}
+	return open && at < ends.HighWatermark
+}
+
+func (s *Service) endTurnAt(ctx context.Context, broker metadata.BrokerID, ss *session) {
+	ctx, cancel := context.WithTimeout(ctx, turnCallPause)
+	defer cancel()
+	req := &wire.PbEndTurn{Group: []byte(ss.key.group), Member: []byte(ss.key.member)}
+	if resp, err := wire.EndTurn.Call(ctx, s.o.TurnPeers, broker, req); err != nil || !resp.GetHasSession() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		ss.turns.paused[broker] = s.now() + turnCallPause
+	}
+}
+
+// TurnAPI returns the route on the cluster port with which other brokers end a member's turn.
+func (s *Service) TurnAPI() protocol.API {
+	return wire.EndTurn.Route(func(c *protocol.Call, req *wire.PbEndTurn) {
+		s.mu.Lock()
+		ss := s.sessions[sessionKey{string(req.GetGroup()), string(req.GetMember())}]
+		s.mu.Unlock()
+		if ss != nil {
+			tick.Wake(ss.turns.ended)
+		}
+		wire.EndTurn.Reply(c, &wire.PbTurnEnded{HasSession: ss != nil})
+	})
+}

@@ -1,0 +1,75 @@
+package delivery_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// sessionAtLeader opens a session of the member m with the leader of the rig's topic.
+func (r *shareRig) sessionAtLeader(c *karsttest.Cluster) (s *shareSession, leader int32) {
+	r.produce(r.cl, "first")
+	topics, err := r.adm.ListTopics(r.Context(), r.name)
+	r.want(err, nil)
+	leader = topics[r.name].Partitions[0].Leader
+	r.seeds = c.Broker(int(leader)).Bootstrap()
+	return r.session("m"), leader
+}
+
+func TestEmptyBrokerAnswersWhenAnotherHasRecords(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := karsttest.StartCluster(t, 3, shareOptions()...)
+	r := newShareRig(t, c.Bootstrap(), "jobs")
+	busy, leader := r.sessionAtLeader(c)
+	r.want(r.reset(0), nil)
+	var empty *shareSession
+	for i, other := 0, leader; other == leader; i++ {
+		empty, other = newShareRig(t, c.Bootstrap(), fmt.Sprint("empty", i)).sessionAtLeader(c)
+	}
+	empty.name = r.name // the same group
+	empty.fetch(1, 0)
+	r.want(busy.next(1), "0-0#1")
+
+	for i := 1; i <= 3; i++ {
+		answered := make(chan struct{})
+		go func() {
+			defer close(answered)
+			empty.fetch(1, time.Hour)
+		}()
+		r.want(busy.ack(int64(i-1), kgo.AckAccept), 0)
+		r.produce(r.cl, "next")
+		testkit.Eventually(t, "the empty broker answers", func() bool {
+			select {
+			case <-answered:
+				return true
+			default:
+				busy.fetch(0, 0) // a lost call is repeated only after a fetch
+				return false
+			}
+		})
+		r.want(busy.next(1), fmt.Sprintf("%d-%[1]d#1", i))
+	}
+}
+
+func TestRenewedLockSurvivesARestart(t *testing.T) {
+	b := karsttest.Start(t, append(shareOptions(), karsttest.OnDisk(t.TempDir()))...)
+	r := newShareRig(t, b.Bootstrap(), "jobs")
+	r.produce(r.cl, "0", "1")
+	r.want(r.reset(0), nil)
+	s := r.session("a")
+	r.want(s.next(2), "0-1#1")
+	r.want(s.ack(0, kgo.AckRenew), 0)
+	b.Restart()
+	r.seeds = b.Bootstrap()
+	s, other := r.session("a"), r.session("b")
+	s.fetch(0, 0)
+	r.await(0, func() any { return s.ack(0, kgo.AckRenew) })
+	r.want(other.next(2), "1-1#2")
+	s.conn.Close()
+	r.want(other.next(2), "0-0#2")
+}
