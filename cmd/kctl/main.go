@@ -41,12 +41,17 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/leash"
 )
 
 func main() { os.Exit(runMain()) }
 
 // runMain is main without the exit, which is what the scripts in testdata run as their kctl.
 func runMain() int {
+	if leash.IsGuard(os.Args) {
+		leash.Guard()
+		return 0
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal kills

@@ -59,6 +59,26 @@ func TestWorkerAcknowledgesByExitStatus(t *testing.T) {
 	w.says("share-group describe workers", 0, "given up 1")
 }
 
+func TestWorkerSaysThatAJobIsOutOfDeliveries(t *testing.T) {
+	w := startQueue(t)
+	w.says("config set group workers share.delivery.count.limit=3", 0)
+	w.fill("jobs", "v", 1)
+	_, stderr := w.works("3", "exit 1")
+	if strings.Count(stderr, "given up") != 1 || !strings.Contains(stderr, "3: released (exit status 1); that was its last") {
+		t.Error(stderr)
+	}
+}
+
+func TestWorkerWithoutRenewalsHasOneLockDuration(t *testing.T) {
+	w := startQueue(t)
+	w.says("config set group workers share.renew.acknowledge.enable=false share.record.lock.duration.ms=5000", 0)
+	w.fill("jobs", "v", 1)
+	_, stderr := w.works("2", `sleep 0.5; [ $JOB_DELIVERY != 1 ] || sleep 600`)
+	if !strings.Contains(stderr, "renews no locks") || !strings.Contains(stderr, "delivery 2: accepted") {
+		t.Error(stderr)
+	}
+}
+
 func TestWorkerKeepsTheLockOfALongJob(t *testing.T) {
 	w := startQueue(t)
 	w.fill("jobs", "v", 1, 1)

@@ -1,26 +1,30 @@
 package groupcmd
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"os"
 	"os/exec"
-	"sync"
-	"sync/atomic"
+	"strconv"
+	"strings"
+	"syscall"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/leash"
 	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/ops/jobs"
 )
 
 const (
@@ -28,6 +32,10 @@ const (
 	rejectStatus = 65
 	// idleCheck is how long a worker goes without a record before it asks whether it can get any.
 	idleCheck = 5 * time.Second
+	// renewInterval is far shorter than a lock, because only a renewal shows that the lock is lost.
+	renewInterval = 200 * time.Millisecond
+	// maxSignalLag is the longest wait for a signal that has reached the program first.
+	maxSignalLag = 250 * time.Millisecond
 )
 
 func workCommand(s *ui.Session) *cli.Command {
@@ -40,10 +48,9 @@ func workCommand(s *ui.Session) *cli.Command {
 			"JOB_TOPIC, JOB_PARTITION, JOB_OFFSET and JOB_DELIVERY, which counts from 1. "+
 			"Its exit status 0 accepts the record, 65 rejects it, and any other end releases it for another delivery. "+
 			"A record can come again even after 0, so the program must tolerate that.\n\n"+
-			"A worker takes one record at a time, and renews the lock while the program runs. It can spend 0.1 s "+
-			"on each broker that has no record, so for many short jobs use a client library. "+
-			"After a signal it waits for the program, and exits with 130. Ctrl-C also reaches the program, and so does "+
-			"systemd unless the unit has KillMode=mixed. "+
+			"A worker takes one record at a time, and renews the lock while the program runs. If the lock is lost or "+
+			"the worker dies, the program and its process group are killed. The worker passes Ctrl-C and SIGTERM on, "+
+			"waits for the program, releases the record whatever the exit status is, and exits with 130. "+
 			"A new group starts at the end of each partition, unless it has share.auto.offset.reset=earliest. "+
 			"It also gets the records of aborted transactions, unless it has share.isolation.level=read_committed.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
@@ -59,19 +66,22 @@ func workCommand(s *ui.Session) *cli.Command {
 // worker is a member of a share group that runs a program for each record.
 type worker struct {
 	l       *admin.Client
-	cl      *kgo.Client
+	member  *jobs.Member
+	leash   *leash.Leash
+	group   string
 	topics  []string
 	program []string
-	blocked bool                  // the user has been told that no record can come
-	refusal atomic.Pointer[error] // of the acknowledgement in flight
+	blocked bool      // the user has been told that no record can come
+	lastEnd time.Time // of the previous job
+	noLimit bool      // the user may not read the group's delivery limit
 }
 
 func work(s *ui.Session, c *cli.Context) error {
 	if err := cmdline.NeedArgs(c, 2, -1, "group or program"); err != nil {
 		return err
 	}
-	group, limit := c.Args().First(), c.Int("num")
-	w := &worker{topics: c.StringSlice("topic"), program: c.Args().Tail()}
+	limit := c.Int("num")
+	w := &worker{group: c.Args().First(), topics: c.StringSlice("topic"), program: c.Args().Tail()}
 	switch _, err := exec.LookPath(w.program[0]); {
 	case len(w.topics) == 0:
 		return exit.Usagef("missing --topic")
@@ -86,131 +96,176 @@ func work(s *ui.Session, c *cli.Context) error {
 	}
 	defer closeClient()
 	w.l = l
-	if err := w.join(ctx, group); err != nil {
+	if _, err := l.Topics(ctx, w.topics, true); err != nil {
 		return err
 	}
-	defer w.cl.Close()
+	if err := groupops.RequireType(ctx, l.Ops(), groupops.Share, []string{w.group}); err != nil {
+		return err
+	}
+	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
+		s.Warn("%s", notice)
+	}
+	if w.leash, err = leash.New(); err != nil {
+		return err
+	}
+	defer w.leash.Close()
+	if w.member, err = jobs.Join(c.Context, l.Ops(), w.group, w.topics); err != nil {
+		return err
+	}
+	defer w.member.Leave(context.WithoutCancel(c.Context))
 	return w.run(c.Context, limit)
-}
-
-func (w *worker) join(ctx context.Context, group string) (err error) {
-	if _, err := w.l.Topics(ctx, w.topics, true); err != nil {
-		return err
-	}
-	if err := groupops.RequireType(ctx, w.l.Ops(), groupops.Share, []string{group}); err != nil {
-		return err
-	}
-	// A record that was fetched ahead would wait with its lock running out. So the client fetches
-	// from one broker at a time, and must not wait long at one that has nothing.
-	w.cl, err = w.l.Derive(kgo.ShareGroup(group), kgo.ConsumeTopics(w.topics...),
-		kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict(), kgo.FetchMaxWait(100*time.Millisecond),
-		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
-			if err := results.Error(); err != nil {
-				w.refusal.Store(&err)
-			}
-		}))
-	return err
 }
 
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.
 func (w *worker) run(ctx context.Context, limit int) error {
-	for n := 0; limit == 0 || n < limit; {
-		wait, cancel := context.WithTimeout(ctx, idleCheck)
-		fetches := w.cl.PollRecords(wait, 1)
-		if errors.Is(wait.Err(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
+	for n := 0; (limit == 0 || n < limit) && ctx.Err() == nil; {
+		switch job, err := w.member.Next(ctx, idleCheck); {
+		case err != nil:
+			return err
+		case job == nil:
 			w.explainSilence(ctx)
-		}
-		cancel()
-		for _, job := range fetches.Records() {
-			if err := w.handle(context.WithoutCancel(ctx), job); err != nil {
+		default:
+			if err := w.handle(ctx, job); err != nil {
 				return err
 			}
 			n, w.blocked = n+1, false
 		}
-		if err := recordio.PollError(w.l.Session, fetches); err != nil {
-			return err
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
 	}
-	return nil
+	return ctx.Err()
 }
 
-// explainSilence warns once if the brokers or the topics are gone. The client only tries again.
+// explainSilence warns once if the brokers or the topics are gone. The member only tries again.
 func (w *worker) explainSilence(ctx context.Context) {
 	bounded, cancel := context.WithTimeout(ctx, idleCheck)
 	defer cancel()
 	_, err := w.l.Topics(bounded, w.topics, true)
+	if err == nil {
+		err = w.member.Trouble()
+	}
 	if err != nil && ctx.Err() == nil && !w.blocked {
 		w.l.Warn("no record can come for now, and the worker keeps waiting: %s", exit.Text(err))
 	}
 	w.blocked = err != nil
 }
 
-// handle runs the program, acknowledges the job by its exit status, and says what became of it.
-func (w *worker) handle(ctx context.Context, job *kgo.Record) error {
-	end, err := w.runProgram(ctx, job)
-	if end == nil {
-		return &exit.Error{ // closing the client releases the job
+// handle runs the program, acknowledges the job by how that ended, and says what became of it. ctx
+// ends with a signal.
+func (w *worker) handle(ctx context.Context, job *jobs.Job) error {
+	s := w.l.Session
+	program, err := w.leash.Start(w.command(job), job.Value, job.LockedUntil)
+	if err != nil {
+		return &exit.Error{ // leaving the group releases the job
 			Status: exit.Failed, Text: fmt.Sprintf("the program has not started, which has cost the record a delivery: %s", err),
 			Advice: "run it by hand; a script also needs the interpreter that its first line names",
 		}
 	}
-	status, outcome := kgo.AckRelease, "released ("+end.String()+")"
-	switch end.ExitCode() {
-	case 0:
-		status, outcome = kgo.AckAccept, "accepted"
-	case rejectStatus:
-		status, outcome = kgo.AckReject, "rejected"
+	if err := w.keepLock(ctx, job, program); err != nil {
+		program.Kill()
+		s.Warn("%s: the broker has not confirmed the lock, so the program was killed, and the record may come again: %s",
+			job, exit.Text(err))
+		return s.Flush()
 	}
-	s := w.l.Session
+	status, outcome := verdict(program.State(), w.signalled(ctx))
+	if status == kgo.AckRelease {
+		program.Kill() // its children must not work beside the next delivery
+	} else {
+		program.LetGo()
+	}
 	if err := s.Flush(); err != nil {
 		return err
 	}
-	name := fmt.Sprintf("%s-%d offset %d, delivery %d", job.Topic, job.Partition, job.Offset, job.DeliveryCount())
-	if err := w.acknowledge(ctx, job, status); err != nil {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), w.l.Timeout)
+	defer cancel()
+	switch err := w.member.Acknowledge(ctx, job, status); {
+	case err != nil:
 		s.Warn("%s: the program ended with %s, but the broker has not confirmed that, so the record may come again: %s",
-			name, end, exit.Text(err))
-	} else {
-		s.Say("%s: %s", name, outcome)
+			job, program.State(), exit.Text(err))
+	case status == kgo.AckRelease:
+		s.Say("%s: %s%s", job, outcome, w.afterRelease(ctx, job))
+	default:
+		s.Say("%s: %s", job, outcome)
 	}
 	return nil
 }
 
-// runProgram returns how the program ended, or else why it did not start.
-func (w *worker) runProgram(ctx context.Context, job *kgo.Record) (*os.ProcessState, error) {
+func (w *worker) command(job *jobs.Job) *exec.Cmd {
 	cmd := exec.Command(w.program[0], w.program[1:]...)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(job.Value), w.l.Session.Out, w.l.Session.Stderr
+	cmd.Stdout, cmd.Stderr = w.l.Session.Out, w.l.Session.Stderr
 	cmd.WaitDelay = time.Second // a process that it leaves behind may hold the pipes
 	cmd.Env = append(os.Environ(), "JOB_TOPIC="+job.Topic, fmt.Sprint("JOB_PARTITION=", job.Partition),
-		fmt.Sprint("JOB_OFFSET=", job.Offset), fmt.Sprint("JOB_DELIVERY=", job.DeliveryCount()))
-
-	ended := make(chan struct{})
-	var renewer sync.WaitGroup
-	renewer.Go(func() {
-		interval := max(time.Until(job.AcquisitionDeadline())/3, 100*time.Millisecond)
-		for tick.Sleep(ended, interval) {
-			_ = w.acknowledge(ctx, job, kgo.AckRenew) // if the lock is lost, the last acknowledgement fails too
-		}
-	})
-	err := cmd.Run()
-	close(ended)
-	renewer.Wait()
-	return cmd.ProcessState, err
+		fmt.Sprint("JOB_OFFSET=", job.Offset), fmt.Sprint("JOB_DELIVERY=", job.Delivery))
+	return cmd
 }
 
-// acknowledge returns when the broker has answered.
-func (w *worker) acknowledge(ctx context.Context, job *kgo.Record, status kgo.AckStatus) error {
-	ctx, cancel := context.WithTimeout(ctx, w.l.Timeout)
+// keepLock renews the lock until the program ends, or returns why the lock is lost. It passes the
+// worker's signal on.
+func (w *worker) keepLock(ctx context.Context, job *jobs.Job, program *leash.Program) error {
+	stop := context.AfterFunc(ctx, func() {
+		signal := syscall.SIGTERM
+		if strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String()) { // see signal.NotifyContext
+			signal = syscall.SIGINT
+		}
+		program.Signal(signal)
+	})
+	defer stop()
+	for tick.Sleep(program.Ended(), renewInterval) {
+		if err := w.member.Renew(context.WithoutCancel(ctx), job); err != nil {
+			return err
+		}
+		program.Allow(job.LockedUntil)
+	}
+	return job.Expired()
+}
+
+// signalled reports whether a signal may have ended the program. A service manager signals one
+// process after the other, so the worker's own signal can still be on its way. The wait for it
+// takes a tenth of the worker's time at most, unless jobs are very short.
+func (w *worker) signalled(ctx context.Context) bool {
+	tick.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/10, time.Millisecond), maxSignalLag))
+	w.lastEnd = time.Now()
+	return ctx.Err() != nil
+}
+
+// verdict trusts no exit status after a signal, since many programs then exit with 0.
+func verdict(end *os.ProcessState, signalled bool) (kgo.AckStatus, string) {
+	switch {
+	case signalled:
+		return kgo.AckRelease, "released (a signal may have cut the program short)"
+	case end.ExitCode() == 0:
+		return kgo.AckAccept, "accepted"
+	case end.ExitCode() == rejectStatus:
+		return kgo.AckReject, "rejected"
+	}
+	return kgo.AckRelease, "released (" + end.String() + ")"
+}
+
+// afterRelease continues the line about a released job that will not, or may not, come again.
+func (w *worker) afterRelease(ctx context.Context, job *jobs.Job) string {
+	if job.Delivery == 1 { // no limit is that low
+		return ""
+	}
+	switch limit := w.deliveryLimit(ctx); {
+	case limit == 0:
+		return "; it is unknown whether the record has a delivery left"
+	case job.Delivery >= limit:
+		return "; that was its last delivery, so the group has given up on it"
+	}
+	return ""
+}
+
+// deliveryLimit returns 0 if the limit is unknown. It can change while the worker runs.
+func (w *worker) deliveryLimit(ctx context.Context) int {
+	if w.noLimit {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, idleCheck)
 	defer cancel()
-	w.refusal.Store(nil)
-	job.Ack(status)
-	if err := w.cl.FlushAcks(ctx); err != nil {
-		return err
+	group := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: w.group}
+	rows, err := w.l.Ops().ConfigRows(ctx, group, []string{"share.delivery.count.limit"})
+	if err != nil || len(rows) == 0 || rows[0].Value == nil {
+		w.noLimit = errors.Is(err, kerr.GroupAuthorizationFailed)
+		return 0
 	}
-	if err := w.refusal.Load(); err != nil {
-		return *err
-	}
-	return nil
+	limit, _ := strconv.Atoi(*rows[0].Value)
+	return limit
 }

@@ -36,7 +36,10 @@ func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
 		case transient.Poll(err):
 			s.Warn("%s; going on", exit.Text(err))
 		case first == nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled):
-			first = exit.About(fmt.Sprintf("%s-%d", topic, partition), err)
+			first = err
+			if topic != "" { // an error of the group has no partition
+				first = exit.About(fmt.Sprintf("%s-%d", topic, partition), err)
+			}
 		}
 	})
 	return first

@@ -1,0 +1,165 @@
+// Package leash runs programs that must neither outlive this process nor pass a deadline.
+//
+// A process that is killed or stopped can enforce nothing. So a second process, the guard, learns
+// through a pipe which program runs and for how long it may. It kills the program's process group
+// when that time is over or the pipe closes. The guard is this executable, whose main function must
+// call Guard if IsGuard says so.
+package leash
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"os/signal"
+	"syscall"
+	"time"
+)
+
+const guardWord = "__guard"
+
+// IsGuard reports whether a command line, with the executable's name, is that of a guard.
+func IsGuard(args []string) bool { return len(args) == 2 && args[1] == guardWord }
+
+// Guard is the work of the guard. Each line of its input replaces the one before, and has a
+// program's process id, or 0 for none, and the nanoseconds that it has left.
+func Guard() {
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // it ends with its input
+	_ = os.Stdout.Close()                                                                   // says that it is ready
+	orders, kill := bufio.NewReader(os.Stdin), func() {}
+	for timer := time.AfterFunc(0, kill); ; {
+		var pid int
+		var left time.Duration
+		if _, err := fmt.Fscanln(orders, &pid, &left); err != nil {
+			kill()
+			return
+		}
+		timer.Stop()
+		kill = func() {
+			if pid > 1 {
+				signalGroup(pid, syscall.SIGKILL)
+			}
+		}
+		timer = time.AfterFunc(left, kill)
+	}
+}
+
+// Leash runs one program at a time.
+type Leash struct {
+	guard  *exec.Cmd
+	orders io.WriteCloser
+}
+
+// New starts the guard.
+func New() (*Leash, error) {
+	l := &Leash{}
+	if err := l.startGuard(); err != nil {
+		return nil, fmt.Errorf("start the process that guards the program: %w", err)
+	}
+	return l, nil
+}
+
+func (l *Leash) startGuard() error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	l.guard = &exec.Cmd{Path: self, Args: []string{"kctl", guardWord}, SysProcAttr: ownSession()}
+	if l.orders, err = l.guard.StdinPipe(); err != nil {
+		return err
+	}
+	ready, err := l.guard.StdoutPipe()
+	if err != nil {
+		return err
+	}
+	if err := l.guard.Start(); err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, ready)
+	return err
+}
+
+// Close ends the guard, which kills a program that still runs.
+func (l *Leash) Close() {
+	_ = l.orders.Close()
+	_ = l.guard.Wait()
+}
+
+func (l *Leash) order(pid int, left time.Duration) error {
+	_, err := fmt.Fprintln(l.orders, pid, int64(left))
+	return err
+}
+
+// Program is a started program with its process group. The last call must be Kill or LetGo.
+type Program struct {
+	leash *Leash
+	cmd   *exec.Cmd
+	ended chan struct{}
+}
+
+// Start starts a program that may run until a deadline. Its input is a file, because a pipe would
+// end early, and without an error, if this process died.
+func (l *Leash) Start(cmd *exec.Cmd, input []byte, deadline time.Time) (*Program, error) {
+	if err := l.order(0, 0); err != nil {
+		return nil, fmt.Errorf("the process that guards it has ended: %w", err)
+	}
+	file, discard, err := scratchFile()
+	if err != nil {
+		return nil, err
+	}
+	cmd.Stdin, cmd.SysProcAttr = file, programAttributes()
+	if _, err = file.WriteAt(input, 0); err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		discard()
+		return nil, err
+	}
+	p := &Program{leash: l, cmd: cmd, ended: make(chan struct{})}
+	p.Allow(deadline)
+	go func() {
+		defer close(p.ended)
+		_ = cmd.Wait() // State has the outcome
+		discard()
+	}()
+	return p, nil
+}
+
+// Allow sets a new deadline.
+func (p *Program) Allow(deadline time.Time) {
+	_ = p.leash.order(p.cmd.Process.Pid, time.Until(deadline)) // the next Start reports a dead guard
+}
+
+// Ended is closed when the program has ended.
+func (p *Program) Ended() <-chan struct{} { return p.ended }
+
+// State waits for the program, and returns how it has ended.
+func (p *Program) State() *os.ProcessState {
+	<-p.ended
+	return p.cmd.ProcessState
+}
+
+// Signal sends a signal to the process group.
+func (p *Program) Signal(sig syscall.Signal) {
+	select {
+	case <-p.ended:
+		if !groupOutlivesProgram {
+			return
+		}
+	default:
+	}
+	signalGroup(p.cmd.Process.Pid, sig)
+}
+
+// Kill kills what is left of the process group, and waits for the program.
+func (p *Program) Kill() {
+	p.Signal(syscall.SIGKILL)
+	p.LetGo()
+}
+
+// LetGo waits for the program. Processes that it has left behind live on.
+func (p *Program) LetGo() {
+	<-p.ended
+	_ = p.leash.order(0, 0) // the next Start reports a dead guard
+}

@@ -1,0 +1,79 @@
+//go:build unix
+
+package leash
+
+import (
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+)
+
+func TestMain(m *testing.M) {
+	if IsGuard(os.Args) {
+		Guard()
+		return
+	}
+	m.Run()
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// start runs a script, and waits for its first byte of output. rest returns the other bytes when
+// all its processes have ended.
+func start(t *testing.T, script string, input []byte) (p *Program, rest func() string) {
+	l, err := New()
+	check(t, err)
+	t.Cleanup(l.Close)
+	r, w, err := os.Pipe()
+	check(t, err)
+	cmd := exec.Command("sh", "-c", script)
+	cmd.Stdout = w
+	p, err = l.Start(cmd, input, time.Now().Add(time.Hour))
+	check(t, err)
+	check(t, w.Close())
+	_, err = r.Read(make([]byte, 1))
+	check(t, err)
+	return p, func() string {
+		out, err := io.ReadAll(r)
+		check(t, err)
+		return strings.TrimSpace(string(out))
+	}
+}
+
+func TestProgramEndsWithItsChildren(t *testing.T) {
+	for name, end := range map[string]func(*Program){
+		"kill":     (*Program).Kill,
+		"deadline": func(p *Program) { p.Allow(time.Now()) },
+		"owner's end after a signal to all": func(p *Program) {
+			_ = p.leash.guard.Process.Signal(syscall.SIGTERM)
+			p.leash.Close()
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			p, rest := start(t, "trap '' TERM; (echo; sleep 20; echo survived) & wait", nil)
+			end(p)
+			if out := rest(); out != "" || p.State().Success() {
+				t.Errorf("%s: %s", p.State(), out)
+			}
+		})
+	}
+}
+
+func TestInputStaysWholeForAProcessThatIsLetGo(t *testing.T) {
+	p, rest := start(t, "exec 3<&0; echo; (sleep 0.2; wc -c <&3) &", make([]byte, 588895))
+	p.LetGo()
+	p.leash.Close()
+	if out := rest(); out != "588895" {
+		t.Errorf("it has read %q bytes", out)
+	}
+}

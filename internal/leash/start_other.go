@@ -1,0 +1,23 @@
+//go:build !linux
+
+package leash
+
+import (
+	"os"
+	"syscall"
+)
+
+func programAttributes() *syscall.SysProcAttr { return ownSession() }
+
+func scratchFile() (f *os.File, discard func(), err error) {
+	if f, err = os.CreateTemp("", "kctl-input-"); err != nil {
+		return nil, nil, err
+	}
+	named := os.Remove(f.Name()) != nil // Windows removes no open file
+	return f, func() {
+		_ = f.Close()
+		if named {
+			_ = os.Remove(f.Name())
+		}
+	}, nil
+}

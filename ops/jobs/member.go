@@ -1,0 +1,225 @@
+// Package jobs is a member of a share group that works on one record at a time, for however long.
+//
+// It sends the requests itself, because franz-go's share consumer does not suit long jobs. That one
+// can fetch a record ahead, which then waits beside idle members and loses a delivery, and it gives
+// up its locks when a partition's leader changes.
+package jobs
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/transient"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+)
+
+const (
+	// requestTimeout bounds the requests that no lock bounds.
+	requestTimeout = 10 * time.Second
+	// retryPause follows a request that has failed.
+	retryPause = 200 * time.Millisecond
+	// leaveTimeout is short, since the brokers also notice a member that has just gone.
+	leaveTimeout = 3 * time.Second
+)
+
+// The epochs that open and close a membership or a share session.
+const (
+	openEpoch  = 0
+	closeEpoch = -1
+)
+
+type partition struct {
+	topic [16]byte
+	index int32
+}
+
+// Member is a member of a share group. Its methods are for one goroutine.
+type Member struct {
+	cl           *kgo.Client
+	decompressor kgo.Decompressor
+	group, id    string
+	topics       []string
+	stop         context.CancelFunc
+	beating      sync.WaitGroup
+	coordinator  *kgo.Broker // nil: unknown; only heartbeat uses it
+
+	names    map[[16]byte]string // of the topics
+	leaders  map[partition]int32
+	stale    bool // a request has failed, or a partition has no leader
+	lookedUp time.Time
+	sessions map[int32]*session
+	last     int32  // the broker of the last fetch
+	empty    int    // fetches since the last record
+	acquired []*Job // more than one only from a broker that knows no hard limit of records
+
+	mu       sync.Mutex
+	assigned []partition
+	refusal  error // of the last heartbeat
+}
+
+// Join makes a member, which joins its group in the background and stays until Leave.
+func Join(ctx context.Context, c ops.Client, group string, topics []string) (*Member, error) {
+	id, err := uuid.New(rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	// A job whose lock cannot be renewed leaves its connection idle, and must not lose it.
+	cl, err := c.Derive(kgo.ConnIdleTimeout(15 * time.Minute))
+	if err != nil {
+		return nil, err
+	}
+	m := &Member{cl: cl, group: group, id: id.String(), topics: topics, sessions: map[int32]*session{}}
+	m.decompressor = kgo.DefaultDecompressor()
+	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
+	m.beating.Go(func() { m.stayInGroup(ctx) })
+	return m, nil
+}
+
+// Leave releases the member's records, and leaves the group.
+func (m *Member) Leave(ctx context.Context) {
+	m.stop()
+	m.beating.Wait()
+	ctx, cancel := context.WithTimeout(ctx, leaveTimeout)
+	defer cancel()
+	_, _ = m.heartbeat(ctx, closeEpoch)
+	m.cl.Close() // the share sessions end with their connections
+}
+
+func (m *Member) stayInGroup(ctx context.Context) {
+	epoch, misses, backoff := int32(openEpoch), 0, tick.Backoff{First: retryPause / 2, Max: time.Second}
+	for pause := time.Duration(0); tick.Sleep(ctx.Done(), pause); {
+		resp, err := m.heartbeat(ctx, epoch)
+		pause, misses = backoff.Pause(misses), misses+1
+		m.mu.Lock()
+		m.refusal = fault.About("group "+m.group, err)
+		switch {
+		case err == nil:
+			epoch = resp.MemberEpoch
+			if resp.Assignment != nil {
+				m.assigned = partitionsOf(resp.Assignment)
+			}
+			if len(m.assigned) > 0 {
+				pause, misses = max(retryPause, time.Duration(resp.HeartbeatIntervalMillis)*time.Millisecond), 0
+			}
+		case epoch != openEpoch && (transient.Commit(err) || errors.Is(err, kerr.GroupIDNotFound)):
+			epoch, m.assigned, m.refusal = openEpoch, nil, nil // the group has dropped the member
+		}
+		m.mu.Unlock()
+	}
+}
+
+func (m *Member) heartbeat(ctx context.Context, epoch int32) (*kmsg.ShareGroupHeartbeatResponse, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	// A heartbeat with the topics is answered with the assignment, so a lost answer does no harm.
+	req := &kmsg.ShareGroupHeartbeatRequest{
+		GroupID: m.group, MemberID: m.id, MemberEpoch: epoch, SubscribedTopicNames: m.topics,
+	}
+	if rack, _ := m.cl.OptValue(kgo.Rack).(string); rack != "" {
+		req.RackID = &rack
+	}
+	if epoch == closeEpoch { // only then does the client follow a coordinator that has moved
+		return req.RequestWith(ctx, m.cl)
+	}
+	if m.coordinator == nil {
+		found := kadm.NewClient(m.cl).FindGroupCoordinators(ctx, m.group)[m.group]
+		if found.Err != nil {
+			return nil, found.Err
+		}
+		m.coordinator = m.cl.Broker(int(found.NodeID))
+	}
+	resp, err := req.RequestWith(ctx, m.coordinator)
+	if err == nil {
+		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
+	}
+	if err != nil {
+		m.coordinator = nil
+	}
+	return resp, err
+}
+
+func partitionsOf(a *kmsg.ShareGroupHeartbeatResponseAssignment) (partitions []partition) {
+	for _, t := range a.TopicPartitions {
+		for _, index := range t.Partitions {
+			partitions = append(partitions, partition{t.TopicID, index})
+		}
+	}
+	return partitions
+}
+
+// Trouble returns an error after which the member keeps trying, or nil if all is well.
+func (m *Member) Trouble() error {
+	for broker := range m.assignedByLeader() {
+		if err := m.session(broker).failure; err != nil {
+			return err
+		}
+	}
+	return m.groupError()
+}
+
+func (m *Member) groupError() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.refusal
+}
+
+// isLasting reports whether every new attempt would meet the error again. UNKNOWN_SERVER_ERROR is
+// a broker's answer while a share partition has no state.
+func isLasting(err error) bool {
+	switch code, _ := errors.AsType[*kerr.Error](err); code {
+	case kerr.UnknownServerError, kerr.ShareSessionNotFound, kerr.InvalidShareSessionEpoch, kerr.FencedLeaderEpoch:
+		return false
+	}
+	return err != nil && !transient.Poll(&kgo.ErrGroupSession{Err: err})
+}
+
+func (m *Member) assignedByLeader() map[int32][]partition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	byLeader := map[int32][]partition{}
+	for _, p := range m.assigned {
+		if leader, ok := m.leaders[p]; ok {
+			byLeader[leader] = append(byLeader[leader], p)
+		} else {
+			m.stale = true
+		}
+	}
+	return byLeader
+}
+
+// findLeaders renews the leaders if they are in doubt. If that fails, the known ones stay.
+func (m *Member) findLeaders(ctx context.Context, timeout time.Duration) {
+	if !m.stale || time.Since(m.lookedUp) < retryPause {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	req := &kmsg.MetadataRequest{}
+	for _, name := range m.topics {
+		req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
+	}
+	resp, err := req.RequestWith(ctx, m.cl)
+	m.lookedUp = time.Now()
+	if err != nil {
+		return
+	}
+	m.stale, m.names, m.leaders = false, map[[16]byte]string{}, map[partition]int32{}
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if p.Leader >= 0 && t.Topic != nil {
+				m.names[t.TopicID], m.leaders[partition{t.TopicID, p.Partition}] = *t.Topic, p.Leader
+			}
+		}
+	}
+}

@@ -1,0 +1,169 @@
+package process
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// workshop is a cluster with the topic jobs, and workers that share a directory and a log.
+type workshop struct {
+	*proc.Cluster
+	t   testing.TB
+	dir string
+}
+
+func startWorkshop(t testing.TB, brokers int, settings string) *workshop {
+	w := &workshop{t: t, dir: t.TempDir(), Cluster: proc.NewCluster(t, brokers, "offsets.topic.num.partitions=3",
+		"share.coordinator.state.topic.num.partitions=3", "group.share.min.record.lock.duration.ms=1000")}
+	w.Start()
+	w.MustKctl("topic", "create", "jobs", "-p", "3")
+	w.MustKctl(strings.Fields("config set group workers share.auto.offset.reset=earliest " + settings)...)
+	t.Cleanup(func() {
+		if t.Failed() {
+			t.Log(w.read("log"))
+		}
+	})
+	return w
+}
+
+func (w *workshop) check(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+func (w *workshop) read(name string) string {
+	text, _ := os.ReadFile(filepath.Join(w.dir, name))
+	return string(text)
+}
+
+// add writes jobs to one partition.
+func (w *workshop) add(jobs int) {
+	file := filepath.Join(w.dir, "jobs")
+	w.check(os.WriteFile(file, []byte(strings.Repeat("job\n", jobs)), 0o600))
+	w.MustKctl("produce", "jobs", "--partition", "0", "--file", file)
+}
+
+func (w *workshop) worker(program ...string) *exec.Cmd {
+	log, err := os.OpenFile(filepath.Join(w.dir, "log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
+	w.check(err)
+	args := strings.Fields("share-group work workers --topic jobs -b " + strings.Join(w.Bootstrap(), ",") + " --")
+	cmd := exec.CommandContext(w.t.Context(), proc.Binary(w.t), append(args, program...)...)
+	cmd.Dir, cmd.Stderr = w.dir, log
+	w.check(cmd.Start())
+	w.check(log.Close())
+	w.t.Cleanup(func() { _ = cmd.Wait() })
+	return cmd
+}
+
+func (w *workshop) awaitLog(text string, times int) {
+	w.t.Helper()
+	testkit.Poll(w.t, 10*time.Millisecond, 2*time.Minute, func() error {
+		return testkit.Unless(strings.Count(w.read("log"), text) >= times, "%q is not said %d times", text, times)
+	})
+}
+
+// endlessJob starts a worker whose program has a child, and exits with 0 at a signal.
+func (w *workshop) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
+	w.check(os.RemoveAll(filepath.Join(w.dir, "child")))
+	worker = w.worker("sh", "-c", `for s in INT TERM; do trap "echo got $s >&2; exit 0" $s; done
+		sleep 600 >/dev/null & echo $! >child; wait`)
+	testkit.Eventually(w.t, "the job runs", func() bool { return w.read("child") != "" })
+	stat := "/proc/" + strings.TrimSpace(w.read("child")) + "/stat"
+	return worker, func() {
+		testkit.Eventually(w.t, "the program's child has ended", func() bool {
+			state, err := os.ReadFile(stat)
+			return err != nil || strings.Contains(string(state), ") Z ")
+		})
+	}
+}
+
+func TestWorkerAcceptsNoDisturbedRun(t *testing.T) {
+	testkit.NeedsLinux(t)
+	testkit.SlowParallel(t)
+	w := startWorkshop(t, 1, "share.delivery.count.limit=10")
+	w.add(1)
+	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL} {
+		worker, awaitEnd := w.endlessJob()
+		w.check(worker.Process.Signal(signal))
+		awaitEnd()
+	}
+	w.awaitLog("got INT", 1)
+	w.awaitLog("got TERM", 1)
+	w.awaitLog("released (a signal", 2)
+
+	w.MustKctl("config", "set", "group", "workers", "share.record.lock.duration.ms=2000")
+	worker, awaitEnd := w.endlessJob()
+	w.check(worker.Process.Signal(syscall.SIGSTOP))
+	awaitEnd()
+	w.check(worker.Process.Kill())
+
+	_, awaitEnd = w.endlessJob()
+	w.Broker(1).Kill()
+	awaitEnd()
+	w.awaitLog("the lock has run out", 1)
+	if strings.Contains(w.read("log"), "accepted") {
+		t.Error("the job was accepted")
+	}
+}
+
+func TestWorkerRunsALongJobOnceThroughRollingRestarts(t *testing.T) {
+	testkit.SlowParallel(t)
+	w := startWorkshop(t, 3, "share.delivery.count.limit=2 share.record.lock.duration.ms=60000")
+	w.add(1)
+	for range 2 {
+		w.worker("sh", "-c", "echo begun >&2; sleep 2; echo long >&2; until [ -e done ]; do sleep 0.2; done")
+	}
+	w.awaitLog("long", 1)
+	for i := range 6 {
+		w.AwaitHealth()
+		w.Broker(i%3 + 1).Stop()
+		w.Broker(i%3 + 1).Start()
+	}
+	w.check(os.WriteFile(filepath.Join(w.dir, "done"), nil, 0o600))
+	w.awaitLog("delivery 1: accepted", 1)
+	if runs := strings.Count(w.read("log"), "begun"); runs != 1 {
+		t.Errorf("the job ran %d times", runs)
+	}
+	w.add(1)
+	w.awaitLog("offset 1, delivery 1: accepted", 1)
+}
+
+// workerRate returns the jobs per second of workers on three brokers, with all jobs in one
+// partition. The first round of jobs is not timed.
+func workerRate(b *testing.B, workers, jobs int, program ...string) (rate float64) {
+	b.Run(fmt.Sprint(workers, "x", program[0]), func(b *testing.B) {
+		w := startWorkshop(b, 3, "")
+		for range workers {
+			w.worker(program...)
+		}
+		w.MustKctl("group", "wait", "workers", "--members", strconv.Itoa(workers), "--state", "Stable")
+		w.add(workers + jobs)
+		w.awaitLog("accepted", workers)
+		began, done := time.Now(), strings.Count(w.read("log"), "accepted")
+		w.awaitLog("accepted", workers+jobs)
+		rate = float64(workers+jobs-done) / time.Since(began).Seconds()
+		b.ReportMetric(rate, "jobs/s")
+	})
+	return rate
+}
+
+func BenchmarkQueueWorkers(b *testing.B) {
+	if one, eight := workerRate(b, 1, 10, "sleep", "1"), workerRate(b, 8, 160, "sleep", "1"); eight < 7*one {
+		b.Errorf("eight workers are %.1f times as fast as one, want 7", eight/one)
+	}
+	if rate := workerRate(b, 1, 1000, "true"); rate < 100 {
+		b.Errorf("one worker does %.0f empty jobs a second, want 100", rate)
+	}
+}
