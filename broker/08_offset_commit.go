@@ -8,7 +8,6 @@ import (
 
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/security/acl"
 )
 
 // OffsetCommit, key 8, versions 0-10. Answered when the offsets are below the high watermark.
@@ -24,7 +23,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		return
 	}
 	o := &offsetCommit{call: c, resp: kmsg.NewPtrOffsetCommitResponse(), set: commitSet{im: h.set.Image(), byID: req.Version >= 10}}
-	o.set.guard, o.set.denied = h.guard, h.guard.check(c, acl.Read, acl.Group, req.Group)
+	o.set.guard, o.set.denied = h.guard, h.guard.checkCommit(c, req, o.set.im)
 	r := &group.Commit{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
 		Reset: req.Generation < 0 && isKctl(c),

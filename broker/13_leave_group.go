@@ -1,6 +1,8 @@
 package broker
 
 import (
+	"cmp"
+
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/group"
@@ -14,7 +16,13 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 	if !checkNameLengths(c, req.Group, req.MemberID) {
 		return
 	}
-	if err := h.admitMember(c, req.Group); err != nil {
+	var list detailList
+	for _, m := range req.Members {
+		if isRemoval(req, m) {
+			list.add("remove %.249s", cmp.Or(orEmpty(m.InstanceID), m.MemberID))
+		}
+	}
+	if err := h.admitMember(c, req.Group, list.lines()...); err != nil {
 		resp := kmsg.NewPtrLeaveGroupResponse()
 		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
@@ -48,4 +56,10 @@ func (h *groupAPI) leaveGroup(c *protocol.Call, req *kmsg.LeaveGroupRequest) {
 		}
 		c.Reply(resp)
 	})
+}
+
+// isRemoval is false for a member that leaves by itself. That one knows its member id, and does not
+// give the reason of Java's admin client.
+func isRemoval(req *kmsg.LeaveGroupRequest, m kmsg.LeaveGroupRequestMember) bool {
+	return m.MemberID == "" || len(req.Members) > 1 || orEmpty(m.Reason) == "member was removed by an admin"
 }

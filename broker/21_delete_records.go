@@ -33,6 +33,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			a := &out.Partitions[j]
 			a.Partition = t.Partitions[j].Partition
 			detail := fmt.Sprintf("partition %d before offset %d", a.Partition, t.Partitions[j].Offset)
+			h.guard.auditEntry(c, entryOfPartition(t.Topic, a.Partition))
 			if err := h.guard.checkChange(c, acl.Delete, acl.Topic, t.Topic, detail); err != nil {
 				a.LowWatermark, a.ErrorCode = -1, refuseIn(c, t.Topic, err)
 				continue

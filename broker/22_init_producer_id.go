@@ -73,6 +73,9 @@ func (h *txnAPI) authorizeInitProducer(c *protocol.Call, txnID *string) error {
 	if txnID == nil {
 		return h.guard.checkIdempotentWrite(c)
 	}
+	if isAdminTool(c) {
+		return h.guard.checkOrder(c, acl.Write, acl.TransactionalID, *txnID, "fence its earlier producers")
+	}
 	return h.guard.check(c, acl.Write, acl.TransactionalID, *txnID)
 }
 

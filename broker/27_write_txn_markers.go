@@ -35,6 +35,7 @@ func (h *txnAPI) writeTxnMarkers(c *protocol.Call, req *kmsg.WriteTxnMarkersRequ
 			for k, p := range t.Partitions {
 				at := &w.resp.Markers[i].Topics[j].Partitions[k]
 				detail := fmt.Sprintf("%.249s-%d: producer %d, commit %t", t.Topic, p, m.ProducerID, m.Committed)
+				h.guard.auditEntry(c, entryOfPartition(t.Topic, p))
 				if err := h.guard.checkChange(c, op, acl.Cluster, acl.ClusterName, detail); err != nil {
 					at.ErrorCode = refuseIn(c, t.Topic, err)
 					w.countMarkerDone()

@@ -43,7 +43,7 @@ func (h aclAPI) audit(c *protocol.Call, changed []acl.Binding, err error) {
 		outcome = "; error: " + err.Error()
 	}
 	for _, b := range changed {
-		h.guard.auditChange(c, b.Type, b.Name, b.String()+outcome, true)
+		h.guard.auditResult(c, b.Type, b.Name, b.String()+outcome, err)
 	}
 }
 

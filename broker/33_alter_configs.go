@@ -121,6 +121,7 @@ func (a *adminAPI) applyConfigChanges(
 	var once []controller.ConfigChange
 	var rows []int
 	for i, c := range changes {
+		a.guard.auditEntry(call, entryAt(i))
 		kind, name := aclResourceOfConfig(c.Resource)
 		detail := markIfDryRun(validateOnly, changedSettings(c))
 		if errs[i] = a.guard.checkChange(call, acl.AlterConfigs, kind, name, detail); errs[i] != nil {

@@ -39,6 +39,7 @@ func (h *logDirsAPI) alterReplicaLogDirs(c *protocol.Call, r *kmsg.AlterReplicaL
 // move starts to move one log to another directory. Its error distinguishes a partition that does
 // not exist from one without a replica on this broker.
 func (h *logDirsAPI) move(c *protocol.Call, topic string, partition int32, dir string) error {
+	h.guard.auditEntry(c, entryOfPartition(topic, partition))
 	if err := h.guard.checkAlterCluster(c, "%.249s-%d to %.512s", topic, partition, dir); err != nil {
 		return err
 	}

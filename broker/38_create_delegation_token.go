@@ -76,12 +76,12 @@ func (h *accountsAPI) issueToken(c *protocol.Call, t *delegation.Token, lifetime
 	// the token. So check for a revocation again.
 	refusal := h.checkNotRevoked(c, *t)
 	if refusal != nil && t.IssuedMillis != 0 {
-		h.guard.auditChange(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), true)
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.Ctx()), revokeTimeout) // the connection is closing
 		defer cancel()
 		err = h.store.Alter(ctx, func(*metadata.Security) (metadata.AlterSecurity, error) {
 			return metadata.AlterSecurity{Delete: []metadata.Record{metadata.DelegationToken{ID: t.ID}}}, nil
 		})
+		h.guard.auditResult(c, acl.DelegationToken, t.ID, "withdraw the token: "+refusal.Error(), err)
 	}
 	return cmp.Or(refusal, err)
 }

@@ -48,9 +48,9 @@ func (a *adminAPI) alterReassignments(c *protocol.Call, req *kmsg.AlterPartition
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition, rp.ErrorCode, rp.ErrorMessage = p.Partition, codeOf(errs[i]), errorMessage(errs[i])
 			rt.Partitions = append(rt.Partitions, rp)
-			if errs[i] == nil {
-				a.guard.auditChange(c, acl.Topic, rt.Topic, fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas),
-					true)
+			if denied == nil {
+				detail := fmt.Sprintf("partition %d to brokers %v", p.Partition, p.Replicas)
+				a.guard.auditResult(c, acl.Topic, rt.Topic, detail, errs[i])
 			}
 			i++
 		}

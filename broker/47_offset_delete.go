@@ -17,7 +17,13 @@ func (h *groupAPI) offsetDelete(c *protocol.Call, req *kmsg.OffsetDeleteRequest)
 	}
 	im := h.set.Image()
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	if err := h.guard.check(c, acl.Delete, acl.Group, req.Group); err != nil {
+	var list detailList
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			list.add("delete %.249s-%d", t.Topic, p.Partition)
+		}
+	}
+	if err := h.guard.checkOrder(c, acl.Delete, acl.Group, req.Group, list.lines()...); err != nil {
 		resp.ErrorCode = refuse(c, err)
 		c.Reply(resp)
 		return

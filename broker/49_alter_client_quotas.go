@@ -20,6 +20,7 @@ func (h *accountsAPI) alterQuotas(c *protocol.Call, req *kmsg.AlterClientQuotasR
 	changes, errs := make([]quotaChange, len(req.Entries)), make([]error, len(req.Entries))
 	first := map[metadata.QuotaEntity]int{}
 	for i, e := range req.Entries {
+		h.guard.auditEntry(c, entryAt(i))
 		if changes[i], errs[i] = h.readQuotaChange(c, e, req.ValidateOnly); errs[i] != nil {
 			continue
 		}

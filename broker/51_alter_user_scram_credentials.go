@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/protocol"
+	"github.com/karstlog/karst/security/acl"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -103,6 +104,7 @@ func (h *accountsAPI) readUserChanges(c *protocol.Call, req *kmsg.AlterUserSCRAM
 	byUser := map[string]*userChange{}
 	add := func(verb, user string, m scram.Mechanism) *userChange {
 		ch := &userChange{record: metadata.CredentialKey(user, m)}
+		h.guard.auditEntry(c, entry{of: acl.User, name: user})
 		ch.err = cmp.Or(h.guard.checkAlterCluster(c, "%s %s of user %s", verb, m, user), checkUser(user, m))
 		if earlier := byUser[user]; earlier == nil {
 			byUser[user], changes = ch, append(changes, ch)

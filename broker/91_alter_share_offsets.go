@@ -19,7 +19,13 @@ func (h *shareAPI) alterShareOffsets(c *protocol.Call, req *kmsg.AlterShareGroup
 
 func (h *shareAPI) resetShareGroup(c *protocol.Call, req *kmsg.AlterShareGroupOffsetsRequest,
 ) (topics []kmsg.AlterShareGroupOffsetsResponseTopic, err error) {
-	if err := h.authorizeShareGroup(c, acl.Read, req.GroupID); err != nil {
+	var list detailList
+	for _, t := range req.Topics {
+		for _, p := range t.Partitions {
+			list.addOffset(t.Topic, p.Partition, p.StartOffset)
+		}
+	}
+	if err := h.authorizeShareGroup(c, acl.Read, req.GroupID, list.lines()...); err != nil {
 		return nil, err
 	}
 	var positions []share.Position

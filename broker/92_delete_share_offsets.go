@@ -19,7 +19,11 @@ func (h *shareAPI) deleteShareOffsets(c *protocol.Call, req *kmsg.DeleteShareGro
 
 func (h *shareAPI) deleteTopicOffsets(c *protocol.Call, req *kmsg.DeleteShareGroupOffsetsRequest,
 ) (topics []kmsg.DeleteShareGroupOffsetsResponseTopic, err error) {
-	if err := h.authorizeShareGroup(c, acl.Delete, req.GroupID); err != nil {
+	var list detailList
+	for _, t := range req.Topics {
+		list.add("delete %.249s", t.Topic)
+	}
+	if err := h.authorizeShareGroup(c, acl.Delete, req.GroupID, list.lines()...); err != nil {
 		return nil, err
 	}
 	var allowed []string

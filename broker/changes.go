@@ -15,8 +15,8 @@ import (
 // Changes writes the changes that users have ordered to the cluster's history. The console and the
 // HTTP API send Kafka requests as their user, so it sees theirs too.
 //
-// The audit log records attempts, when they are authorized. The history records outcomes, and so
-// reads the response: only that says which entries have succeeded, and what they came to.
+// The audit log records every attempt. The history records only what has changed, and so reads the
+// response: only that says which entries have succeeded, and what they came to.
 type Changes struct {
 	Record func(private.Event) // must not wait
 

@@ -242,11 +242,9 @@ func deletedGroups(l *changeList, _ *kmsg.DeleteGroupsRequest, a *kmsg.DeleteGro
 	}
 }
 
-// removedMembers leaves out a member that leaves by itself. That one knows its member id, and does
-// not give the reason of Java's admin client.
 func removedMembers(l *changeList, q *kmsg.LeaveGroupRequest, a *kmsg.LeaveGroupResponse) {
 	for in, m := range inOrder(q.Members, a.Members) {
-		if in.MemberID == "" || len(q.Members) > 1 || orEmpty(in.Reason) == "member was removed by an admin" {
+		if isRemoval(q, in) {
 			l.add(m.ErrorCode, ofGroup("group-members-removed", q.Group, "", "had members removed"),
 				cmp.Or(orEmpty(in.InstanceID), in.MemberID))
 		}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -46,13 +45,12 @@ func describePrivate[Q, A any](all map[int16]describer, m private.Method[Q, A], 
 	}
 }
 
-// outcome returns the error code for add. PrivateFailure blames a missing controller for work that
-// has run out of time, but that work may still take effect.
+// outcome returns the error code for add.
 func (l *changeList) outcome(f private.Failure) int16 {
 	switch {
 	case f.Err() == nil:
 		return codeNone
-	case f.Code == codeNotController && time.Since(l.call.Received()) >= private.Timeout:
+	case mayStillTakeEffect(l.call, f.Code):
 		return codeRequestTimedOut
 	}
 	return cmp.Or(f.Code, codeUnknown)

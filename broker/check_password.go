@@ -11,7 +11,7 @@ import (
 // checkPassword answers private.CheckPassword. It confirms a guess, so it is only for those who may
 // replace the password. The audit log gets the user's name, but not the proof.
 func (h *accountsAPI) checkPassword(c *protocol.Call, q private.PasswordQuestion) {
-	if err := h.guard.checkAlterCluster(c, "compare the password of user %s", q.User); err != nil {
+	if err := h.guard.checkAlterCluster(c, validateOnlyMark+"compare the password of user %s", q.User); err != nil {
 		private.Deny(c, err)
 		return
 	}

@@ -68,9 +68,9 @@ func (h *groupAPI) apis() []protocol.API {
 const maxGroupBody = 16 << 20
 
 // admitMember checks that the caller may be a member of the group. Every broker refuses the empty id, which has no
-// coordinator.
-func (h *groupAPI) admitMember(c *protocol.Call, id string) error {
-	if err := h.guard.check(c, acl.Read, acl.Group, id); err != nil || id != "" {
+// coordinator. changes are the details for Guard.checkOrder.
+func (h *groupAPI) admitMember(c *protocol.Call, id string, changes ...string) error {
+	if err := h.guard.checkOrder(c, acl.Read, acl.Group, id, changes...); err != nil || id != "" {
 		return err
 	}
 	return group.ErrInvalidGroupID

@@ -3,7 +3,6 @@ package broker
 import (
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -72,6 +71,15 @@ func (g *Guard) Decide(q acl.Request) acl.Decision {
 // AllowsAny reports whether Decide allows a request for some resource name.
 func (g *Guard) AllowsAny(q acl.Request) bool {
 	return !g.hasAuthorizer() || g.Policy.AllowsAny(g.ACLs(), q)
+}
+
+// NewReaders returns the principals that may read the topic to, but not the topic from. It never
+// returns nil.
+func (g *Guard) NewReaders(from, to string) []string {
+	if !g.hasAuthorizer() {
+		return []string{}
+	}
+	return g.Policy.NewReaders(g.ACLs(), from, to)
 }
 
 func aclRequestOf(who *protocol.Identity, op acl.Operation, t acl.ResourceType, name string) acl.Request {
@@ -144,39 +152,34 @@ func (g *Guard) checkIdempotentWrite(c *protocol.Call) error {
 	return g.checkCluster(c, acl.IdempotentWrite)
 }
 
-// enforce audits a decision and turns a refusal into an error. The error omits the resource's name, because a client
-// that sent a topic id must not learn it.
-func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail string) error {
-	if change := isAdminChange(c.Key(), q); g.Audit != nil && (change || !d.Allowed) {
-		e := auditEvent(c, q.Type, q.Name, detail, d.Allowed)
-		e.Operation, e.Rule = q.Operation.String(), d.Rule()
-		if !change {
-			e.Kind = audit.Access
-		}
-		g.Audit.Log(e)
+// checkOrder is checkChange for a change that needs only an application's permission, such as the
+// reset of a group. Each of the details gets a line in the audit log. Without any, it is check.
+func (g *Guard) checkOrder(c *protocol.Call, op acl.Operation, t acl.ResourceType, name string, details ...string,
+) error {
+	if g == nil || len(details) == 0 {
+		return g.check(c, op, t, name)
 	}
+	q := aclRequestOf(c.Identity(), op, t, name)
+	d := g.Decide(q)
+	for _, detail := range details {
+		g.auditDecision(c, q, d, true, detail)
+	}
+	return refusalOf(q, d)
+}
+
+// enforce audits a decision and turns a refusal into an error.
+func (g *Guard) enforce(c *protocol.Call, q acl.Request, d acl.Decision, detail string) error {
+	g.auditDecision(c, q, d, isAdminChange(c.Key(), q), detail)
+	return refusalOf(q, d)
+}
+
+// refusalOf turns a refusal into an error. The error omits the resource's name, because a client
+// that sent a topic id must not learn it.
+func refusalOf(q acl.Request, d acl.Decision) error {
 	if d.Allowed {
 		return nil
 	}
 	return fmt.Errorf("%w: %.256s lacks the %s permission", refusals[q.Type], q.Principal, q.Operation)
-}
-
-// auditChange writes a change to the audit log. It checks no ACL.
-func (g *Guard) auditChange(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) {
-	if g != nil {
-		g.Audit.Log(auditEvent(c, t, name, detail, allowed))
-	}
-}
-
-func auditEvent(c *protocol.Call, t acl.ResourceType, name, detail string, allowed bool) audit.Event {
-	who := c.Identity()
-	return audit.Event{
-		Kind: audit.Change, Allowed: allowed, Principal: who.Principal, Host: who.Host.String(), Listener: who.Listener,
-		Mechanism: who.Mechanism, ClientID: c.ClientID(), Request: permissions[c.Key()].name,
-		ResourceType: t.String(), Resource: name,
-		Detail: detail, Trial: strings.HasPrefix(detail, validateOnlyMark),
-		Call: audit.CallID{Conn: c.Conn().ID, Received: c.Received().UnixNano()},
-	}
 }
 
 // isAdminChange reports whether a request uses the permission for an administrative change.
@@ -185,7 +188,7 @@ func isAdminChange(key int16, q acl.Request) bool {
 	case acl.Create, acl.Delete, acl.Alter, acl.AlterConfigs, acl.CreateTokens:
 		return true
 	}
-	return key == int16(kmsg.WriteTxnMarkers) || key == int16(kmsg.AlterShareGroupOffsets) && q.Type == acl.Group
+	return key == int16(kmsg.WriteTxnMarkers)
 }
 
 const validateOnlyMark = "validate only: "

@@ -37,6 +37,11 @@ func (c Caller) Require(op acl.Operation, t acl.ResourceType, name string) error
 	return c.guard.check(c.call, op, t, name)
 }
 
+// RequireForChange is Require for a change, which the audit log gets with one line for each detail.
+func (c Caller) RequireForChange(op acl.Operation, t acl.ResourceType, name string, details ...string) error {
+	return c.guard.checkOrder(c.call, op, t, name, details...)
+}
+
 // Decide is May with the reason.
 func (c Caller) Decide(op acl.Operation, t acl.ResourceType, name string) acl.Decision {
 	return c.guard.Decide(aclRequestOf(c.call.Identity(), op, t, name))

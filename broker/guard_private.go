@@ -39,7 +39,17 @@ func (g *Guard) checkPrivate(c *protocol.Call, op acl.Operation) error {
 	if len(body) <= maxDetail && private.IsStatusPoll(c.Key(), body) {
 		op = acl.Describe
 	}
-	return g.checkChange(c, op, acl.Cluster, acl.ClusterName, string(body[:min(len(body), maxDetail)]))
+	var intent private.Intent
+	// The long body of a request that will be refused is not worth decoding.
+	if g.audits() && op == acl.Alter && (len(body) <= maxDetail || g.allows(c, op, acl.Cluster, acl.ClusterName)) {
+		intent = private.IntentOf(c.Key(), c.Body())
+		g.orderOf(c).intent = intent
+	}
+	if intent.Continues != nil {
+		body = intent.Continues
+	}
+	detail := markIfDryRun(intent.Looks, string(body[:min(len(body), maxDetail)]))
+	return g.checkChange(c, op, acl.Cluster, acl.ClusterName, detail)
 }
 
 func (h aclAPI) checkACL(c *protocol.Call, question private.ACLQuestion) {

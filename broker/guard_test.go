@@ -418,7 +418,7 @@ func TestAuditLogRecordsLoginsRefusalsAndChanges(t *testing.T) {
 			"change true User:admin CreateAcls Topic t Allow User:alice from * to Write Topic:LITERAL:t",
 			`change false User:alice AlterConfigs AlterConfigs Cluster kafka-cluster DefaultDeny ` +
 				`BROKER "": ssl.key.password=(hidden)`,
-			`change true User:admin IncrementalAlterConfigs AlterConfigs Topic t SuperUser validate only: TOPIC "t":`,
+			`access true User:admin IncrementalAlterConfigs AlterConfigs Topic t SuperUser validate only: TOPIC "t":`,
 		}), "")
 	}
 }

@@ -56,8 +56,8 @@ const (
 
 // authorizeShareGroup checks the caller's permission on a group, and that the cluster serves share
 // groups.
-func (h *shareAPI) authorizeShareGroup(c *protocol.Call, op acl.Operation, id string) error {
-	if err := h.guard.check(c, op, acl.Group, id); err != nil {
+func (h *shareAPI) authorizeShareGroup(c *protocol.Call, op acl.Operation, id string, changes ...string) error {
+	if err := h.guard.checkOrder(c, op, acl.Group, id, changes...); err != nil {
 		return err
 	}
 	if len(id) > maxName {

@@ -83,6 +83,7 @@ func (c *Call) Reply(resp kmsg.Response) {
 		}
 	}
 	c.report(refusalsIn(resp))
+	c.tellWitness(resp)
 	if c.api.Observe != nil && c.request != nil {
 		c.api.Observe(c, c.request.(kmsg.Request), resp)
 	}
@@ -176,6 +177,7 @@ func (c *Call) markAnswered() {
 	if c.answered.Swap(true) {
 		panic(fmt.Sprintf("protocol: %s call answered twice", c.api.name))
 	}
+	c.tellWitness(nil)
 	c.ReleaseRequest()
 }
 

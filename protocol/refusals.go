@@ -28,10 +28,11 @@ type Refusal struct {
 	Partition                 int32
 }
 
-// callNotes holds the reasons of a call's errors. A call that succeeds has none.
+// callNotes holds the reasons of a call's errors, and its witness. Most calls have neither.
 type callNotes struct {
 	mu      sync.Mutex
 	reasons map[reasonKey]error
+	witness Witness
 }
 
 type reasonKey struct {
@@ -70,11 +71,16 @@ func (c *Call) Wrote(w refusal.Write) { c.conn.srv.opts.Ledger.Wrote(&c.conn.wri
 
 // report completes the errors of a response, and hands them to ServerOptions.Refused.
 func (c *Call) report(found []Refusal) {
-	o := &c.conn.srv.opts
-	if len(found) == 0 || o.Refused == nil {
-		return
+	if refused := c.conn.srv.opts.Refused; len(found) > 0 && refused != nil {
+		c.complete(found)
+		refused(c, found)
 	}
-	n := c.lockedNotes()
+}
+
+// complete adds the names and reasons that the response lacks.
+func (c *Call) complete(found []Refusal) {
+	o, n := &c.conn.srv.opts, c.lockedNotes()
+	defer n.mu.Unlock()
 	for i := range found {
 		r := &found[i]
 		if r.Topic == "" && !r.TopicID.IsZero() && o.TopicName != nil {
@@ -88,8 +94,6 @@ func (c *Call) report(found []Refusal) {
 			r.Reason = r.Err.Error()
 		}
 	}
-	n.mu.Unlock()
-	o.Refused(c, found)
 }
 
 func (n *callNotes) reasonFor(r *Refusal) error {

@@ -72,7 +72,11 @@ type OwnResponse interface {
 	Failure() (code int16, reason string)
 }
 
-func refusalsIn(resp kmsg.Response) []Refusal {
+func refusalsIn(resp kmsg.Response) []Refusal { return resultsIn(resp, false) }
+
+// resultsIn returns the errors in a response. With all, it keeps repeated errors, and also returns
+// the innermost entries that have succeeded.
+func resultsIn(resp kmsg.Response, all bool) []Refusal {
 	if own, ok := resp.(OwnResponse); ok {
 		if code, reason := own.Failure(); code != 0 {
 			return []Refusal{{Code: code, Reason: reason}}
@@ -82,13 +86,13 @@ func refusalsIn(resp kmsg.Response) []Refusal {
 		return nil
 	}
 	v := reflect.Indirect(reflect.ValueOf(resp))
-	return layoutOf(v.Type()).scan(v, nil)
+	return layoutOf(v.Type()).scan(v, nil, all)
 }
 
-func (l *layout) scan(v reflect.Value, found []Refusal) []Refusal {
+func (l *layout) scan(v reflect.Value, found []Refusal, all bool) []Refusal {
 	first := len(found)
 	for _, f := range l.codes {
-		if code := int16(v.Field(f.code).Int()); code != 0 {
+		if code := int16(v.Field(f.code).Int()); code != 0 || all && len(l.lists) == 0 {
 			found = append(found, Refusal{Code: code})
 			if f.message >= 0 {
 				found[len(found)-1].Reason = textOf(v.Field(f.message))
@@ -98,7 +102,10 @@ func (l *layout) scan(v reflect.Value, found []Refusal) []Refusal {
 	for _, f := range l.lists {
 		list, own := v.Field(f.index), len(found)
 		for i := range list.Len() {
-			found = withoutRepeat(f.of.scan(list.Index(i), found), own)
+			found = f.of.scan(list.Index(i), found, all)
+			if !all {
+				found = withoutRepeat(found, own)
+			}
 		}
 	}
 	for i := first; i < len(found); i++ {

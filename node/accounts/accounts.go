@@ -171,7 +171,9 @@ func (k *Keeper) create(ctx context.Context, u firstusers.User) error {
 		detail += " with ACLs that allow everything"
 	}
 	k.Logger.Info("first user created", "user", u.Name, "admin", u.Admin)
-	k.Audit.Log(audit.Event{Kind: audit.Change, Allowed: true, Request: firstusers.FileName, Detail: detail})
+	k.Audit.Log(audit.Event{
+		Kind: audit.Change, Allowed: true, Request: firstusers.FileName, Detail: detail, Outcome: audit.Done,
+	})
 	return nil
 }
 

@@ -64,7 +64,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 }
 
 func (h *Handlers) dismissGroupLosses(_ context.Context, c *protocol.Call, q private.DismissGroupRequest) private.Done {
-	err := h.o.Guard.Caller(c).Require(acl.Read, acl.Group, q.Group)
+	err := h.o.Guard.Caller(c).RequireForChange(acl.Read, acl.Group, q.Group, "dismiss its lost records")
 	if err == nil {
 		_, err = h.o.Groups.Await(q.Group, &group.DismissLosses{ThroughMs: q.ThroughMs})
 	}
@@ -86,7 +86,7 @@ func (h *Handlers) resetGroup(_ context.Context, c *protocol.Call, q private.Res
 // checkReset refuses the whole request if one of its offsets may not be committed.
 func (h *Handlers) checkReset(c *protocol.Call, q private.ResetGroupRequest) (*group.LiveReset, error) {
 	who, im := h.o.Guard.Caller(c), h.o.Set.Image()
-	if err := who.Require(acl.Read, acl.Group, q.Group); err != nil {
+	if err := who.RequireReset(q); err != nil {
 		return nil, err
 	}
 	r := &group.LiveReset{DryRun: q.DryRun, Expected: map[group.TopicPartition]int64{}}

@@ -63,8 +63,9 @@ func (u *userCall) serveOwnership(ctx context.Context, uri string) (t private.Re
 	}
 	changes := op == state.Alter && now.owned != owned
 	if changes && !dryRun {
-		u.writeAuditEvent(audit.Change, acl.Alter, "",
+		line := u.auditEvent(audit.Change, acl.Alter, "",
 			fmt.Sprintf("%s=%v on the topic %s", config.RegistryOwner, owned, u.o.Topic))
+		defer func() { u.auditOutcome(line, true, err) }()
 	}
 	if changes {
 		if now, err = u.setTopicOwned(ctx, owned, dryRun); err != nil {

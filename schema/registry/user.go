@@ -129,7 +129,8 @@ func (u *userCall) Write(ctx context.Context, c state.Change) (result state.Resu
 	if err := u.requireLevel("This change", metadata.SchemaUndoLevel); err != nil && now.state.NeedsNewLeader(c) {
 		return result, err
 	}
-	u.writeAuditEvent(audit.Change, aclOperation(need.Operation), need.Topic, describe(c))
+	line := u.auditEvent(audit.Change, aclOperation(need.Operation), need.Topic, describe(c))
+	defer func() { u.auditOutcome(line, c.Repeat, err) }()
 	if u.who.Principal != protocol.Anonymous {
 		c.Principal, c.RevokedAt = u.who.Principal, u.revokedAt
 	}
@@ -213,19 +214,32 @@ func (u *userCall) auditIfDenied(err error) error {
 		if op := aclOperation(e.Denied.Operation); u.method == http.MethodGet || op == acl.Describe || op == acl.Read {
 			kind = audit.Access
 		}
-		u.writeAuditEvent(kind, aclOperation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path)
+		u.o.Audit.Log(u.auditEvent(kind, aclOperation(e.Denied.Operation), e.Denied.Topic, u.method+" "+u.path))
 	}
 	return err
 }
 
-func (u *userCall) writeAuditEvent(kind audit.Kind, op acl.Operation, topic, detail string) {
+// auditOutcome writes the line of an allowed change. sent says that it may have been written.
+func (u *userCall) auditOutcome(e audit.Event, sent bool, err error) {
+	switch {
+	case err == nil:
+		e.Outcome = audit.Done
+	case sent && state.AsError(err).Code == state.CodeNoLeader:
+		e.Outcome, e.Error = audit.Unknown, err.Error()
+	default:
+		e.Outcome, e.Error = audit.Failed, err.Error()
+	}
+	u.o.Audit.Log(e)
+}
+
+func (u *userCall) auditEvent(kind audit.Kind, op acl.Operation, topic, detail string) audit.Event {
 	const maxDetail = 512
 	q := u.aclRequest(op, topic)
 	d := u.o.Decide(q)
-	u.o.Audit.Log(audit.Event{
+	return audit.Event{
 		Kind: kind, Allowed: d.Allowed, Rule: d.Rule(), Principal: q.Principal, Host: q.Host.String(),
 		Listener: u.who.Listener, Mechanism: u.who.Mechanism, ClientID: u.clientID, Request: "KarstSchemas",
 		Operation: op.String(), ResourceType: q.Type.String(), Resource: q.Name,
 		Detail: detail[:min(len(detail), maxDetail)],
-	})
+	}
 }

@@ -21,8 +21,21 @@ type Kind string
 // The kinds of events.
 const (
 	Login  Kind = "login"  // an authentication, successful or not
-	Access Kind = "access" // a refused request that would have changed no metadata, or a read over HTTP
+	Access Kind = "access" // a refused request that is no change, a dry run, or a read over HTTP
 	Change Kind = "change" // an administrative request, allowed or refused
+)
+
+// Outcome says what a change has come to.
+type Outcome string
+
+// The outcomes.
+const (
+	Done    Outcome = "done"
+	Started Outcome = "started" // the brokers go on working after the response
+	Partial Outcome = "partial"
+	Failed  Outcome = "failed"
+	Unknown Outcome = "unknown" // it may still take effect, as after a timeout
+	Refused Outcome = "refused" // it was not allowed
 )
 
 // Event is one line of the log. No field may hold a secret.
@@ -40,6 +53,10 @@ type Event struct {
 	Resource     string `json:"resource,omitempty"`
 	Rule         string `json:"rule,omitempty"`
 	Detail       string `json:"detail,omitempty"` // the content of a change, or why a login failed
+
+	// Only a change has these.
+	Outcome Outcome `json:"outcome,omitempty"`
+	Error   string  `json:"error,omitempty"`
 
 	// Call identifies the request that caused the event, if it is set. Identical events of one
 	// request are written as one line.
@@ -107,7 +124,8 @@ type Logger struct {
 	own     budgetRefillTimes[account]
 	shared  budgetRefillTimes[Kind] // the shared budgets of refusals
 
-	recurring map[Event]time.Time // when LogRecurring last recorded each event
+	recurring map[Event]time.Time       // when LogRecurring last recorded each event
+	series    budgetRefillTimes[uint64] // see Samples
 }
 
 // New returns a logger that writes to out while Run runs. It reports failed writes to log.
@@ -133,16 +151,21 @@ func (l *Logger) Log(e Event) {
 // LogRecurring records an event unless it has done so in the last ten minutes. It is for what a
 // client does with every request, such as a login or a read over HTTP. Events that differ only in
 // their Request count as one.
-func (l *Logger) LogRecurring(e Event) {
+func (l *Logger) LogRecurring(e Event) { l.logUnlessWithin(recurringInterval, e) }
+
+// LogFirst is Log for an event whose repetitions go to LogRecurring.
+func (l *Logger) LogFirst(e Event) { l.logUnlessWithin(0, e) }
+
+func (l *Logger) logUnlessWithin(interval time.Duration, e Event) {
 	if l == nil {
 		return
 	}
 	e.clip()
 	key, now := e, l.now()
-	key.Request = ""
+	key.Request, key.Call = "", CallID{}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if last, ok := l.recurring[key]; ok && now.Sub(last) < recurringInterval || !l.logLocked(e) {
+	if last, ok := l.recurring[key]; ok && now.Sub(last).Abs() < interval || !l.logLocked(e) {
 		return
 	}
 	if l.recurring == nil || len(l.recurring) >= maxRecurring {
@@ -152,7 +175,9 @@ func (l *Logger) LogRecurring(e Event) {
 }
 
 func (e *Event) clip() {
-	for _, s := range [...]*string{&e.Principal, &e.Mechanism, &e.ClientID, &e.Request, &e.Resource, &e.Rule, &e.Detail} {
+	for _, s := range [...]*string{
+		&e.Principal, &e.Mechanism, &e.ClientID, &e.Request, &e.Resource, &e.Rule, &e.Detail, &e.Error,
+	} {
 		if len(*s) > maxField {
 			*s = (*s)[:maxField] + "..."
 		}
@@ -161,6 +186,9 @@ func (e *Event) clip() {
 
 // logLocked reports whether the event has a line.
 func (l *Logger) logLocked(e Event) bool {
+	if e.Kind == Change && !e.Allowed {
+		e.Outcome = Refused
+	}
 	key := e.callKey()
 	if l.inCall[key] {
 		return true

@@ -70,7 +70,11 @@ func (d budgetRefillTimes[K]) isExhausted(k K, a budgetSize, now time.Time) bool
 }
 
 func (d budgetRefillTimes[K]) charge(k K, a budgetSize, bytes int, now time.Time) {
-	d[k] = now.Add(max(d[k].Sub(now), 0) + a.timeFor(bytes))
+	d.postpone(k, a.timeFor(bytes), now)
+}
+
+func (d budgetRefillTimes[K]) postpone(k K, by time.Duration, now time.Time) {
+	d[k] = now.Add(max(d[k].Sub(now), 0) + by)
 }
 
 func (d budgetRefillTimes[K]) forgetRefilled(now time.Time) {

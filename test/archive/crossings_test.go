@@ -72,7 +72,7 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	c := s.NewClient(kgo.SASL(holder.AsSha256Mechanism()))
 	s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t"}).FirstErr())
 
-	// The audit log has the decision on the right, whether the request then succeeds or not.
+	// The audit log has the decision on the permission, whether the request then succeeds or not.
 	for user, allowed := range map[string]bool{"root": true, "ann": false} {
 		b, ctx := s.clientOf(user).SeedBrokers()[0], s.Ctx()
 		_, _ = private.CreateBackup.Call(ctx, b, private.CreateBackupRequest{Ticket: "ticket"})

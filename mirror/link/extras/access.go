@@ -115,7 +115,7 @@ func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values m
 func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 	for i, r := range slices.Concat(change.Delete, change.Put) {
 		deleted := i < len(change.Delete)
-		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name}
+		e := audit.Event{Kind: audit.Change, Allowed: true, Principal: "Mirror:" + c.name, Outcome: audit.Done}
 		switch r := r.(type) {
 		case metadata.ACL:
 			e.Request, e.ResourceType, e.Resource = "CreateAcls", r.Type.String(), r.Name
@@ -133,6 +133,7 @@ func (c *Copier) logToAudit(change metadata.AlterSecurity, err error) {
 		}
 		if err != nil {
 			e.Detail += "; error: " + err.Error()
+			e.Outcome, e.Error = audit.Unknown, err.Error()
 		}
 		c.o.Audit.Log(e)
 	}
