@@ -91,7 +91,7 @@ func (n *Node) buildArchive() *kctlapi.Archive {
 	a.audit.Store(a.backups)
 	return &kctlapi.Archive{
 		Store: n.o.Config.Store.URL, Check: a.store.check, Backups: a.backups,
-		Uploads: n.uploadStatus, Encrypts: n.o.Config.Store.Key != "",
+		Uploads: n.uploadStatus, Keys: a.store.KeyIDs(),
 	}
 }
 

@@ -161,6 +161,7 @@ func (s *Service) runAsController(ctx context.Context) {
 	running.Go(func() { t.runGarbageCollection(ctx) })
 	running.Go(func() { t.giveSignsOfLife(ctx) })
 	running.Go(func() { t.auditor.Run(ctx) })
+	running.Go(func() { t.census.Run(ctx) })
 	for changed := s.o.Quorum.LeadershipChanged(); ctx.Err() == nil && t.isCurrent(); {
 		select {
 		case <-changed:
@@ -290,6 +291,7 @@ func (s *Service) Delete(ctx context.Context, q private.DeleteBackupRequest) (pr
 	if q.DryRun {
 		return p, err
 	}
+	t.census.Request()
 	if status := t.status(); status.LastGood == q.Point || status.LastGood == "" {
 		t.stale.Store(true)
 		t.auditor.Doubt()

@@ -40,7 +40,8 @@ const (
 // term is the backup work of the controller during one Raft term.
 //
 // One goroutine makes the scheduled backups and runs users' requests, one at a time; a second
-// collects garbage, and a third looks for lost objects. Nothing is handed to the next controller.
+// collects garbage, a third looks for lost objects, and a fourth counts the objects by their keys.
+// Nothing is handed to the next controller.
 // It lists the backups in the store, and the time of the newest tells it when the next is due, so
 // the schedule survives elections without any entry in the metadata log. A broker can be deposed
 // without knowing it yet, so before it writes or deletes it passes a Raft barrier and checks that
@@ -51,6 +52,7 @@ type term struct {
 	ended   <-chan struct{}
 	sweeper *sweep.Sweeper
 	auditor *audit.Auditor
+	census  *audit.Census
 	audited metadata.Claim // the claim for which runBackups has last asked for an audit
 	jobs    chan *job
 	// writing is a lock that is held from reading a backup's metadata image until its PUT returns,
@@ -85,7 +87,7 @@ type job struct {
 func newTerm(s *Service, ended <-chan struct{}) *term {
 	t := &term{
 		Service: s, number: s.o.Quorum.Term(), ended: ended, jobs: make(chan *job, maxJobs/4),
-		writing: make(tasks.Semaphore, 1),
+		writing: make(tasks.Semaphore, 1), census: audit.NewCensus(s.o.Store, s.o.Sealed, s.o.Wall),
 	}
 	t.sweeper = sweep.New(sweep.Options{
 		Store: s.o.Store, Image: t.image, WriteInterim: t.writeInterim, Wall: s.o.Wall, Now: s.o.Now,
@@ -135,6 +137,7 @@ func (t *term) runBackups(ctx context.Context) {
 		select {
 		case j := <-t.jobs:
 			j.err = j.run(ctx, j)
+			t.census.Request()
 			close(j.done)
 		case <-poll.C:
 			claim := metadata.ArchivesOf(t.o.Quorum.Image()).Claim()
@@ -201,6 +204,7 @@ func (t *term) auditNewClaim() {
 	if claim != t.audited {
 		t.audited = claim
 		t.auditor.Request(audit.Listed)
+		t.census.Request()
 	}
 }
 
@@ -275,6 +279,7 @@ func (t *term) runGarbageCollection(ctx context.Context) {
 		}
 		t.awaitAudit(ctx, audit.Listed)
 		err := t.sweeper.Sweep(ctx)
+		t.census.Request()
 		if errors.Is(err, sweep.ErrRestoring) || ctx.Err() != nil {
 			err = nil
 		}
@@ -319,6 +324,7 @@ func (t *term) Ended() bool { return !t.isCurrent() }
 
 func (t *term) status() (s private.BackupStatus) {
 	t.auditor.Describe(t.o.Quorum.Image(), &s)
+	s.Encryption = t.census.Last()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s.Failed, s.SweepError = slices.Clone(t.mu.failed), t.mu.sweepError

@@ -29,6 +29,8 @@ type Store interface {
 	// GetRange fills p with the object's bytes from offset on. If the object is too short, the
 	// error is ErrDamaged.
 	GetRange(ctx context.Context, name string, offset int64, p []byte) error
+	// KeyOf returns the id of the key that an encrypted object needs. It works without that key.
+	KeyOf(ctx context.Context, name string) (id string, err error)
 	// List calls the function each for the objects below dir, in any order. dir is empty or ends in
 	// a slash. The function may use the store, and an error from it ends the listing.
 	List(ctx context.Context, dir string, each func(Object) error) error

@@ -19,8 +19,8 @@ import (
 // Failure, Broker and Store. Every context ends after private.Timeout.
 type Archive struct {
 	Store string // its URL, without secrets
-	// Encrypts says that karst.store.key has a key.
-	Encrypts bool
+	// Keys has the ids of the keys in karst.store.key.
+	Keys []string
 	// Uploads returns a status with the fields Halted and Topics set. It does not wait.
 	Uploads func(private.ArchiveRequest) private.Archive
 	Check   func(context.Context) []private.StoreStep
@@ -72,7 +72,7 @@ func (h *Handlers) archiveAPIs() []protocol.API {
 func (h *Handlers) DescribeArchive(q private.ArchiveRequest) (a private.Archive) {
 	if o := h.o.Archive; o != nil {
 		a = o.Uploads(q)
-		a.Encrypts = &o.Encrypts
+		a.Encrypts, a.Keys = new(len(o.Keys) > 0), o.Keys
 		defaults := h.o.Set.Layers(h.o.Quorum.Image(), "")
 		backup, _ := defaults.TopicValue("karst.backup")
 		a.Store, a.BackupDefault = o.Store, backup.Value == "true"
@@ -165,6 +165,9 @@ func (h *Handlers) startRestore(ctx context.Context, q private.RestoreRequest) (
 	err := h.checkController()
 	if err == nil {
 		a, err = h.o.Restores.Start(ctx, q)
+	}
+	if err == nil && q.As != "" {
+		a.NewReaders = h.o.Guard.NewReaders(q.Topic, q.As)
 	}
 	a.Failure = storeFailure(err)
 	return a

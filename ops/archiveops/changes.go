@@ -3,6 +3,7 @@ package archiveops
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -64,5 +65,20 @@ func (r *Restoration) Change(ctx context.Context, c *Client) (ops.Change, error)
 			plan.Store, plan.Point.ClusterID)
 		ch.Losses, ch.Word, ch.Ordered = ops.Loses(effect), "take-over", true
 	}
+	if len(plan.NewReaders) > 0 && !plan.Resumed {
+		ch.Losses, ch.Word, ch.Ordered = ops.Loses(exposure(dry, plan.NewReaders)), dry.As, true
+	} else if dry.As != "" && plan.NewReaders == nil {
+		c.Warn("the controller's release does not tell who may read %s but not %s", dry.As, dry.Topic)
+	}
 	return ch, err
+}
+
+func exposure(q private.RestoreRequest, readers []string) string {
+	const most = 20
+	names := strings.Join(readers[:min(len(readers), most)], ", ")
+	if len(readers) > most {
+		names += fmt.Sprintf(" and %d more", len(readers)-most)
+	}
+	return fmt.Sprintf("%s may read the copy %s, but not %s; to prevent that, give the copy its ACLs first",
+		names, q.As, q.Topic)
 }

@@ -61,6 +61,7 @@ func ArchiveChecks() []Check {
 		overdue,
 		check("backup-failing", "the last backup failed or is partial", scheduleRule(backupFailing)),
 		check("backup-unencrypted", "backups that hold password hashes in the clear", backupRule(backupUnencrypted)),
+		check("objects-unencrypted", "objects from before the brokers had a key", objectsUnencrypted),
 		check("sweep-failing", "objects that are no longer needed stay in the object store", backupRule(sweepFailing)),
 		check("restore-unfinished", "a restore that runs or has failed", restoreUnfinished),
 	}
@@ -298,16 +299,6 @@ func backupFailing(b *private.BackupStatus, _ time.Time) Finding {
 
 func firstOf(notes []private.Note) string {
 	return strings.TrimSuffix(notes[0].Text, ".") + andMore(len(notes))
-}
-
-func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
-	if !b.Unsealed {
-		return Finding{}
-	}
-	return Finding{
-		Severity: Warning, Setting: true, Fix: "set karst.store.key on every broker",
-		Evidence: "they hold the password hashes of users, and are not encrypted",
-	}
 }
 
 func sweepFailing(b *private.BackupStatus, _ time.Time) Finding {

@@ -1,10 +1,14 @@
 package health
 
 import (
+	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // EncryptionText says whether new objects are encrypted. Each broker has its own karst.store.key,
@@ -32,4 +36,116 @@ func (a Archive) EncryptionText() string {
 		}
 	}
 	return "new objects encrypted: " + strings.Join(parts, "; ")
+}
+
+// Encryption returns the controller's last count of the objects, or nil if it has made none.
+func (a Archive) Encryption() *private.Encryption {
+	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.CountedMs != 0 {
+		return b.Encryption
+	}
+	return nil
+}
+
+// KeyLines says which keys the existing objects need, and what is not encrypted.
+func (a Archive) KeyLines() []string {
+	failure := ""
+	if b := a.Backups(); b != nil && b.Encryption != nil && b.Encryption.Error != "" {
+		failure = " (the last count failed: " + b.Encryption.Error + ")"
+	}
+	e := a.Encryption()
+	if e == nil {
+		return []string{"keys of existing objects: unknown, the controller has not counted them" + failure}
+	}
+	lines := []string{
+		"existing objects, as counted at " + humanize.Timestamp(e.CountedMs) + failure + ":",
+		"  in the clear: " + objectsText(e.Clear),
+	}
+	ids := slices.Collect(maps.Keys(e.Keys))
+	for _, r := range a {
+		ids = append(ids, r.Keys...)
+	}
+	slices.Sort(ids)
+	for _, id := range slices.Compact(ids) {
+		lines = append(lines, "  key "+id+": "+a.keyText(e, id))
+	}
+	if e.Unknown.Objects > 0 {
+		lines = append(lines, "  key unknown: "+objectsText(e.Unknown))
+	}
+	return lines
+}
+
+// keyText says what needs a key, and where it stands in the brokers' karst.store.key. Users know
+// their keys by that place, and not by their ids.
+func (a Archive) keyText(e *private.Encryption, id string) string {
+	brokers := map[int][]int32{} // by the key's place
+	for _, r := range a {
+		if len(r.Keys) > 0 || r.Encrypts != nil && !*r.Encrypts { // else it does not tell
+			at := slices.Index(r.Keys, id)
+			brokers[at] = append(brokers[at], r.Broker)
+		}
+	}
+	text := "needed by " + objectsText(e.Keys[id])
+	if e.Keys[id].Objects == 0 && (e.Unknown.Objects > 0 || e.Error != "") {
+		text = "may be needed"
+	}
+	for _, at := range slices.Sorted(maps.Keys(brokers)) {
+		switch who := BrokerList(slices.Sorted(slices.Values(brokers[at]))); at {
+		case -1:
+			text += "; MISSING on " + who
+		case 0:
+			text += "; encrypts new objects on " + who
+		default:
+			text += fmt.Sprintf("; is key number %d on %s", at+1, who)
+		}
+	}
+	return text
+}
+
+func objectsText(n private.ObjectCount) string {
+	if n.Objects == 0 {
+		return "no object"
+	}
+	text := humanize.Count(n.Objects, "object") + " with " + humanize.Size(n.Bytes)
+	if n.Backups > 0 {
+		text += ", among them the metadata of " + humanize.Count(n.Backups, "backup")
+	}
+	return text
+}
+
+func backupUnencrypted(b *private.BackupStatus, _ time.Time) Finding {
+	if b.Unsealed {
+		return Finding{
+			Severity: Warning, Setting: true, Fix: "set karst.store.key on every broker",
+			Evidence: "they hold the password hashes of users, and are not encrypted",
+		}
+	}
+	e := b.Encryption
+	if e == nil || e.Exposed == 0 {
+		return Finding{}
+	}
+	fix := "once every broker has karst.store.key, let them expire, or replace them: `kctl backup create`"
+	for _, name := range e.FirstExposed {
+		fix += ", then `kctl backup delete " + humanize.ShellWord(name) + " --yes`"
+	}
+	if e.Exposed > len(e.FirstExposed) {
+		fix += ", and so on"
+	}
+	return Finding{
+		Severity: Warning, Setting: true, Fix: fix,
+		Evidence: "the password hashes of users are still in the clear in " + humanize.Count(e.Exposed, "backup"),
+	}
+}
+
+// objectsUnencrypted only informs, because old records may have to stay for years.
+func objectsUnencrypted(s *Snapshot) []Finding {
+	e := s.Archive.Encryption()
+	hasKey := func(r private.Archive) bool { return len(r.Keys) > 0 }
+	if e == nil || e.Clear.Objects == 0 || !slices.ContainsFunc(s.Archive, hasKey) {
+		return nil
+	}
+	return []Finding{{
+		Severity: Info, Subject: "object store", Setting: true,
+		Evidence: "karst.store.key is set, but it does not protect " + objectsText(e.Clear),
+		Fix:      "wait until their records and backups have expired, or see \"Replace the old objects\" in docs/backup.md",
+	}}
 }

@@ -1,6 +1,11 @@
 package health
 
-import "testing"
+import (
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
 
 func TestEncryptionIsToldForEachBroker(t *testing.T) {
 	a := Archive{
@@ -15,4 +20,25 @@ func TestEncryptionIsToldForEachBroker(t *testing.T) {
 	if got := a.EncryptionText(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
+}
+
+func TestAKeyIsUnneededOnlyIfAllObjectsAreKnown(t *testing.T) {
+	e := &private.Encryption{Keys: map[string]private.ObjectCount{"new": {Objects: 1}}}
+	a := Archive{
+		{Broker: 1, Keys: []string{"new", "old"}, Backups: &private.BackupStatus{Encryption: e}},
+		{Broker: 2, Keys: []string{"old"}},
+		{Broker: 3, Encrypts: new(true)},
+	}
+	says := func(want string) {
+		t.Helper()
+		if got := strings.Join(a.KeyLines(), "\n"); !strings.Contains(got, want) {
+			t.Errorf("want %q in\n%s", want, got)
+		}
+	}
+	says("unknown")
+	e.CountedMs = 1
+	says("MISSING on broker 2; encrypts new objects on broker 1")
+	says("key old: needed by no object; encrypts new objects on broker 2; is key number 2 on broker 1")
+	e.Unknown.Objects = 1
+	says("key old: may be needed")
 }

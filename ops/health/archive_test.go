@@ -53,6 +53,12 @@ var archiveFaults = []example{
 	{"backup-overdue", "is unknown", false, backedUp(func(b *private.BackupStatus) { b.LastGoodMs = -1 })},
 	{"backup-failing", "the last attempt: t-0 lags", false, backedUp(
 		func(b *private.BackupStatus) { b.Failed = []private.Note{{Topic: "t", Text: "t-0 lags."}} })},
+	{"objects-unencrypted", "does not protect 2 objects", false, archived(func(a Archive, b *private.BackupStatus) {
+		a[0].Keys, b.Encryption = []string{"k"}, &private.Encryption{CountedMs: 1, Clear: private.ObjectCount{Objects: 2}}
+	})},
+	{"backup-unencrypted", "in the clear in 1 backup", false, backedUp(func(b *private.BackupStatus) {
+		b.Encryption = &private.Encryption{Exposed: 1, FirstExposed: []string{"name"}}
+	})},
 	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.Unsealed = true })},
 	{"archive-lost", "critical topic t: t-1 lacks offsets 5 to 9", false, backedUp(func(b *private.BackupStatus) {
 		b.Lost = []private.Loss{{Note: private.Note{Topic: "t", Text: "t-1 lacks offsets 5 to 9"}, Partition: 1, End: 10}}

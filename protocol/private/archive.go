@@ -37,6 +37,8 @@ type Archive struct {
 	BackupDefault bool `json:"backup_default,omitempty"`
 	// Encrypts says whether this broker encrypts new objects; nil: it is too old to tell.
 	Encrypts *bool `json:"encrypts,omitempty"`
+	// Keys has the ids of its keys, of which the first encrypts. Releases up to 0.5.0 send none.
+	Keys []string `json:"keys,omitempty"`
 	// Topics has all topics that are tiered or backed up, by name.
 	Topics []ArchivedTopic `json:"topics,omitempty"`
 	// Only the controller reports Backups and Restore.

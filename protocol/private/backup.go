@@ -76,8 +76,34 @@ type BackupStatus struct {
 	// SweepError says why the last sweep, which deletes unneeded objects from the store, failed. A
 	// success clears it.
 	SweepError string `json:"sweep_error,omitempty"`
-	// Unsealed says that the backups hold password hashes and are not encrypted.
+	// Unsealed says that new backups hold password hashes and are not encrypted.
 	Unsealed bool `json:"unsealed,omitempty"`
+	// Encryption is nil from releases up to 0.5.0.
+	Encryption *Encryption `json:"encryption,omitempty"`
+}
+
+// Encryption says how the objects that exist in the store are encrypted.
+type Encryption struct {
+	// CountedMs is when the last complete count began; 0: there is none. Error says why a later one
+	// has failed, or why objects are Unknown.
+	CountedMs int64  `json:"counted_ms"`
+	Error     string `json:"error,omitempty"`
+
+	Keys    map[string]ObjectCount `json:"keys"` // by the key's id
+	Clear   ObjectCount            `json:"clear"`
+	Unknown ObjectCount            `json:"unknown"` // encrypted with a key whose id was not read
+
+	// Exposed counts the backups that hold password hashes in the clear, although the controller has
+	// a key. FirstExposed names the oldest ones.
+	Exposed      int      `json:"exposed,omitempty"`
+	FirstExposed []string `json:"first_exposed,omitempty"`
+}
+
+// ObjectCount sums up some objects. Backups counts those that hold the metadata of a backup.
+type ObjectCount struct {
+	Objects int   `json:"objects"`
+	Bytes   int64 `json:"bytes"`
+	Backups int   `json:"backups"`
 }
 
 // Loss names the offsets of one partition whose objects are missing or damaged. Without a Topic,
@@ -189,6 +215,9 @@ type RestorePlan struct {
 	Waiting string `json:"waiting,omitempty"`
 	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
 	Notes []Note `json:"notes,omitempty"`
+	// NewReaders are the principals that may read a topic under the name As, but not under its own.
+	// It is nil without As, and from releases up to 0.5.0.
+	NewReaders []string `json:"new_readers,omitzero"`
 }
 
 // Busy reports whether the controller is still working on the request.

@@ -94,15 +94,16 @@ func TestBackupsAreMadeAndRestored(t *testing.T) {
 	})
 
 	s.MustShell("echo secret | kctl user create ann --password-file -")
-	s.FollowAdviceBy("backup-unencrypted", func(proc.Finding) {
-		s.restart(1, "karst.store.key="+strings.Repeat("5a", 32))
-	})
+	s.await("backup create", "complete")
+	s.demandText(s.AwaitFinding("backup-unencrypted").Fix, "set karst.store.key")
+	s.restart(1, "karst.store.key="+strings.Repeat("5a", 32))
+	s.FollowAdvice("backup-unencrypted") // the last backup still has the hashes
 	s.write("t", "c")
 	s.await("backup create", "complete")
 	s.kctl("backup restore --topic t --as sealed")
 	s.awaitRecords("sealed", "a b c")
 	s.FollowAdvice("retention-raised")
-	s.awaitSound()
+	s.awaitSound("objects-unencrypted")
 }
 
 func TestBrokersAgreeAboutTheirStore(t *testing.T) {

@@ -112,3 +112,5 @@ func (s store) DeleteListed(ctx context.Context, listed ...objects.Object) error
 	}
 	return s.Delete(ctx, names...)
 }
+
+func (store) KeyOf(context.Context, string) (string, error) { return "", objects.ErrNotFound }

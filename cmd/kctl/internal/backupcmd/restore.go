@@ -80,6 +80,10 @@ func restoreColumns() []output.Column[restoreResult] {
 			Key: "lost", Head: "-", Value: func(r restoreResult) any { return r.lost },
 			Doc: "offsets that --partial went past: topic, partition, first_offset, last_offset, cause; null: not known yet",
 		},
+		{
+			Key: "new_readers", Head: "-", Value: func(r restoreResult) any { return r.NewReaders },
+			Doc: "principals that may read the topic under the name of --as, but not the original; null: no --as, or unknown",
+		},
 	}
 }
 

@@ -2,6 +2,8 @@ package backupcmd
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -84,6 +86,34 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 			Value: ofBackups(func(b *private.BackupStatus) any { return timeOrNull(b.SampledMs) }),
 			Text:  ago(func(b *private.BackupStatus) int64 { return b.SampledMs }),
 		},
+		{
+			Key: "encryption", Head: "-",
+			Doc: "the existing objects: counted_time, error, keys (a list with id), clear and unknown, each with " +
+				"objects, bytes and backups; null: not counted yet",
+			Value: func(a status) any { return encryptionObject(a.Encryption()) },
+		},
+	}
+}
+
+func encryptionObject(e *private.Encryption) any {
+	if e == nil {
+		return nil
+	}
+	count := func(n private.ObjectCount) output.Object {
+		return output.Object{
+			{Key: "objects", Value: n.Objects}, {Key: "bytes", Value: n.Bytes}, {Key: "backups", Value: n.Backups},
+		}
+	}
+	keys := []output.Object{}
+	for _, id := range slices.Sorted(maps.Keys(e.Keys)) {
+		keys = append(keys, append(output.Object{{Key: "id", Value: id}}, count(e.Keys[id])...))
+	}
+	return output.Object{
+		{Key: "counted_time", Value: timeOrNull(e.CountedMs)},
+		{Key: "error", Value: output.TextOrNull(e.Error)},
+		{Key: "keys", Value: keys},
+		{Key: "clear", Value: count(e.Clear)},
+		{Key: "unknown", Value: count(e.Unknown)},
 	}
 }
 

@@ -26,7 +26,8 @@ func StoreCommand(s *ui.Session) *cli.Command {
 			cmdline.Reports.Command(&cli.Command{
 				Name: "status", Aliases: []string{"describe"},
 				Usage: "show local and archived bytes and the upload lag of each topic",
-				Description: cmdline.Describe("It also prints the findings of `kctl doctor` about the object store, "+
+				Description: cmdline.Describe("It names the keys that the objects need, and what is not encrypted. "+
+					"It also prints the findings of `kctl doctor` about the object store, "+
 					"and exits with 10 if one is critical.", "kctl store status", "kctl store status -o json"),
 				Flags:  flags(),
 				Action: output.Listing(s, topicColumns(), withCluster(storeStatus)),
@@ -107,6 +108,9 @@ func storeStatus(s *ui.Session, c *cli.Context, cluster *archiveops.Client) ([]p
 	}
 	s.Say("%s", status.Summary(s.Now()))
 	s.Say("%s", status.EncryptionText())
+	for _, line := range status.KeyLines() {
+		s.Say("%s", ui.Printable(line))
+	}
 	return status.Topics(), printFindings(s, status)
 }
 
