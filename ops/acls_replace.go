@@ -143,7 +143,7 @@ func requestWithin(b, other acl.Binding) acl.Request {
 
 // Caller returns who the authorizer takes this client for, or nil if the broker does not tell.
 func (c Client) Caller(ctx context.Context) *private.Asker {
-	d, err := private.CheckACL.Call(ctx, c.Kafka, private.ACLQuestion{
+	d, err := private.CheckACL.Call(ctx, Optional(c.Kafka), private.ACLQuestion{
 		Principal: acl.Everyone, Operation: int8(acl.Alter), ResourceType: int8(acl.Cluster), Resource: acl.ClusterName,
 	})
 	if cmp.Or(err, d.Err()) != nil {

@@ -13,7 +13,7 @@ import (
 func (c Client) AskArchive(ctx context.Context, ids []int32, q private.ArchiveRequest,
 ) (reports health.Archive, gaps []health.Gap) {
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Archive, error) {
-		a, err := private.DescribeArchive.Call(ctx, c.Kafka.Broker(int(id)), q)
+		a, err := private.DescribeArchive.Call(ctx, c.Via(c.Kafka.Broker(int(id))), q)
 		return a, cmp.Or(err, a.Err())
 	})
 	for i, id := range ids {

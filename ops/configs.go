@@ -133,7 +133,7 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 		resp = kresp.(*kmsg.DescribeConfigsResponse)
 	} else {
 		var err error
-		if resp, err = req.RequestWith(ctx, c.Kafka); err != nil {
+		if resp, err = req.RequestWith(ctx, c.Via(c.Kafka)); err != nil {
 			return nil, err
 		}
 	}

@@ -28,7 +28,7 @@ func CheckLevel(ctx context.Context, c Client, req *kmsg.IncrementalAlterConfigs
 	if i < 0 {
 		return nil
 	}
-	sn, _ := c.Survey(ctx) // empty for Apache Kafka
+	sn, _ := c.Optionally().Survey(ctx) // empty for Apache Kafka
 	if sn.LevelHeldBack() == "" {
 		return nil
 	}

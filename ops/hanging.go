@@ -46,7 +46,7 @@ func (c Client) searchHangingOnce(ctx context.Context, topics kadm.TopicDetails)
 	}
 	ids := slices.DeleteFunc(slices.Sorted(maps.Keys(led)), func(id int32) bool { return id < 0 })
 	reports, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Logs, error) {
-		return private.DescribeLogs.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+		return private.DescribeLogs.Call(ctx, Optional(c.Kafka.Broker(int(id))), private.Empty{})
 	})
 	found, err := c.findRemainingHanging(ctx, led, reports)
 	found = slices.DeleteFunc(found, func(t private.OpenTxn) bool { return !topics.Has(t.Topic) })

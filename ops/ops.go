@@ -29,4 +29,6 @@ type Client struct {
 	Now func() time.Time
 	// Warn receives what the user should know although the operation succeeds.
 	Warn func(format string, args ...any)
+
+	optional bool // see Optionally
 }

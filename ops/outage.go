@@ -2,10 +2,12 @@ package ops
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -28,7 +30,7 @@ func UnlessQuorumLost(ctx context.Context, c Client, what string, ask func(conte
 	go func() { // its result is received below
 		defer close(lost)
 		for tick.Sleep(ctx.Done(), outageCheck) {
-			sn, err := c.Survey(ctx)
+			sn, err := c.Optionally().Survey(ctx)
 			if err != nil || ctx.Err() != nil {
 				return // Apache Kafka, or the user may not ask
 			}
@@ -60,7 +62,7 @@ func (c Client) Stale(ctx context.Context) string {
 	if !slices.ContainsFunc(askSeeds(brief, c.Kafka), lacksController) {
 		return ""
 	}
-	sn, err := c.Survey(ctx)
+	sn, err := c.Optionally().Survey(ctx)
 	if err != nil || sn.Controller >= 0 { // the user may not ask, or that seed is cut off from the others
 		return "a broker knows no controller: what it tells may be old, and it cannot change anything"
 	}
@@ -122,13 +124,16 @@ func LeaderSizes(ctx context.Context, c Client,
 	}
 	ids, _ := c.Brokers(ctx) // without them all sizes are unknown
 	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
-		return (&kmsg.DescribeLogDirsRequest{Topics: asked}).RequestWith(ctx, Piecewise(c.Kafka.Broker(int(id))))
+		req := kmsg.DescribeLogDirsRequest{Topics: asked}
+		return req.RequestWith(ctx, Optional(Piecewise(c.Kafka.Broker(int(id)))))
 	})
 	sizes := map[TopicPartition]int64{}
 	var silent []int32
 	for i, id := range ids {
 		if errs[i] != nil {
-			silent = append(silent, id)
+			if !errors.Is(errs[i], kerr.ClusterAuthorizationFailed) {
+				silent = append(silent, id)
+			}
 			continue
 		}
 		for _, d := range answers[i].Dirs {

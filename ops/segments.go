@@ -26,7 +26,8 @@ func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]in
 	}
 	ids := slices.Compact(slices.Sorted(maps.Values(leaders)))
 	answers, _ := askEach(ctx, ids, func(ctx context.Context, id int32) (private.Segments, error) {
-		return private.DescribeSegments.Call(ctx, c.Kafka.Broker(int(id)), private.SegmentsRequest{Topic: topic})
+		leader := Optional(c.Kafka.Broker(int(id)))
+		return private.DescribeSegments.Call(ctx, leader, private.SegmentsRequest{Topic: topic})
 	})
 	told := 0
 	for i, a := range answers {

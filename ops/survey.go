@@ -113,7 +113,7 @@ func (sv *survey) ask(ctx context.Context, to target) {
 		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
 		defer cancel()
 		a := surveyAnswer{from: to}
-		if a.node, a.err = private.DescribeNode.Call(ctx, to.broker, private.Empty{}); a.err == nil {
+		if a.node, a.err = private.DescribeNode.Call(ctx, sv.c.Via(to.broker), private.Empty{}); a.err == nil {
 			a.cluster, a.err = private.DescribeCluster.Call(ctx, to.broker, private.Empty{})
 		}
 		sv.answers <- a

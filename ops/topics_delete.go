@@ -41,7 +41,7 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: *t.Topic, ConfigNames: []string{config.RegistryOwner},
 		})
 	}
-	resp, err := req.RequestWith(ctx, Piecewise(c.Kafka))
+	resp, err := req.RequestWith(ctx, Optional(Piecewise(c.Kafka)))
 	if err != nil {
 		return nil, err
 	}

@@ -22,7 +22,7 @@ import (
 // has applied what the most advanced one has now. Apache Kafka does not tell that, and no broker
 // tells it to a user who may not describe the cluster. The controller's answer then stands.
 func (c Client) WaitForMetadata(ctx context.Context) error {
-	sn, _ := c.Survey(ctx) // empty if the brokers do not tell
+	sn, _ := c.Optionally().Survey(ctx) // empty if the brokers do not tell
 	want := sn.Applied
 	lags := func(b private.Broker) bool {
 		n, answers := sn.Nodes[b.ID]
@@ -30,7 +30,7 @@ func (c Client) WaitForMetadata(ctx context.Context) error {
 	}
 	for slices.ContainsFunc(sn.Brokers, lags) || len(sn.Nodes) == 0 && ctx.Err() != nil {
 		if tick.Sleep(ctx.Done(), 25*time.Millisecond) {
-			sn, _ = c.Survey(ctx) // likewise
+			sn, _ = c.Optionally().Survey(ctx) // likewise
 		}
 		if ctx.Err() != nil { // the broker that lags may only seem silent now
 			return fault.About("the change was made, but not every broker shows it yet", ctx.Err())

@@ -24,7 +24,8 @@ type Writers struct {
 func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	answers, errs := askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Writers, error) {
-		a, err := private.DescribeWriters.Call(ctx, c.Kafka.Broker(int(id)), private.WritersRequest{Topics: topics})
+		b := Optional(c.Kafka.Broker(int(id)))
+		a, err := private.DescribeWriters.Call(ctx, b, private.WritersRequest{Topics: topics})
 		return a, cmp.Or(err, a.Err())
 	})
 	var all []private.Writer

@@ -65,7 +65,7 @@ var statusOnly = private.ArchiveRequest{Topic: private.Hidden}
 // if no broker tells.
 func Topic(ctx context.Context, c ops.Client, name string) *private.ArchivedTopic {
 	ids, _ := c.Brokers(ctx) // after an error, no broker is asked
-	reports, _ := c.AskArchive(ctx, ids, private.ArchiveRequest{Topic: name})
+	reports, _ := c.Optionally().AskArchive(ctx, ids, private.ArchiveRequest{Topic: name})
 	if topics := reports.Topics(); len(topics) > 0 {
 		return &topics[0]
 	}
@@ -103,7 +103,7 @@ func archivedTopics(ctx context.Context, c ops.Client) []private.ArchivedTopic {
 	if err != nil {
 		return nil
 	}
-	report, _ := private.DescribeArchive.Call(ctx, b, private.ArchiveRequest{}) // after an error it is empty
+	report, _ := private.DescribeArchive.Call(ctx, ops.Optional(b), private.ArchiveRequest{}) // empty after an error
 	return report.Topics
 }
 

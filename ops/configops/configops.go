@@ -185,7 +185,7 @@ func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _
 		}
 	}
 	if unseen {
-		sn, err := p.Survey(ctx)
+		sn, err := p.Optionally().Survey(ctx)
 		unseen = err != nil || sn.Partitions.Total > partitions
 	}
 	return cuts, unseen, nil
@@ -202,9 +202,8 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 ) (map[int32]*view, error) {
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
-	needsDefaults := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool {
-		return a.To == nil || !isTopic(a.Resource)
-	})
+	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) })
+	needsDefaults := changesBrokers || slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return a.To == nil })
 	answers, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
 	var asking sync.WaitGroup
 	for i, b := range brokers {
@@ -215,7 +214,11 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 		for _, name := range topics {
 			req.Resources = append(req.Resources, ops.TopicResource(name).Describe(topicKeys).Resources...)
 		}
-		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, ops.Piecewise(p.Kafka.Broker(int(b.NodeID)))) })
+		to := ops.Piecewise(p.Kafka.Broker(int(b.NodeID)))
+		if needsDefaults && !changesBrokers { // whoever may change settings may also read them
+			to = ops.Optional(to)
+		}
+		asking.Go(func() { answers[i], errs[i] = req.RequestWith(ctx, to) })
 	}
 	asking.Wait()
 	views := map[int32]*view{}

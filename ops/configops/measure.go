@@ -150,7 +150,8 @@ func share(n, part, whole int64) int64 {
 // are listed.
 func (p *planner) findUnread(ctx context.Context, losses []*loss) (complete bool) {
 	listed, err := groupops.ListGroups(ctx, p.Client)
-	complete = err == nil
+	hidden := p.DropHiddenGroups(ctx, listed)
+	complete = err == nil && len(hidden) == 0
 	var topics []string
 	for _, l := range losses {
 		topics = append(topics, l.topic)

@@ -25,7 +25,8 @@ type TrimRow struct {
 func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err == nil {
-		policy, _ := c.ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy}) // else the brokers decide
+		// If the policy is unknown, the brokers decide.
+		policy, _ := c.Optionally().ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy})
 		err = refuseTrim(topics[0], policy)
 	}
 	if err != nil {

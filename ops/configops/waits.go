@@ -26,7 +26,7 @@ func warnOfLongWaits(ctx context.Context, c ops.Client, changes []ops.Alteration
 	q.Groups = slices.Compact(q.Groups)
 	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 	defer cancel()
-	lags, _ := private.GroupLags.Call(ctx, c.Kafka, q)
+	lags, _ := private.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
 	for _, p := range lags.Progress {
 		for _, s := range health.Explain(p) {
 			if s.Reason == health.WillLose {

@@ -121,7 +121,7 @@ func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
-	p, err := storedProgress(ctx, c, groups[0])
+	p, err := storedProgress(ctx, c.Optionally(), groups[0])
 	if a := p.Activity; err == nil && !a.Joined && a.RanMs > 0 && p.AtMs-a.LastMs < time.Minute.Milliseconds() {
 		c.Warn("a consumer that is no member has committed for group %s in the last minute; if it still runs, "+
 			"it ignores the new offsets and overwrites them", groups[0])

@@ -182,7 +182,8 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 	}
 	for id, names := range byCoordinator {
 		for _, some := range ops.Pieces(names, ops.NameSize) {
-			a, err := private.DescribeGroups.Call(ctx, c.Kafka.Broker(int(id)), private.GroupsRequest{Groups: some})
+			coordinator := ops.Optional(c.Kafka.Broker(int(id)))
+			a, err := private.DescribeGroups.Call(ctx, coordinator, private.GroupsRequest{Groups: some})
 			if err != nil {
 				break
 			}

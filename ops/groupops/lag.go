@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/logread"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // GroupPartition is a partition of a topic in which a group has an offset or an assignment.
@@ -276,9 +277,16 @@ const fetchBytes = 512 << 10
 func findNextRecords(ctx context.Context, c ops.Client, logs map[ops.TopicPartition]ops.PartitionLog,
 	all map[place]*lag.Position,
 ) {
-	byLeader := map[int32][]*search{}
+	topics := map[string]bool{}
 	for p, at := range all {
 		if at.Searching() {
+			topics[p.Topic] = true
+		}
+	}
+	unreadable := ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, slices.Collect(maps.Keys(topics))...)
+	byLeader := map[int32][]*search{}
+	for p, at := range all {
+		if at.Searching() && !unreadable[p.Topic] {
 			log := logs[p.TopicPartition]
 			byLeader[log.Leader] = append(byLeader[log.Leader], &search{log: log, at: at})
 		}

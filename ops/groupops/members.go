@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
+	"maps"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -36,11 +36,7 @@ var describers = map[string]func(context.Context, ops.Client, []*ConsumerGroup) 
 
 // DescribeGroups finds the named groups, or all, with their members, sorted. A name that no broker knows is an error.
 func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]ConsumerGroup, error) {
-	for attempt := 1; ; attempt++ {
-		listed, err := ListGroups(ctx, c)
-		if err != nil {
-			return nil, err
-		}
+	return describeChosen(ctx, c, func(listed kadm.ListedGroups) (err error) {
 		named := map[string]bool{}
 		for _, name := range names {
 			named[name] = true
@@ -48,10 +44,25 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 				continue
 			}
 			if listed[name], err = findUnlistedGroup(ctx, c, name); err != nil {
-				return nil, err
+				return err
 			}
 		}
-		wanted := slices.DeleteFunc(listed.Sorted(), func(g kadm.ListedGroup) bool { return len(names) > 0 && !named[g.Group] })
+		maps.DeleteFunc(listed, func(name string, _ kadm.ListedGroup) bool { return len(names) > 0 && !named[name] })
+		return nil
+	})
+}
+
+// describeChosen lists the groups, lets choose change that list, and describes the result.
+func describeChosen(ctx context.Context, c ops.Client, choose func(kadm.ListedGroups) error) ([]ConsumerGroup, error) {
+	for attempt := 1; ; attempt++ {
+		listed, err := ListGroups(ctx, c)
+		if err == nil {
+			err = choose(listed)
+		}
+		if err != nil {
+			return nil, err
+		}
+		wanted := listed.Sorted()
 		// A group may change its type or expire between the two requests.
 		if groups, err := describeListed(ctx, c, wanted); !errors.Is(err, kerr.GroupIDNotFound) || attempt == 3 {
 			return groups, err

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -15,9 +16,14 @@ import (
 // the names of the others that are listed: Describe on the cluster lists all groups. It is for
 // showing groups; a check of all groups must fail if it cannot see one.
 func DescribePermitted(ctx context.Context, c ops.Client) (groups []ConsumerGroup, denied []string, err error) {
-	if groups, err = DescribeGroups(ctx, c, nil); !errors.Is(err, kerr.GroupAuthorizationFailed) {
-		return groups, nil, err
+	groups, err = describeChosen(ctx, c, func(listed kadm.ListedGroups) error {
+		denied = c.DropHiddenGroups(ctx, listed)
+		return nil
+	})
+	if !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return groups, denied, err
 	}
+	denied = nil // these brokers tell only by refusing
 	listed, err := ListGroups(ctx, c)
 	if err != nil || len(listed) == 0 {
 		return nil, nil, err

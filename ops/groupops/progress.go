@@ -29,7 +29,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 		// The timeout is doubled because the broker queries other brokers before it answers.
 		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
 		defer cancel()
-		lags, _ = private.GroupLags.Call(ctx, c.Kafka.Broker(int(groups[0].Coordinator)), q)
+		lags, _ = private.GroupLags.Call(ctx, ops.Optional(c.Kafka.Broker(int(groups[0].Coordinator))), q)
 	}
 	explainFromLags(lags, groups)
 	for i := range groups {

@@ -79,7 +79,7 @@ func adviseReset(group, flags string) string {
 // startPolicy returns a group's startSetting, or its default if the user may not read it.
 func startPolicy(ctx context.Context, c ops.Client, group string) (policy string, known bool) {
 	r := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
-	rows, err := c.ConfigRows(ctx, r, []string{startSetting})
+	rows, err := c.Optionally().ConfigRows(ctx, r, []string{startSetting})
 	if err != nil || len(rows) == 0 || rows[0].Value == nil {
 		return "latest", false
 	}

@@ -29,7 +29,7 @@ func Copies(ctx context.Context, c ops.Client) map[string]Copy {
 	if err != nil {
 		return nil
 	}
-	all, _ := private.DescribeMirrors.Call(ctx, b, private.MirrorsRequest{}) // after an error it is empty
+	all, _ := private.DescribeMirrors.Call(ctx, ops.Optional(b), private.MirrorsRequest{}) // after an error it is empty
 	copies := map[string]Copy{}
 	for _, m := range all.Mirrors {
 		settings, _ := mirror.ParseSettings(m.Settings) // the broker has checked them

@@ -88,7 +88,7 @@ func KnownReassignments(ctx context.Context,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(c.Timeout/2, ops.FailoverTimeout))
 	defer cancel()
-	moving, err := reassignmentsUnlessLost(ctx, c)
+	moving, err := reassignmentsUnlessLost(ctx, c.Optionally())
 	if err != nil {
 		c.Warn("running moves are not shown: %s", fault.Text(err))
 	}
@@ -110,7 +110,7 @@ func reassignmentsUnlessLost(ctx context.Context, c ops.Client,
 func ListReassignments(ctx context.Context,
 	c ops.Client,
 ) (map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse, error) {
-	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Kafka)
+	resp, err := kmsg.NewPtrListPartitionReassignmentsRequest().RequestWith(ctx, c.Via(c.Kafka))
 	if err == nil {
 		err = fault.Kafka(resp.ErrorCode, resp.ErrorMessage)
 	}
@@ -172,7 +172,7 @@ func ElectionNeedless(ctx context.Context, c ops.Client, how kadm.ElectLeadersHo
 	if how == kadm.ElectPreferredReplica {
 		return PartitionRow.Preferred
 	}
-	cluster, _ := c.Survey(ctx) // Kafka has no such survey, and replaces no leader
+	cluster, _ := c.Optionally().Survey(ctx) // Kafka has no such survey, and replaces no leader
 	return func(p PartitionRow) bool {
 		return p.Leader >= 0 && (len(p.ISR) > 1 || len(p.Replicas) == 1 || cluster.Nodes[p.Leader].OfflineReplicas == 0)
 	}

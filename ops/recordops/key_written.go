@@ -7,12 +7,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/logread"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // WrittenKeys checks records written by hand against the topic's other producers. kctl and
@@ -147,6 +149,9 @@ func logsWithID(ctx context.Context, c ops.Client, topic string) ([]ops.Partitio
 	leaders, err := logread.Leaders(ctx, c, topic)
 	if len(leaders) < 2 {
 		return nil, err
+	}
+	if ops.Forbidden(ctx, c.Kafka, acl.Read, acl.Topic, topic)[topic] {
+		return nil, kerr.TopicAuthorizationFailed
 	}
 	logs, err := c.Logs(ctx, []string{topic}, kgo.ReadUncommitted())
 	for i := range logs {

@@ -34,7 +34,7 @@ func (w *WrittenKeys) CheckSettings(ctx context.Context, c ops.Client, began tim
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, cmp.Or(c.Timeout, ops.ResponseTimeout)))
 	defer cancel()
-	rows, err := c.ConfigRows(ctx, ops.TopicResource(w.topic),
+	rows, err := c.Optionally().ConfigRows(ctx, ops.TopicResource(w.topic),
 		[]string{"cleanup.policy", "retention.ms", "message.timestamp.type"})
 	if err != nil {
 		open := "retention keeps records that are " + humanize.Duration(age) + " old"

@@ -70,7 +70,7 @@ func (l *Client) RequireBrokers(ctx context.Context, ids ...int32) error {
 	if ids = partitionops.Without(ids, live); err != nil || len(ids) == 0 {
 		return err
 	}
-	sn, _ := l.Ops().Survey(ctx) // Apache Kafka shows only its live brokers
+	sn, _ := l.Optionally().Survey(ctx) // Apache Kafka shows only its live brokers
 	if i := slices.IndexFunc(ids, func(id int32) bool { return !sn.Registered(id) }); i >= 0 {
 		return UnknownBroker(ids[i])
 	}

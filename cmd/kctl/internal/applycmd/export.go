@@ -106,7 +106,7 @@ func (e *exporter) settingsOf(r ops.Resource) (manifestConfig, bool, error) {
 }
 
 func (e *exporter) addTopics(ctx context.Context) error {
-	whole, unknown := e.Survey(ctx)
+	whole, unknown := e.Optionally().Survey(ctx)
 	states, err := e.topicStates()
 	if err != nil {
 		return err

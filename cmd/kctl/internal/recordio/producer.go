@@ -71,7 +71,7 @@ const maxBatchBytes = 64 << 20
 // BatchLimit returns the topic's max.message.bytes, or the parameter otherwise if that setting
 // cannot be read. It returns at most maxBatchBytes.
 func BatchLimit(ctx context.Context, l *admin.Client, topic string, otherwise int32) int32 {
-	rows, err := l.ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
+	rows, err := l.Optionally().ConfigRows(ctx, ops.Resource{Kind: kmsg.ConfigResourceTypeTopic, Name: topic},
 		[]string{"max.message.bytes"})
 	if err != nil || len(rows) != 1 || rows[0].Value == nil {
 		return otherwise

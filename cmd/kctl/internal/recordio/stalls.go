@@ -156,7 +156,7 @@ func (w *stalls) askLeader(ctx context.Context, stuck []ops.TopicPartition) (_ o
 	if !found || log.Leader < 0 {
 		return stuck[0], ""
 	}
-	report, _ := private.DescribeLogs.Call(ctx, w.l.Kafka.Broker(int(log.Leader)), private.Empty{})
+	report, _ := private.DescribeLogs.Call(ctx, ops.Optional(w.l.Kafka.Broker(int(log.Leader))), private.Empty{})
 	parts := []failing.Part{failing.LostRecords, failing.ArchiveReads, failing.Reads}
 	kinds := []string{private.LogDamaged, private.LogUnopened, private.LogAwaits}
 	for _, tp := range stuck {

@@ -161,7 +161,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		if c, ok := copies[*t.Topic]; ok {
 			d.mirror = &c
 		}
-		if d.configs, err = l.ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); err != nil {
+		if d.configs, err = l.Optionally().ConfigRows(ctx, ops.TopicResource(*t.Topic), nil); err != nil {
 			d.configs = nil // not allowed to see them
 		}
 		for _, p := range t.Partitions {

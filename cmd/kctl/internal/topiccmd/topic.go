@@ -125,7 +125,7 @@ func runningMoves(ctx context.Context, l *admin.Client,
 ) map[ops.TopicPartition]kadm.ListPartitionReassignmentsResponse {
 	ctx, cancel := context.WithTimeout(ctx, min(l.Timeout/4, time.Second))
 	defer cancel()
-	moving, _ := partitionops.ListReassignments(ctx, l.Ops())
+	moving, _ := partitionops.ListReassignments(ctx, l.Optionally())
 	return moving
 }
 
@@ -186,7 +186,7 @@ func cleanupPolicies(ctx context.Context, l *admin.Client, topics []kmsg.Metadat
 		r.ResourceType, r.ResourceName, r.ConfigNames = kmsg.ConfigResourceTypeTopic, *t.Topic, []string{"cleanup.policy"}
 		req.Resources = append(req.Resources, r)
 	}
-	resp, err := req.RequestWith(ctx, ops.Piecewise(l.Kafka))
+	resp, err := req.RequestWith(ctx, ops.Optional(ops.Piecewise(l.Kafka)))
 	if err != nil {
 		return out
 	}

@@ -1,0 +1,156 @@
+package ops
+
+import (
+	"context"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/security/acl"
+)
+
+// Optional returns a receiver for questions that an operation can do without, such as the sizes in
+// a list of topics. It first asks for the user's authorized operations (KIP-430), and refuses a
+// forbidden question itself. So the audit log has only refusals of what a person has tried. A mark
+// on the request would save the round trip, but any client could hide its refusals with that.
+//
+// It is for DescribeConfigs, and for all requests that need Describe on the cluster.
+func Optional(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
+
+// Optionally returns a client for a caller that can do without the result of an operation which
+// other callers need.
+func (c Client) Optionally() Client {
+	c.optional = true
+	return c
+}
+
+// Via returns the receiver for the questions of such an operation.
+func (c Client) Via(to kmsg.Requestor) kmsg.Requestor {
+	if c.optional {
+		return Optional(to)
+	}
+	return to
+}
+
+type optional struct{ to kmsg.Requestor }
+
+// Request implements kmsg.Requestor.
+func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if configs, ok := req.(*kmsg.DescribeConfigsRequest); ok {
+		return o.describeConfigs(ctx, *configs)
+	}
+	if Forbidden(ctx, o.to, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
+		return nil, fault.WithMessage(kerr.ClusterAuthorizationFailed, "this needs Describe on the cluster")
+	}
+	return o.to.Request(ctx, req)
+}
+
+// describeConfigs asks about the permitted resources, and answers for the others as a broker would.
+func (o optional) describeConfigs(ctx context.Context, req kmsg.DescribeConfigsRequest) (kmsg.Response, error) {
+	names, forbidden := map[acl.ResourceType][]string{}, map[acl.ResourceType]map[string]bool{}
+	for _, r := range req.Resources {
+		t, name, _ := guardOfConfig(r)
+		names[t] = append(names[t], name)
+	}
+	for t := range names {
+		forbidden[t] = Forbidden(ctx, o.to, acl.DescribeConfigs, t, names[t]...)
+	}
+	var refused []kmsg.DescribeConfigsResponseResource
+	req.Resources = slices.DeleteFunc(slices.Clone(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
+		t, name, code := guardOfConfig(r)
+		if forbidden[t][name] {
+			refused = append(refused, kmsg.DescribeConfigsResponseResource{
+				ErrorCode: code, ResourceType: r.ResourceType, ResourceName: r.ResourceName,
+			})
+		}
+		return forbidden[t][name]
+	})
+	if len(req.Resources) == 0 && len(refused) > 0 {
+		return &kmsg.DescribeConfigsResponse{Resources: refused}, nil
+	}
+	resp, err := req.RequestWith(ctx, o.to)
+	if err != nil {
+		return nil, err
+	}
+	resp.Resources = append(resp.Resources, refused...)
+	return resp, nil
+}
+
+// guardOfConfig returns the resource whose ACLs guard some settings, and the code of a refusal.
+func guardOfConfig(r kmsg.DescribeConfigsRequestResource) (_ acl.ResourceType, name string, code int16) {
+	switch r.ResourceType {
+	case kmsg.ConfigResourceTypeTopic:
+		return acl.Topic, r.ResourceName, kerr.TopicAuthorizationFailed.Code
+	case kmsg.ConfigResourceTypeGroupConfig:
+		return acl.Group, r.ResourceName, kerr.GroupAuthorizationFailed.Code
+	}
+	return acl.Cluster, acl.ClusterName, kerr.ClusterAuthorizationFailed.Code
+}
+
+// Forbidden returns the resources on which the user is known to lack a permission. They are the
+// cluster, or topics or groups that the user may describe. If a broker does not tell, nothing is
+// forbidden. Without Describe on the cluster, brokers show no other permission on it either.
+func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.ResourceType, names ...string,
+) map[string]bool {
+	forbidden := map[string]bool{}
+	note := func(name string, operations int32) {
+		told := operations > 0 || operations == 0 && t == acl.Cluster
+		forbidden[name] = told && operations&(1<<op) == 0
+	}
+	switch {
+	case len(names) == 0:
+	case t == acl.Topic:
+		req := MetadataRequest(names)
+		req.IncludeTopicAuthorizedOperations = true
+		if resp, err := req.RequestWith(ctx, Piecewise(to)); err == nil {
+			for _, topic := range resp.Topics {
+				if topic.Topic != nil {
+					note(*topic.Topic, topic.AuthorizedOperations)
+				}
+			}
+		}
+	case t == acl.Group:
+		req := kmsg.DescribeGroupsRequest{Groups: names, IncludeAuthorizedOperations: true}
+		if resp, err := req.RequestWith(ctx, Piecewise(to)); err == nil {
+			for _, g := range resp.Groups {
+				note(g.Group, g.AuthorizedOperations)
+			}
+		}
+	default:
+		req := kmsg.NewPtrDescribeClusterRequest()
+		req.IncludeClusterAuthorizedOperations = true
+		if resp, err := req.RequestWith(ctx, to); err == nil && resp.ErrorCode == 0 {
+			note(acl.ClusterName, resp.ClusterAuthorizedOperations)
+		}
+	}
+	return forbidden
+}
+
+// DropHiddenGroups removes the groups that the user is known not to be allowed to describe, and
+// returns their names. Describe on the cluster lists all groups. Asking about one of these is
+// already a refusal, but such a user may read the ACLs.
+func (c Client) DropHiddenGroups(ctx context.Context, listed kadm.ListedGroups) (hidden []string) {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	me := c.Caller(ctx)
+	if me == nil || me.SuperUser {
+		return nil
+	}
+	all, err := c.ACLs(ctx)
+	if err != nil {
+		return nil
+	}
+	set := new(acl.Set).With(all.Select(func(b acl.Binding) bool { return b.Type == acl.Group })...)
+	policy := acl.Policy{AllowIfNoACL: me.AllowIfNoACL}
+	q := acl.Request{Principal: me.Principal, Groups: me.Groups, Host: me.Host, Operation: acl.Describe, Type: acl.Group}
+	for _, q.Name = range listed.Groups() {
+		if !policy.Decide(set, q).Allowed {
+			hidden = append(hidden, q.Name)
+			delete(listed, q.Name)
+		}
+	}
+	return hidden
+}
