@@ -93,6 +93,21 @@ func (a *adminAPI) checkRelease(call *protocol.Call, c *controller.ConfigChange,
 	return a.guard.checkChange(call, acl.Alter, acl.Cluster, acl.ClusterName, detail)
 }
 
+// checkDeadLetters requires of a user who orders dead letters the permissions that writing them
+// would take, because the broker writes them with none.
+func (a *adminAPI) checkDeadLetters(call *protocol.Call, topic string, created bool, detail string) error {
+	err := a.guard.checkChange(call, acl.Write, acl.Topic, topic, detail)
+	// Only a refusal is audited, since nothing is created now.
+	if err == nil && created && !a.guard.allows(call, acl.Create, acl.Cluster, acl.ClusterName) &&
+		!a.guard.allows(call, acl.Create, acl.Topic, topic) {
+		err = a.guard.checkCreateTopic(call, topic, detail)
+	}
+	if err != nil {
+		return fmt.Errorf("%w on the dead-letter topic %.256q", err, topic)
+	}
+	return nil
+}
+
 // checkOwnSettings refuses a change of settings that this broker could not apply (see
 // Options.CheckSettings). It leaves a change that is invalid for other reasons to the controller.
 func (a *adminAPI) checkOwnSettings(c controller.ConfigChange) error {
@@ -130,6 +145,7 @@ func (a *adminAPI) applyConfigChanges(
 		if errs[i] = a.checkRelease(call, &c, detail); errs[i] != nil {
 			continue
 		}
+		c.PermitLetters = func(topic string, created bool) error { return a.checkDeadLetters(call, topic, created, detail) }
 		if times[c.Resource] > 1 {
 			errs[i] = &controller.RequestError{Reason: "Each resource must appear at most once."}
 			continue

@@ -58,7 +58,7 @@ var permissions = map[int16]apiPermissions{
 	// cluster.
 	32: {"DescribeConfigs", permissionSet{acl.Topic: acl.DescribeConfigs}},
 	// For the settings of a group or a broker, the operation is checked on the group or the
-	// cluster.
+	// cluster. Ordering dead letters also needs Write on their topic.
 	33: {"AlterConfigs", permissionSet{acl.Topic: acl.AlterConfigs}},
 	34: {"AlterReplicaLogDirs", permissionSet{acl.Cluster: acl.Alter}},
 	35: {"DescribeLogDirs", permissionSet{acl.Cluster: acl.Describe}},
@@ -75,7 +75,7 @@ var permissions = map[int16]apiPermissions{
 	42: {"DeleteGroups", permissionSet{acl.Group: acl.Delete}},
 	43: {"ElectLeaders", permissionSet{acl.Cluster: acl.Alter}},
 	// For the settings of a group or a broker, the operation is checked on the group or the
-	// cluster.
+	// cluster. Ordering dead letters also needs Write on their topic.
 	44: {"IncrementalAlterConfigs", permissionSet{acl.Topic: acl.AlterConfigs}},
 	45: {"AlterPartitionReassignments", permissionSet{acl.Cluster: acl.Alter}},
 	46: {"ListPartitionReassignments", permissionSet{acl.Cluster: acl.Describe}},

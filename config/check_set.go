@@ -49,9 +49,9 @@ func CheckGroup(l Layers, set map[string]string) error {
 	if err := checkKnown(ScopeGroup, set); err != nil {
 		return err
 	}
-	const deadLetters, assignor = "errors.deadletterqueue.topic.name", "streams.assignor.name"
-	if strings.HasPrefix(strings.TrimSpace(set[deadLetters]), "__") {
-		return &ValueError{Name: deadLetters, Value: set[deadLetters], Reason: "The name must not start with __"}
+	const assignor = "streams.assignor.name"
+	if strings.HasPrefix(strings.TrimSpace(set[DeadLetterTopic]), "__") {
+		return &ValueError{Name: DeadLetterTopic, Value: set[DeadLetterTopic], Reason: "The name must not start with __"}
 	}
 	if name, ok := set[assignor]; ok && strings.TrimSpace(name) != "sticky" {
 		return &ValueError{Name: assignor, Value: name, Reason: "The only assignor is sticky"}

@@ -60,6 +60,12 @@ const (
 	ShareDelay      = "karst.share.delivery.delay.ms"
 )
 
+// The settings with which a group names its dead-letter topic, and that topic accepts the letters.
+const (
+	DeadLetterTopic  = "errors.deadletterqueue.topic.name"
+	DeadLetterEnable = "errors.deadletterqueue.group.enable"
+)
+
 // DeadLetters configures the dead-letter topic of a share group (KIP-1191).
 type DeadLetters struct {
 	Topic      string // errors.deadletterqueue.topic.name; empty: none
@@ -145,7 +151,7 @@ func (p *groupParser) share() ShareGroup {
 		MaxBackoff:    p.group.duration(ShareMaxBackoff),
 		Delay:         p.group.duration(ShareDelay),
 		DeadLetters: DeadLetters{
-			Topic:      p.group.string("errors.deadletterqueue.topic.name"),
+			Topic:      p.group.string(DeadLetterTopic),
 			CopyRecord: p.group.bool("errors.deadletterqueue.copy.record.enable"),
 			Prefix:     p.broker.string("errors.deadletterqueue.topic.name.prefix"),
 			AutoCreate: p.broker.bool("errors.deadletterqueue.auto.create.topics.enable"),

@@ -75,7 +75,7 @@ func shareStateTopic(conf config.Share, brokers int) controller.NewTopic {
 func (n *Node) createDeadLetterTopic(ctx context.Context, name string) error {
 	err := n.cluster.CreateTopics(ctx, []controller.NewTopic{{
 		Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default,
-		Configs: []controller.ConfigValue{{Name: "errors.deadletterqueue.group.enable", Value: new("true")}},
+		Configs: []controller.ConfigValue{{Name: config.DeadLetterEnable, Value: new("true")}},
 	}}, cluster.CreateOptions{})[0].Err
 	if err != nil && !errors.As(err, new(*metadata.TopicExistsError)) {
 		return err

@@ -38,6 +38,10 @@ type ConfigChange struct {
 	Replace bool
 	// MayRelease says that the client may take the schema registry's topic from it.
 	MayRelease bool
+	// PermitLetters, if set, is asked before a group gets another dead-letter topic, or begins to copy
+	// records to it. created says that a broker would create the topic. It is asked as part of the
+	// decision, so neither stale metadata nor a concurrent change gets round it.
+	PermitLetters func(topic string, created bool) error
 }
 
 // AlterConfigs validates a change of settings and returns its command, with the current version of the settings as its
@@ -88,7 +92,27 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 			return metadata.SetConfigs{}, err
 		}
 	}
+	if scope == config.ScopeGroup && c.PermitLetters != nil {
+		if err := v.permitLetters(c, before, after); err != nil {
+			return metadata.SetConfigs{}, err
+		}
+	}
 	return configChangeCommand(c.Resource, before, after, v.Image.ConfigVersion(c.Resource)), nil
+}
+
+// permitLetters asks c.PermitLetters if the change makes brokers write what they did not before.
+func (v View) permitLetters(c ConfigChange, before, after map[string]string) error {
+	letters := func(own map[string]string) config.DeadLetters {
+		l := v.Layers()
+		l.Group = own
+		return config.ParseGroup(l).Share.DeadLetters
+	}
+	was, is := letters(before), letters(after)
+	if is.Topic == "" || is.Topic == was.Topic && (was.CopyRecord || !is.CopyRecord) {
+		return nil
+	}
+	_, exists := v.Image.Topic(is.Topic)
+	return c.PermitLetters(is.Topic, is.AutoCreate && !exists)
 }
 
 // configScopeOf validates a config resource, and returns the scope of the settings that it can
