@@ -71,7 +71,7 @@ func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
 		unmeasured += len(t.Positions)
 	}
 	for _, t := range p.Topics {
-		waiting.Add(t.Queue.Paused + t.Queue.Delayed)
+		waiting.Add(t.Queue.Paused + t.Queue.Delayed + t.Queue.Kept)
 		givenUp.Add(t.Queue.GivenUp)
 		atMost = atMost || t.Queue.AtMost
 		unmeasured -= t.Queue.Measured

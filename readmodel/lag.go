@@ -106,6 +106,7 @@ type place struct {
 	shareGroup  string // see private.Place
 	resetMs     int64
 	dismissedMs int64
+	kept        int64
 }
 
 // probe is a request to a partition's leader for the next record from a place on, and its answer.
@@ -232,7 +233,7 @@ func (s *lagMeasurement) queueProbes(g *groupState, unseen map[group.TopicPartit
 				topic: t.ID, partition: tp.Partition, epoch: t.Partitions[i].LeaderEpoch,
 				offset: int64(g.Topics[j].Positions[i].Committed), unseen: unseen[tp],
 				shareGroup: g.starts[tp].ShareGroup, resetMs: g.starts[tp].ResetMs,
-				dismissedMs: g.starts[tp].DismissedMs,
+				dismissedMs: g.starts[tp].DismissedMs, kept: g.starts[tp].Kept,
 			})
 		}
 	}
@@ -305,7 +306,7 @@ func (m *Model) sendBatch(ctx context.Context, im *metadata.Image, batch []*prob
 		t, _ := im.TopicByID(p.topic)
 		lags[i].Place = coordinator.Place{
 			Topic: t.Name, Partition: p.partition, Offset: p.offset, Unseen: p.unseen,
-			ShareGroup: p.shareGroup, ResetMs: p.resetMs, DismissedMs: p.dismissedMs,
+			ShareGroup: p.shareGroup, ResetMs: p.resetMs, DismissedMs: p.dismissedMs, Kept: p.kept,
 		}
 	}
 	m.o.Groups.MeasureAll(ctx, lags)

@@ -152,6 +152,7 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	var waits time.Duration
 	if len(g.shared) > 0 {
 		waits = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
+		g.Progress.Letters = m.checkDeadLetters(s.im, g)
 	}
 	occupied := len(g.shared) > 0 && g.locks().Occupy(g.Members)
 	for i, read := range g.Topics {
@@ -191,6 +192,17 @@ func (s *groupState) locks() (all private.Locks) {
 		}
 	}
 	return all
+}
+
+// checkDeadLetters says what is wrong with a share group's dead-letter topic, if anything.
+func (m *Model) checkDeadLetters(im *metadata.Image, g *groupState) private.LetterTopic {
+	conf := m.o.Groups.Config(g.ID).Share.DeadLetters
+	if conf.Topic == "" {
+		return private.LetterTopic{}
+	}
+	_, exists := im.Topic(conf.Topic)
+	read := slices.ContainsFunc(g.metadata, func(t *metadata.Topic) bool { return t.Name == conf.Topic })
+	return share.CheckDeadLetters(conf, m.o.Set.Layers(im, conf.Topic), exists, read)
 }
 
 // observe fills in a group's positions in one of its Topics, and an observation of them.

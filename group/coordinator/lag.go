@@ -28,6 +28,7 @@ type Place struct {
 	ResetMs     int64
 	DismissedMs int64
 	NewGroup    string
+	Kept        int64
 }
 
 // Distance is what a partition's leader says about a Place. It travels as private.Distance, which

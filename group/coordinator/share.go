@@ -60,7 +60,7 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
 			lags = append(lags, Lag{
 				Place: Place{
-					Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created,
+					Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created, Kept: s.Kept(),
 				},
 				Committed: time.UnixMilli(s.Written),
 				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch, GivenUp: s.GivenUp,

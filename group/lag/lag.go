@@ -66,7 +66,9 @@ func (p Position) Unread() int64 {
 }
 
 // Waiting counts the Unread records that are not due.
-func (p Position) Waiting() int64 { return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed)) }
+func (p Position) Waiting() int64 {
+	return max(0, min(p.Unread(), p.Queue.Paused+p.Queue.Delayed+p.Queue.Kept))
+}
 
 // NextIsDue reports whether there is a next record, and no delay holds it back.
 func (p Position) NextIsDue() bool { return p.Next.Offset < p.End-p.Queue.Delayed }

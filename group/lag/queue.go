@@ -41,6 +41,7 @@ func (p Position) addQueueTo(t *private.QueueProgress, partition int32, nowMs in
 	q := p.Queue
 	q.GivenUp = p.GivenUp(nowMs)
 	t.Paused, t.Delayed, t.GivenUp = t.Paused+q.Paused, t.Delayed+q.Delayed, t.GivenUp+q.GivenUp.Records
+	t.Kept, t.Failed = t.Kept+q.Kept, t.Failed+q.Failed
 	if q.Known {
 		t.Measured++
 	}

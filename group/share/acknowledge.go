@@ -98,6 +98,7 @@ func (p *Partition) acknowledge(now time.Duration, r *offsetRun, kind int8) {
 		p.dirty = true
 	case Accept:
 		p.events.Accepted += r.Len()
+		p.failures.accept(r.Batch)
 		r.setStatus(Acknowledged)
 		p.dirty = true
 	case Release:

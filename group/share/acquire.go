@@ -38,15 +38,24 @@ func (p *Partition) Next(from int64) (int64, bool) {
 }
 
 // inFlightRoom is how many more records the window takes. As in Kafka, it spans offsets from the
-// start on. With a pause it counts only unfinished records, or one that waits would stall the rest.
+// start on. If records can pass, it counts only those that still need a member.
 func (p *Partition) inFlightRoom() int64 {
+	if p.keptRuns >= maxKeptRuns {
+		return 0
+	}
 	room := int64(p.Config.MaxLocks) - (p.end - p.start)
-	if p.Config.Backoff > 0 {
-		room += p.complete
+	if p.recordsPass() {
+		room += p.complete + p.kept
 	} else {
 		room += max(0, p.logStart-p.start)
 	}
 	return room
+}
+
+// recordsPass reports whether a record can wait for long, in a pause or for its dead letter. It must
+// not stall the later ones meanwhile.
+func (p *Partition) recordsPass() bool {
+	return p.Config.Backoff > 0 || p.Config.DeadLetters.Topic != ""
 }
 
 // Acquire locks available records of the record batch with the offsets from first to last, and reports whether there were

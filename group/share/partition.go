@@ -28,6 +28,9 @@ type Partition struct {
 	logStart   int64 // above start only while members hold deleted records
 	expiries   expiries
 
+	kept, keptRuns int64 // the offsets that wait for their dead letters, and their runs
+	failures       failures
+
 	observed group.Now  // the time of the last Observe
 	arrivals []logPoint // when the log reached which end, in order; only with a delay
 	delayed  logPoint   // the end of the record batch that waits for the delay, and when that began
@@ -68,6 +71,7 @@ func NewPartition(now group.Now, s State, reset int64, conf *config.ShareGroup) 
 		p.runs, p.end = append(p.runs, offsetRun{Batch: b}), b.Last+1
 	}
 	p.inheritLocks(now.Mono, s.Locks)
+	p.failures.from = p.end // the state does not show which records were accepted
 	p.advanceStartAndMerge()
 	return p
 }
@@ -159,6 +163,8 @@ func (p *Partition) giveUp(r *offsetRun) {
 		return
 	}
 	r.Status, r.member, r.until, p.dirty = Archiving, "", 0, true
+	r.since = 0 // neighbours merge, whenever their pauses ended
+	p.failures.add(r.Batch, p.observed.Wall)
 }
 
 // archiveRecords finishes records that nobody has accepted, and counts them.
@@ -194,16 +200,16 @@ func (p *Partition) DeadLetters(span int64) (out []Batch) {
 	return out
 }
 
-// Archive marks offsets that DeadLetters returned as archived. dropped says that they have got no
-// dead letters.
-func (p *Partition) Archive(batches []Batch, dropped bool) {
+// Archive marks offsets that DeadLetters returned as archived. If the group no longer has a
+// dead-letter topic, they count as dropped.
+func (p *Partition) Archive(batches []Batch) {
 	for _, b := range batches {
 		p.eachRun(b.First, b.Last, func(r *offsetRun) {
 			if r.Status != Archiving {
 				return
 			}
 			p.archiveRecords(r)
-			if dropped {
+			if p.Config.DeadLetters.Topic == "" {
 				p.extend(&p.owner.GivenUp.Dropped, r.Batch)
 			}
 		})
@@ -292,28 +298,33 @@ func (p *Partition) eachRun(first, last int64, f func(*offsetRun)) {
 }
 
 // advanceStartAndMerge advances the start offset past complete records, and merges neighbouring
-// runs that are equal. With a pause, any number of complete records can lie between two unfinished
-// ones. They are made equal, so that they take one run here and one batch in the stored state.
+// runs that are equal. If records can pass, any number of complete ones can lie between two
+// unfinished ones. They are made equal, so that they take one run here and one stored batch.
 func (p *Partition) advanceStartAndMerge() {
-	kept := p.runs[:0]
+	merged := p.runs[:0]
 	p.complete = 0
 	for _, r := range p.runs {
-		n := len(kept) - 1
+		n := len(merged) - 1
 		if n >= 0 && r.Status.complete() {
 			p.complete += r.Len()
-			if p.Config.Backoff > 0 {
+			if p.recordsPass() {
 				r.Status, r.Deliveries = Archived, 0
 			}
 		}
 		switch {
 		case n < 0 && r.Status.complete():
 			p.start, p.dirty = r.Last+1, true
-		case n >= 0 && kept[n].continuedBy(r.Batch) && kept[n].member == r.member && kept[n].until == r.until &&
-			kept[n].since == r.since && kept[n].lock == r.lock:
-			kept[n].Last = r.Last
+		case n >= 0 && merged[n].continuedBy(r.Batch) && merged[n].member == r.member && merged[n].until == r.until &&
+			merged[n].since == r.since && merged[n].lock == r.lock:
+			merged[n].Last = r.Last
 		default:
-			kept = append(kept, r)
+			merged = append(merged, r)
 		}
 	}
-	p.runs = kept
+	p.runs, p.kept, p.keptRuns = merged, 0, 0
+	for i := range p.runs {
+		if r := &p.runs[i]; r.Status == Archiving {
+			p.kept, p.keptRuns = p.kept+r.Len(), p.keptRuns+1
+		}
+	}
 }

@@ -311,7 +311,7 @@ func (w *world) forward(l *simLeader) {
 			w.seen["exhausted"]++
 		}
 	}
-	l.Archive(due, false)
+	l.Archive(due)
 }
 
 func (w *world) step() {

@@ -54,7 +54,7 @@ const (
 	Acquired            // locked by a member; stored as Available
 	Acknowledged        // accepted
 	Archiving           // waits to be written to the dead-letter topic
-	Archived            // given up, or not a record; in a group with a pause, also accepted
+	Archived            // given up, or not a record; in a group with a pause or dead letters, also accepted
 	Paused              // waits for its next delivery; Karst's own, and stored as Available
 )
 

@@ -154,6 +154,8 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 			b.Locks.Add(private.Locks{Renewed: r.Len(), RunningMs: r.prolonged.Milliseconds()})
 		case r.Status == Acquired && r.First < p.logStart:
 			b.Retries += r.Len()
+		case r.Status == Archiving:
+			b.Retries, b.Kept = b.Retries+r.Len(), b.Kept+r.Len()
 		case r.Status == Paused:
 			b.Retries, b.Paused = b.Retries+r.Len(), b.Paused+r.Len()
 		case r.since > 0:
@@ -162,6 +164,7 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 			b.Next = min(b.Next, r.First)
 		}
 	}
+	b.Failed = p.failures.reported(p.observed.Wall)
 	if len(p.arrivals) > 0 {
 		due := p.end
 		if oldest := p.arrivals[0]; oldest.at+p.Config.Delay <= p.observed.Mono {
@@ -172,7 +175,9 @@ func (p *Partition) Backlog(logEnd int64) Backlog {
 	return b
 }
 
-// KeepsTime reports whether a wait would begin again if the partition were loaded anew.
+// KeepsTime reports whether a wait would begin again if the partition were loaded anew, or a dead
+// letter or a warning would be put off.
 func (p *Partition) KeepsTime(logEnd int64) bool {
-	return p.Config.Backoff > 0 && p.start < p.end || p.Config.Delay > 0 && p.end < logEnd
+	return p.Config.Backoff > 0 && p.start < p.end || p.Config.Delay > 0 && p.end < logEnd ||
+		p.kept > 0 || p.failures.reported(p.observed.Wall) > 0
 }

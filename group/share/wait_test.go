@@ -122,10 +122,11 @@ func TestRecordsThatAreGivenUpAreCounted(t *testing.T) {
 	same(t, state.GivenUp, private.GivenUp{Records: 3, Dropped: private.Streak{Records: 2, From: 1, LastMs: 1000}})
 
 	p = NewPartition(group.Now{}, *state, 0, p.Config)
-	p.Config.DeadLetters.Topic = "dlq"
-	for i, dropped := range []bool{false, true} {
+	for i, topic := range []string{"dlq", ""} {
+		p.Config.DeadLetters.Topic = "dlq"
 		fail(2*time.Hour, int64(3+i), Release)
-		p.Archive(p.DeadLetters(10), dropped)
+		p.Config.DeadLetters.Topic = topic
+		p.Archive(p.DeadLetters(10))
 	}
 	p.Trim(6)
 	p.Config.Delay = time.Hour

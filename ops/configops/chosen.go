@@ -21,7 +21,7 @@ const anyBroker = -1
 // after the planned changes.
 func LeftOut(ctx context.Context, c ops.Client, topic string, replicas int, named []string, planned []ops.Alteration,
 ) (map[string]string, error) {
-	described, err := describeTopic(ctx, c, topic)
+	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, planned, "", anyBroker)
 	return controller.LeftOut(l, topic, replicas, named), fault.About("topic "+topic, err)
 }
@@ -32,7 +32,7 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 		if !isTopic(a.Resource) || a.To != nil || !slices.Contains(protections, a.Key) && a.Key != cleanupPolicy {
 			continue
 		}
-		described, err := describeTopic(ctx, c, a.Resource.Name)
+		described, err := describe(ctx, c, a.Resource)
 		if err != nil {
 			c.Warn("%s: it is unknown whether unsetting %s weakens it: %s", a.Resource, a.Key, fault.Text(err))
 			continue
@@ -50,8 +50,8 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 	}
 }
 
-func describeTopic(ctx context.Context, c ops.Client, topic string) (settings, error) {
-	req := ops.TopicResource(topic).Describe(nil)
+func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, error) {
+	req := of.Describe(nil)
 	req.IncludeSynonyms = true
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil || len(resp.Resources) == 0 {

@@ -25,8 +25,11 @@ import (
 	"github.com/karstlog/karst/ops/mirrorops"
 )
 
-// Change changes settings. accepted gets the changes that the brokers have not refused.
-func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration)) ops.Change {
+// Change changes settings. accepted gets the changes that the brokers have not refused. created are
+// the topics that the same command creates.
+func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alteration),
+	created ...kmsg.CreateTopicsRequestTopic,
+) ops.Change {
 	var sent []ops.Alteration
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
 		if err := refuseHalf(ctx, c, changes); err != nil {
@@ -37,6 +40,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		groupops.WarnOfLateStart(ctx, c, changes)
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
+		WarnOfDeadLetters(ctx, c, sent, created...)
 		return ops.Partly(len(sent), err)
 	}, func(ctx context.Context) error {
 		WarnOfUnknown(c, sent)
@@ -98,7 +102,11 @@ const (
 )
 
 // Losses says what the changes would delete now, with a line for each topic.
-func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
+	return append(topicLosses(ctx, c, changes), keptLosses(ctx, c, changes)...)
+}
+
+func topicLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
 	changes = slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !mayShorten(a) })
 	if len(changes) == 0 {
 		return nil

@@ -120,7 +120,7 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 	for _, g := range logs {
 		held := g.End - g.Start
 		size, sized := sizes[g.TopicPartition]
-		size = max(size, share(archived, held, all))
+		size = max(size, fraction(archived, held, all))
 		lost := max(0, young[g.TopicPartition]-g.Start)
 		switch {
 		case l.whole || l.compacts || l.untiers || lost >= held:
@@ -128,21 +128,21 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 		case l.bytes.set && !sized:
 			return errors.New("the brokers do not tell you its size")
 		case l.bytes.set && size > l.bytes.n:
-			lost = max(lost, held-share(held, l.bytes.n, size))
+			lost = max(lost, held-fraction(held, l.bytes.n, size))
 		}
 		if lost == 0 {
 			continue
 		}
 		g.End = g.Start + lost
 		l.ranges, l.records = append(l.ranges, g), l.records+lost
-		l.size, l.unsized = l.size+share(size, lost, held), l.unsized || !sized
+		l.size, l.unsized = l.size+fraction(size, lost, held), l.unsized || !sized
 	}
 	l.freed = l.describeFreed(ctx, c, young)
 	return nil
 }
 
-// share returns n*part/whole without an overflow.
-func share(n, part, whole int64) int64 {
+// fraction returns n*part/whole without an overflow.
+func fraction(n, part, whole int64) int64 {
 	return int64(float64(n) * (float64(part) / float64(max(whole, 1))))
 }
 

@@ -113,7 +113,7 @@ func (g *ConsumerGroup) Due() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return p.at.Behind() - p.at.Waiting() }).Sum())
 }
 
-// Waiting counts a share group's records that wait for a pause or the delay, or is nil like Lag.
+// Waiting counts a share group's records that are unfinished and not due, or is nil like Lag.
 func (g *ConsumerGroup) Waiting() *int64 {
 	return ifKnown(g.total(func(p GroupPartition) int64 { return orUnknown(p.Waiting) }).Sum())
 }

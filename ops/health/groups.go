@@ -21,6 +21,8 @@ type Reason string
 const (
 	Lost          Reason = "lost"
 	GaveUp        Reason = "gave-up"
+	NoDeadLetters Reason = "no-dead-letters"
+	Failing       Reason = "failing"
 	WillLose      Reason = "will-lose"
 	Held          Reason = "held"
 	Rebalancing   Reason = "rebalancing"
@@ -43,8 +45,8 @@ const (
 
 // reasonOrder is the order in which equally urgent sentences are listed.
 var reasonOrder = [...]Reason{
-	Lost, GaveUp, WillLose, Held, Rebalancing, LocksExpire, Stuck, WindowFull, Throttled, FallingBehind,
-	Compacted, NotKnown, NoMembers, WillExpire, Behind, CatchingUp, Working, Waiting, KeepsUp, UpToDate,
+	Lost, GaveUp, NoDeadLetters, Failing, WillLose, Held, Rebalancing, LocksExpire, Stuck, WindowFull, Throttled,
+	FallingBehind, Compacted, NotKnown, NoMembers, WillExpire, Behind, CatchingUp, Working, Waiting, KeepsUp, UpToDate,
 }
 
 const (
@@ -103,7 +105,7 @@ func allSentences(p private.GroupProgress) []Sentence {
 	if p.AtMs == 0 {
 		return []Sentence{{Reason: NotKnown, Severity: Info, Text: "Its coordinator is too old to tell its progress."}}
 	}
-	all := slices.Concat(rebalancing(p), gaveUp(p), waiting(p))
+	all := slices.Concat(rebalancing(p), gaveUp(p), deadLetters(p), waiting(p))
 	locks := locksOf(p)
 	all = slices.Concat(all, locksExpire(p, locks), working(p, locks))
 	for _, t := range p.Topics {
@@ -126,7 +128,7 @@ func allSentences(p private.GroupProgress) []Sentence {
 // CaughtUp reports whether a group is known to have had all records of its topics.
 func CaughtUp(p private.GroupProgress) bool {
 	return p.AtMs != 0 && !slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
-		return t.Lag+t.Lost+t.Queue.Paused+t.Queue.Delayed > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
+		return t.Lag+t.Lost+t.Queue.Paused+t.Queue.Delayed+t.Queue.Kept > 0 || t.Unmeasured+t.Ahead+len(t.Beyond) > 0
 	})
 }
 
@@ -280,7 +282,7 @@ func (t topicProgress) committedBeyondEnd() []Sentence {
 // retentionRisk warns that retention will delete unread records. The time is that of the oldest
 // unread record; retention deletes whole segments, so the loss may come later.
 func (t topicProgress) retentionRisk() []Sentence {
-	if t.Lag+t.Queue.Paused+t.Queue.Delayed == 0 || t.Subscribed && t.SpanMs == 0 {
+	if t.Lag+t.Queue.Paused+t.Queue.Delayed+t.Queue.Kept == 0 || t.Subscribed && t.SpanMs == 0 {
 		return nil // whether it reads is not known yet
 	}
 	left, setting, enough := math.Inf(1), "", ""
@@ -572,6 +574,9 @@ func Visible(p private.GroupProgress, seesTopic, seesTxn func(string) bool) priv
 		if held := &p.Topics[i].Held; held.Txn != "" && !seesTxn(held.Txn) {
 			held.Txn = ""
 		}
+	}
+	if p.Letters.Fault != "" && !seesTopic(p.Letters.Name) {
+		p.Letters = private.LetterTopic{Fault: lettersHidden}
 	}
 	p.Hidden = len(p.Topics) < len(whole)
 	p.Rebalances = slices.Clone(p.Rebalances)

@@ -148,6 +148,8 @@ func Checks() []Check {
 		{groupLostID, "groups that have gone past deleted records", Groups, groupsWith(groupLostID), nil},
 		{expiringID, "groups with unread records whose offsets will soon expire", Groups, groupsWith(expiringID), nil},
 		{givenUpID, "records that share groups gave up without a dead letter", Groups, groupsWith(givenUpID), nil},
+		{lettersID, "share groups whose dead-letter topic cannot work", Groups, groupsWith(lettersID), nil},
+		{failingID, "share groups whose records all become dead letters", Groups, groupsWith(failingID), nil},
 		{"groups-left-out", "groups whose lag is not watched, because there are too many", Groups, groupsLeftOut, nil},
 	}, MirrorChecks(), ArchiveChecks(), securityChecks(), []Check{
 		{"not-checked", "what could not be checked, and why", 0, func(*Snapshot) []Finding { return nil }, nil},

@@ -261,6 +261,14 @@ var faults = []example{
 	}},
 	{"groups-left-out", "info the cluster", false, func(s *Snapshot) { s.GroupsLeftOut = 9 }},
 	{"groups-left-out", "warning the cluster", false, func(s *Snapshot) { s.GroupsLeftOut, s.LiveGroupsLeftOut = 9, 1 }},
+	{"dead-letters-unusable", "warning group g: Its dead-letter topic dlq.t does not exist", false, func(s *Snapshot) {
+		g := reading(topic{})
+		g.Letters = private.LetterTopic{Name: "dlq.t", Fault: private.LettersMissing}
+		s.Groups = append(s.Groups, g)
+	}},
+	{"records-failing", "warning group g: Has failed on 20 records", false, func(s *Snapshot) {
+		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Failed: 20}}))
+	}},
 	{"records-given-up", "warning group g: Has given up 20 records", false, func(s *Snapshot) {
 		dropped := map[int32]private.Streak{0: {Records: 20}}
 		s.Groups = append(s.Groups, reading(topic{Queue: private.QueueProgress{Dropped: dropped}}))

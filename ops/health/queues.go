@@ -50,9 +50,9 @@ func gaveUp(p private.GroupProgress) []Sentence {
 }
 
 func waiting(p private.GroupProgress) []Sentence {
-	var paused, delayed int64
+	var paused, delayed, kept int64
 	for _, t := range p.Topics {
-		paused, delayed = paused+t.Queue.Paused, delayed+t.Queue.Delayed
+		paused, delayed, kept = paused+t.Queue.Paused, delayed+t.Queue.Delayed, kept+t.Queue.Kept
 	}
 	var parts []string
 	if paused > 0 {
@@ -60,6 +60,9 @@ func waiting(p private.GroupProgress) []Sentence {
 	}
 	if delayed > 0 {
 		parts = append(parts, humanize.Count(delayed, "record")+" waiting for the delivery delay")
+	}
+	if kept > 0 {
+		parts = append(parts, humanize.Count(kept, "record")+" waiting for the dead-letter topic")
 	}
 	if len(parts) == 0 {
 		return nil

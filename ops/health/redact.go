@@ -115,6 +115,8 @@ func (s *Snapshot) addNamesOfGroups(found []Finding) {
 				found[i].Names = append(found[i].Names, Resource{Type: kind, Name: name})
 			}
 		}
+		letters := s.Groups[at].Letters.Name
+		add(acl.Topic, letters, displayName(letters))
 		for _, t := range s.Groups[at].Topics {
 			if t.Topic != f.Topic {
 				add(acl.Topic, t.Topic, t.Topic)

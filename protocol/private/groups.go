@@ -115,6 +115,8 @@ type Place struct {
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
 	// NewGroup names a share group that begins to read the partition.
 	NewGroup string `json:"new_group,omitempty"`
+	// Kept counts the records that wait for their dead letters in that state.
+	Kept int64 `json:"kept,omitempty"`
 }
 
 // Measured holds the results in request order.

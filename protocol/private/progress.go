@@ -19,6 +19,8 @@ type GroupProgress struct {
 	LeftOut bool `json:"left_out,omitempty"`
 	// Unsure says that the group may have a warning which this measurement could not show.
 	Unsure bool `json:"unsure,omitempty"`
+	// Letters is set if the dead-letter topic of a share group cannot work.
+	Letters LetterTopic `json:"letters,omitzero"`
 }
 
 // Activity is what a coordinator stores about the coming and going of a group's consumers.

@@ -6,6 +6,10 @@ type Waits struct {
 	// pause, whose lock was renewed, or that were deleted while locked. Paused are still in a pause.
 	Retries int64 `json:"retries,omitempty"`
 	Paused  int64 `json:"paused,omitempty"`
+	// Kept records wait for their dead letters. Retries counts them too, since others pass them.
+	Kept int64 `json:"kept,omitempty"`
+	// Failed counts the records that have failed for good since one was accepted, if they are many.
+	Failed int64 `json:"failed,omitempty"`
 	// OverdueMs is the longest time for which one of the other Retries has been due.
 	OverdueMs int64 `json:"overdue_ms,omitempty"`
 	// Delayed counts the offsets at the end of the log that wait for the group's delay, DelayMs.
@@ -92,6 +96,9 @@ type QueueProgress struct {
 
 	Locks     Locks `json:"locks,omitzero"`
 	Compacted bool  `json:"compacted,omitempty"` // the topic's cleanup.policy has compact
+	// Kept and Failed are the sums of those in Waits. Kept records are no part of Lag.
+	Kept   int64 `json:"kept,omitempty"`
+	Failed int64 `json:"failed,omitempty"`
 
 	// WaitsMs is the sum of the delay and all pauses of one record. It and the topic's RetentionMs
 	// are set only if the retention is too short for it.

@@ -54,6 +54,11 @@ func TestRecordsThatAShareGroupGaveUp(t *testing.T) {
 		s.kctl("config set -- group -a.b errors.deadletterqueue.topic.name=" + letters)
 		s.write("jobs", "good bad1 bad2")
 		s.work("-a.b", 11, "bad")
+		if letters != "" {
+			s.await("share-group describe -- -a.b", "It keeps 2 failed records")
+			s.demandText(s.said("kctl config unset -- group -a.b errors.deadletterqueue.topic.name"),
+				"gives up 2 failed records of jobs")
+		}
 		s.await("share-group describe -- -a.b", "given up 2")
 		s.demandText(s.Broker(1).Log(), "archived without dead letters")
 		s.restart(1)

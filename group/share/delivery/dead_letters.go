@@ -1,12 +1,13 @@
 package delivery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strconv"
-	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
@@ -25,8 +26,13 @@ const (
 	maxLetterBytes = 64 << 20 // in one batch, whatever the topic allows
 )
 
-// errDeadLetterTopic marks the failures that a retry cannot fix. The records are archived without
-// dead letters then.
+// The values of the header share.LetterOmitted.
+const (
+	tooLarge   = "The record is too large for this topic."
+	unreadable = "The record cannot be decompressed."
+)
+
+// errDeadLetterTopic marks the failures that last until a user changes a setting or a topic.
 var errDeadLetterTopic = errors.New("the dead-letter topic cannot be used")
 
 var errNoDeadLetterTopic = errors.New("they have reached the delivery limit, and the group has no dead-letter topic")
@@ -37,65 +43,71 @@ var errNoDeadLetterTopic = errors.New("they have reached the delivery limit, and
 func (q *queue) forwardDeadLetters(ctx context.Context) {
 	work := q.failingWork(failing.DeadLetters)
 	defer q.s.o.Failures.Report(work, nil)
-	for failed := false; !q.closed.Load(); {
-		var due []share.Batch
-		q.update(func(p *share.Partition) {
-			due = p.DeadLetters(maxLetters)
-			q.forwarding = len(due) > 0
-		})
+	for failure := error(nil); !q.closed.Load(); {
+		due, conf := q.dueLetters()
 		if len(due) == 0 {
 			return
 		}
-		err := q.flush().wait(ctx) // a deposed leader writes no letters
+		l, err := q.newLetterWriter(ctx, conf)
 		if err == nil {
-			err = q.writeLetters(ctx, due)
-		}
-		dropped := errors.Is(err, errDeadLetterTopic)
-		if dropped {
-			q.s.metrics.reportDroppedLetters(q, due, err)
-			err = nil
+			if errors.Is(failure, errDeadLetterTopic) { // the user may also have reset the group
+				q.update((*share.Partition).Touch)
+			}
+			err = l.write(ctx, due)
 		}
 		q.s.o.Failures.Report(work, err)
-		if err == nil {
-			q.update(func(p *share.Partition) { p.Archive(due, dropped) })
-			q.flush()
-		} else if !failed {
-			q.warn("cannot write dead letters; retrying", err)
+		if err != nil && failure == nil {
+			q.warn("cannot write dead letters; keeping their records and retrying", err)
 		}
-		if failed = err != nil; failed && !tick.Sleep(ctx.Done(), sweepInterval) {
+		if failure = err; failure != nil && !tick.Sleep(ctx.Done(), sweepInterval) {
 			return
 		}
 	}
 }
 
-// deadLetterTopic returns the dead-letter topic and the largest batch size that it accepts.
-func (s *Service) deadLetterTopic(ctx context.Context, conf config.DeadLetters) (*metadata.Topic, int, error) {
-	unusable := func(why string) (*metadata.Topic, int, error) {
-		return nil, 0, fmt.Errorf("%w: %q %s", errDeadLetterTopic, conf.Topic, why)
-	}
-	if !strings.HasPrefix(conf.Topic, conf.Prefix) {
-		return unusable("lacks errors.deadletterqueue.topic.name.prefix=" + conf.Prefix)
-	}
-	if metadata.IsInternal(conf.Topic) || metadata.CheckTopicName(conf.Topic) != nil {
-		return unusable("is not a valid name")
-	}
-	if _, ok := s.o.Set.Image().Topic(conf.Topic); !ok && conf.AutoCreate {
-		ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
-		defer cancel()
-		if err := s.o.CreateDeadLetterTopic(ctx, conf.Topic); err != nil {
-			return nil, 0, err
+// dueLetters returns the next records that need a letter, and ends the forwarding if there are none.
+// A user who unsets the dead-letter topic gives up the records that were kept for it.
+func (q *queue) dueLetters() (due []share.Batch, conf *config.ShareGroup) {
+	q.update(func(p *share.Partition) {
+		if conf = p.Config; conf.DeadLetters.Topic == "" {
+			q.s.metrics.lettersDropped.Add(float64(p.Count(share.Archiving)))
+			p.Archive([]share.Batch{{Last: math.MaxInt64 - 1}})
 		}
+		due = p.DeadLetters(maxLetters)
+		q.forwarding = len(due) > 0
+	})
+	return due, conf
+}
+
+// newLetterWriter returns a writer for the group's dead-letter topic, which it creates if it may.
+func (q *queue) newLetterWriter(ctx context.Context, conf *config.ShareGroup) (*deadLetterWriter, error) {
+	im, name := q.s.o.Set.Image(), conf.DeadLetters.Topic
+	topic, exists := im.Topic(name)
+	layers := q.s.o.Set.Layers(im, name)
+	if f := share.CheckDeadLetters(conf.DeadLetters, layers, exists, name == q.part.Topic()).Fault; f.Blocks() {
+		return nil, fmt.Errorf("%w: it %s", errDeadLetterTopic, f)
 	}
-	im := s.o.Set.Image()
-	t, ok := im.Topic(conf.Topic)
-	if !ok {
-		return unusable("does not exist")
+	if !exists {
+		ctx, cancel := context.WithTimeout(ctx, q.s.o.Config.WriteTimeout)
+		defer cancel()
+		if err := q.s.o.CreateDeadLetterTopic(ctx, name); err != nil {
+			return nil, err
+		}
+		once := *conf
+		once.DeadLetters.AutoCreate = false
+		return q.newLetterWriter(ctx, &once)
 	}
-	settings, err := config.ParseTopic(s.o.Set.Layers(im, t.Name))
-	if err != nil || !settings.DeadLetters {
-		return unusable("lacks errors.deadletterqueue.group.enable=true")
+	settings, err := config.ParseTopic(layers)
+	return &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: letterRoom(&settings)}, err
+}
+
+// letterRoom is the size of the records of a batch that a topic is sure to accept.
+func letterRoom(c *config.TopicConfig) int {
+	room := min(c.Records.MaxBatchBytes, c.Segment.Bytes, maxLetterBytes) - batch.HeaderSize
+	if codec := c.Records.Codec; codec != "producer" && codec != "uncompressed" {
+		room = min(room-room/256-64, c.Records.MaxDecompressedBytes) // random bytes grow when they are compressed
 	}
-	return t, min(int(settings.Records.MaxBatchBytes), maxLetterBytes), nil
+	return int(room)
 }
 
 // deadLetterWriter builds and sends the dead-letter batches for one list of records that are due.
@@ -108,16 +120,14 @@ type deadLetterWriter struct {
 	size     int
 }
 
-func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
-	conf := q.s.o.Settings(q.key.Group)
-	topic, maxBytes, err := q.s.deadLetterTopic(ctx, conf.DeadLetters)
-	if err != nil {
+// write writes the letters, and archives their records.
+func (l *deadLetterWriter) write(ctx context.Context, due []share.Batch) error {
+	if err := l.flush().wait(ctx); err != nil { // a deposed leader writes no letters
 		return err
 	}
-	l := &deadLetterWriter{queue: q, conf: conf, topic: topic, maxBytes: maxBytes - batch.HeaderSize}
 	reader := batch.NewReader(0) // NextWithin bounds the memory
 	defer reader.Close()
-	err = replica.Scan(ctx, q.part, q.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
+	err := replica.Scan(ctx, l.part, l.epoch, due[0].First, due[len(due)-1].Last+1, chunkBytes, func(b batch.Batch) error {
 		var here []share.Batch
 		for _, d := range due {
 			d.First, d.Last = max(d.First, b.BaseOffset()), min(d.Last, b.LastOffset())
@@ -133,7 +143,19 @@ func (q *queue) writeLetters(ctx context.Context, due []share.Batch) error {
 	if err != nil {
 		return err
 	}
-	return l.send(ctx)
+	if err := l.send(ctx); err != nil {
+		return err
+	}
+	ends, err := l.part.Ends(l.epoch)
+	if err != nil {
+		return err
+	}
+	l.update(func(p *share.Partition) { // the log no longer has the others
+		p.Trim(ends.Start)
+		p.Archive(due)
+	})
+	l.flush()
+	return nil
 }
 
 // addBatch adds the dead letters for offsets of one record batch. If the batch cannot be
@@ -146,15 +168,16 @@ func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b
 			for more && reader.Record().Offset < offset {
 				more = reader.NextWithin(l.maxBytes)
 			}
-			original := &batch.Record{Offset: offset}
+			original, omitted := &batch.Record{Offset: offset}, unreadable
 			if more && reader.Record().Offset == offset {
-				if !reader.Cut() { // otherwise the record is too large to copy
-					original = reader.Record()
+				original, omitted = reader.Record(), ""
+				if reader.Cut() {
+					omitted = tooLarge
 				}
 			} else if damage == nil && reader.Err() == nil {
 				continue // removed by compaction
 			}
-			if err := l.add(ctx, l.buildDeadLetter(original, d.Deliveries)); err != nil {
+			if err := l.add(ctx, l.buildDeadLetter(original, d.Deliveries, omitted)); err != nil {
 				return err
 			}
 		}
@@ -163,8 +186,8 @@ func (l *deadLetterWriter) addBatch(ctx context.Context, reader *batch.Reader, b
 }
 
 // buildDeadLetter builds the dead letter for a record, with Kafka's headers. It includes a copy of
-// the record if the group asks for that and the topic allows the size.
-func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries int16) batch.Record {
+// the record if the group asks for that. omitted is set if the value is known to be left out.
+func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries int16, omitted string) batch.Record {
 	cause := "Offset rejected by client."
 	if int(deliveries) >= l.conf.DeliveryLimit {
 		cause = "Offset delivery count exceeded the threshold."
@@ -178,10 +201,18 @@ func (l *deadLetterWriter) buildDeadLetter(original *batch.Record, deliveries in
 		{"delivery.count", strconv.Itoa(int(deliveries))},
 		{"message", cause},
 	} {
-		r.Headers = append(r.Headers, batch.Header{Key: []byte("__dlq.errors." + h[0]), Value: []byte(h[1])})
+		r.Headers = append(r.Headers, batch.Header{Key: []byte(share.LetterHeader + h[0]), Value: []byte(h[1])})
 	}
-	if l.conf.DeadLetters.CopyRecord && sizeOf(&r)+sizeOf(original) <= l.maxBytes {
-		c := original.Clone()
+	if !l.conf.DeadLetters.CopyRecord {
+		return r
+	}
+	c := *original
+	if omitted != "" || sizeOf(&r)+sizeOf(&c) > l.maxBytes {
+		why := batch.Header{Key: []byte(share.LetterOmitted), Value: []byte(cmp.Or(omitted, tooLarge))}
+		r.Headers, c = append(r.Headers, why), batch.Record{Key: c.Key}
+	}
+	if sizeOf(&r)+sizeOf(&c) <= l.maxBytes {
+		c = c.Clone()
 		r.Key, r.Value, r.Headers = c.Key, c.Value, slices.Concat(c.Headers, r.Headers)
 	}
 	return r
@@ -228,7 +259,7 @@ func (l *deadLetterWriter) send(ctx context.Context) error {
 	if err := l.s.produce(ctx, l.topic, l.key.Partition%int32(len(l.topic.Partitions)), b); err != nil {
 		return err
 	}
-	l.update(func(p *share.Partition) { p.Archive(sent, false) })
+	l.update(func(p *share.Partition) { p.Archive(sent) })
 	l.s.metrics.lettersWritten.Add(float64(len(sent)))
 	l.pending, l.size = nil, 0
 	return nil
@@ -242,11 +273,8 @@ func (s *Service) produce(ctx context.Context, t *metadata.Topic, partition int3
 	ctx, cancel := context.WithTimeout(ctx, s.o.Config.WriteTimeout)
 	defer cancel()
 	resp, err := wire.DeadLetters.Call(ctx, s.o.Peers, leader, &wire.PbDeadLetters{Topic: t.ID[:], Partition: partition, Batch: b})
-	switch {
-	case err != nil || resp.GetFailure() == "":
+	if err != nil || resp.GetFailure() == "" {
 		return err
-	case resp.GetPermanent():
-		return fmt.Errorf("%w: broker %d: %s", errDeadLetterTopic, leader, resp.GetFailure())
 	}
 	return fmt.Errorf("broker %d: %s", leader, resp.GetFailure())
 }
@@ -260,7 +288,7 @@ func (s *Service) appendLetters(ctx context.Context, topic uuid.UUID, partition 
 	rules.Now, rules.BeforeMax, rules.AfterMax = now.UnixMilli(), batch.NoLimit, batch.NoLimit
 	admitted, err := batch.Admit(b, &rules)
 	if err != nil {
-		return fmt.Errorf("%w: %w", errDeadLetterTopic, err)
+		return fmt.Errorf("the dead-letter topic refuses them: %w", err)
 	}
 	a, err := part.Append(admitted.Batch, replica.AppendOptions{Acks: -1, Now: now, Records: admitted.Records})
 	if err != nil {
@@ -279,7 +307,7 @@ func (s *Service) API() protocol.API {
 		copy(topic[:], req.GetTopic())
 		resp := &wire.PbDeadLettersStored{}
 		if err := s.appendLetters(c.Ctx(), topic, req.GetPartition(), req.GetBatch()); err != nil {
-			resp.Failure, resp.Permanent = err.Error(), errors.Is(err, errDeadLetterTopic)
+			resp.Failure = err.Error() // never Permanent, on which earlier releases drop the letters
 		}
 		wire.DeadLetters.Reply(c, resp)
 	})

@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/group/share"
 )
 
-// warnInterval is the least time between two warnings about dropped dead letters.
+// warnInterval is the least time between two warnings about dropped records.
 const warnInterval = 10 * time.Second
 
 type metrics struct {
@@ -45,7 +45,7 @@ func newMetrics(s *Service) *metrics {
 	letters := with.NewCounterVec(prometheus.CounterOpts{
 		Name: "karst_share_dead_letters_total",
 		Help: "Records that share groups sent to a dead-letter topic, by result: written, or dropped because " +
-			"that topic was unusable.",
+			"the group's dead-letter topic was unset while they waited for it.",
 	}, []string{"result"}).WithLabelValues
 	return &metrics{
 		delivered: event("delivered"), redelivered: event("redelivered"), accepted: event("accepted"), released: event("released"),
@@ -73,7 +73,7 @@ func (m *metrics) count(q *queue, e share.Events) {
 	m.expired.Add(float64(e.Expired))
 	m.exhausted.Add(float64(e.Exhausted))
 	if e.Dropped > 0 {
-		m.warnOfDropped(q, errNoDeadLetterTopic)
+		m.warnOfDropped(q)
 	}
 }
 
@@ -87,16 +87,8 @@ func (m *metrics) countDeliveries(batches []share.Batch) {
 	}
 }
 
-// reportDroppedLetters reports records that are archived without their dead letters.
-func (m *metrics) reportDroppedLetters(q *queue, batches []share.Batch, cause error) {
-	for _, b := range batches {
-		m.lettersDropped.Add(float64(b.Len()))
-	}
-	m.warnOfDropped(q, cause)
-}
-
-func (m *metrics) warnOfDropped(q *queue, cause error) {
+func (m *metrics) warnOfDropped(q *queue) {
 	if now, next := q.s.now(), m.nextWarning.Load(); int64(now) >= next && m.nextWarning.CompareAndSwap(next, int64(now+warnInterval)) {
-		q.warn("records are archived without dead letters", cause)
+		q.warn("records are archived without dead letters", errNoDeadLetterTopic)
 	}
 }

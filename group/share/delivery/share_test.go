@@ -128,7 +128,7 @@ func TestShareGroupSettings(t *testing.T) {
 			r.want(len(r.heartbeat("b", 0).Assignment.TopicPartitions), want)
 		}, settings...)
 	}
-	run("unusable", func(r *shareRig) { // the topic does not accept dead letters: the record is archived all the same
+	run("unusable", func(r *shareRig) { // the topic does not accept dead letters: the record waits until it does
 		_, err := r.adm.CreateTopic(r.Context(), 1, 1, map[string]*string{"errors.deadletterqueue.group.enable": new("false")}, "dlq.closed")
 		r.want(err, nil)
 		r.produce(r.cl, "0")
@@ -136,9 +136,14 @@ func TestShareGroupSettings(t *testing.T) {
 		s := r.session("a")
 		r.want(s.next(1), "0-0#1")
 		r.want(s.ack(0, kgo.AckReject), 0)
+		r.want(s.fetch(1, time.Second), "E0")
+		r.want(r.position(), "0+1")
+		enable := []kadm.AlterConfig{{Name: "errors.deadletterqueue.group.enable", Value: new("true")}}
+		_, err = r.adm.AlterTopicConfigs(r.Context(), enable, "dlq.closed")
+		r.want(err, nil)
 		r.await("1+0", r.position)
 		ends, err := r.adm.ListEndOffsets(r.Context(), "dlq.closed")
-		r.want(fmt.Sprint(ends["dlq.closed"][0].Offset, err), "0 <nil>")
+		r.want(fmt.Sprint(ends["dlq.closed"][0].Offset, err), "1 <nil>")
 	}, "errors.deadletterqueue.topic.name=dlq.closed")
 }
 

@@ -42,6 +42,9 @@ func (s *Service) Backlog(key share.Key, stored private.Place, logEnd int64) sha
 		})
 		q.flush()
 	}
+	if !loaded {
+		b.Kept, b.Retries = stored.Kept, stored.Kept
+	}
 	b.DelayMs = s.o.Settings(key.Group).Delay.Milliseconds()
 	part, err := s.o.Set.ByID(key.Topic, key.Partition)
 	b.Counting = err == nil && !loaded && s.loadIfUnsettled(key, part, stored)

@@ -191,7 +191,7 @@ func (p *topicPlan) addParts() {
 			for _, a := range accepted {
 				accept(a.Resource)
 			}
-		})
+		}, p.create...)
 	}
 	if len(p.create) > 0 {
 		p.creating.Change = p.TopicCreation(p.create, judge(p.addPart(&p.creating)))

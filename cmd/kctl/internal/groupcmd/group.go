@@ -54,7 +54,8 @@ func whyColumns() []output.Column[groupops.ConsumerGroup] {
 		{
 			Key: "progress", Doc: "up-to-date, keeps-up, catching-up, behind, no-members, expiring, unknown, " +
 				"falling-behind, throttled, stuck, rebalancing, held, will-lose or lost; " +
-				"for a share group also waiting, working, window-full, locks-expire, compacted or gave-up",
+				"for a share group also waiting, working, window-full, locks-expire, compacted, " +
+				"no-dead-letters, failing or gave-up",
 			Value: func(g groupops.ConsumerGroup) any { return string(g.Why[0].Reason) },
 		},
 		{

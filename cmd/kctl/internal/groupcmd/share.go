@@ -34,7 +34,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 		Subcommands: []*cli.Command{
 			adapt(groupListCommand(s), "", "", " --state Empty -o name"),
 			adapt(groupDescribeCommand(s), "The committed offset of a share group is its start offset: all records before it are done. "+
-				"Lag counts the later records that are not done, also those that wait for a pause or the delay. "+
+				"Lag counts the later records that are not done, also those that wait. "+
 				"Time lag is for how long one of them has been due.", " jobs", " jobs --members"),
 			adapt(groupWatchCommand(s), "The rate is that of the start offset.", " jobs", " jobs --every 10s -n 6 -o jsonl"),
 			adapt(groupResetCommand(s), "The group must have no members. A reset forgets acknowledgements and delivery counts from the new "+
@@ -51,7 +51,7 @@ func ShareCommand(s *ui.Session) *cli.Command {
 func queueColumns() []output.Column[groupops.ConsumerGroup] {
 	return []output.Column[groupops.ConsumerGroup]{
 		{
-			Key: "waiting", Doc: "records of a share group that wait for a pause or the delay; null if unknown",
+			Key: "waiting", Doc: "records of a share group that wait for a pause, the delay or a dead letter; null if unknown",
 			Value: func(g groupops.ConsumerGroup) any { return g.Waiting() },
 		},
 		{

@@ -260,6 +260,7 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 		}
 	}
 	printUpdated(a, e)
+	configops.WarnOfDeadLetters(ctx, l.Ops(), changes)
 	configops.WarnOfUnknown(l.Ops(), changes)
 	if r.Kind == kmsg.ConfigResourceTypeBrokerLogger {
 		return nil

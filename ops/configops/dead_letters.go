@@ -1,0 +1,108 @@
+package configops
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// namedLetterTopic returns the dead-letter topic that a change gives a group, which may be none.
+func namedLetterTopic(a ops.Alteration) (topic string, ok bool) {
+	ok = a.Resource.Scope() == config.ScopeGroup && a.Key == config.DeadLetterTopic
+	return strings.TrimSpace(*cmp.Or(a.To, new(""))), ok
+}
+
+// WarnOfDeadLetters tells if the changes name a dead-letter topic that cannot work. That is no
+// ground to refuse them, because the topic may be the user's next step. created are the topics that
+// the same command creates.
+func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alteration,
+	created ...kmsg.CreateTopicsRequestTopic,
+) {
+	ctx, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
+	defer cancel()
+	for _, a := range changes {
+		topic, ok := namedLetterTopic(a)
+		if !ok || topic == "" {
+			continue
+		}
+		described, err := describe(ctx, c, ops.TopicResource(topic))
+		layers, exists := layersOf(described, changes, topic, anyBroker), err == nil
+		for _, t := range created {
+			if t.Topic != topic {
+				continue
+			}
+			exists = true
+			for _, setting := range t.Configs {
+				layers.Topic[setting.Name] = *cmp.Or(setting.Value, new(""))
+			}
+		}
+		if !exists && !errors.Is(err, kerr.UnknownTopicOrPartition) && !errors.Is(err, kerr.InvalidTopicException) {
+			c.Warn("%s: it is unknown whether its dead-letter topic can work: %s", a.Resource, fault.Text(err))
+			continue
+		}
+		conf, known := letterRules(ctx, c, changes)
+		conf.Topic = topic
+		read := slices.ContainsFunc(topicsOf(ctx, c, a.Resource.Name), func(t private.TopicProgress) bool {
+			return t.Topic == topic
+		})
+		if t := share.CheckDeadLetters(conf, layers, exists, read); t.Fault != "" {
+			s := health.ExplainLetters(a.Resource.Name, t)
+			if !known {
+				s.Text += " This assumes the brokers' defaults, since their settings cannot be read."
+			}
+			c.Warn("%s: %s Advice: %s", a.Resource, s.Text, s.Advice)
+		}
+	}
+}
+
+// letterRules returns the brokers' part of the settings for dead letters as it is after the changes,
+// or the defaults if it is not known.
+func letterRules(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
+	var described settings
+	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
+		described, _ = describe(ctx, c, ops.BrokerResource(ids[0]))
+	}
+	return config.ParseGroup(layersOf(described, changes, "", anyBroker)).Share.DeadLetters, len(described) > 0
+}
+
+// topicsOf returns a group's progress in its topics. A group that cannot be measured has none, and
+// is left to its diagnosis.
+func topicsOf(ctx context.Context, c ops.Client, group string) []private.TopicProgress {
+	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
+	defer cancel()
+	lags, _ := private.GroupLags.Call(ctx, c.Kafka, private.LagsRequest{Progress: true, Groups: []string{group}})
+	if len(lags.Progress) == 0 {
+		return nil
+	}
+	return lags.Progress[0].Topics
+}
+
+// keptLosses names the records that wait for a dead-letter topic which the changes unset.
+func keptLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
+	for _, a := range changes {
+		if topic, ok := namedLetterTopic(a); !ok || topic != "" {
+			continue
+		}
+		for _, t := range topicsOf(ctx, c, a.Resource.Name) {
+			if t.Queue.Kept > 0 {
+				lines = append(lines, fmt.Sprintf("%s gives up %s of %s without a dead letter", a.Resource,
+					humanize.Count(t.Queue.Kept, "failed record"), t.Topic))
+			}
+		}
+	}
+	return lines
+}
