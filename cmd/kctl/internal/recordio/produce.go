@@ -121,12 +121,15 @@ func (p *Producer) Send(r *kgo.Record, done func(*kgo.Record, error)) {
 		p.settled.Add(1)
 		done(r, err)
 	}
-	if batchSizeBound(r) > int(p.batchBytes.Load()) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
+	if !p.Fits(r) && p.Kafka.OptValue(kgo.RequiredAcks) != kgo.NoAck() {
 		settle(r, p.sendAlone(r))
 		return
 	}
 	p.Kafka.Produce(sending, r, settle)
 }
+
+// Fits reports whether a record is sure to be within the topic's limit, as far as that is known.
+func (p *Producer) Fits(r *kgo.Record) bool { return batchSizeBound(r) <= int(p.batchBytes.Load()) }
 
 // batchSizeBound is at least the size of an uncompressed batch that has only this record.
 func batchSizeBound(r *kgo.Record) int {

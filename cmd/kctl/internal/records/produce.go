@@ -25,6 +25,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops/recordops"
 )
@@ -68,6 +69,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"the topic's retention.\n\n"+
 			"With --value-schema each value is JSON, and is written by a schema of the subject TOPIC-value. "+
 			"Lines of consume --decode -o jsonl name their schemas themselves.\n\n"+
+			"A dead letter that goes back to its own topic without a copy of its record gets that from the topic, or "+
+			"is left out with an error. One that is too large loses the headers __dlq.errors.*.\n\n"+
 			"Says on stderr what was written; with -o, on stdout. Every record is acknowledged before it ends, in the order of the input; the "+
 			"first error ends the input. Records that are under way may still arrive, so it then says which "+
 			"were written.",
@@ -375,6 +378,7 @@ type produceRun struct {
 		sync.Mutex
 		produceResult
 		account account
+		leftOut int // dead letters that cannot be put back
 		keys    recordops.WrittenKeys
 		err     error
 	}
@@ -394,6 +398,9 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.elapsed = l.Session.Now().Sub(begin)
+	if err == nil && w.mu.leftOut > 0 {
+		err = errors.New(humanize.Count(w.mu.leftOut, "dead letter") + " could not be put back")
+	}
 	if err = cmp.Or(ctx.Err(), w.mu.err, err); err == nil {
 		err = w.followKeysLocked(ctx, l, q)
 	} else if w.mu.records > 0 || len(w.mu.account.failed) > 0 {
@@ -433,7 +440,7 @@ func (w *produceRun) followKeysLocked(ctx context.Context, l *recordio.Producer,
 
 // sendRecords reads records and hands them to the client until the source ends or something failed.
 func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w *produceRun) error {
-	pace := recordio.NewPacer(q.limit)
+	pace, putBack := recordio.NewPacer(q.limit), puttingBack(ctx, l, q.topic)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
 		if errors.Is(err, io.EOF) || ctx.Err() != nil { // the latter may have cut the record short
@@ -442,6 +449,13 @@ func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w 
 		at := inputPlace{record: n}
 		if q.lines != nil && r != nil { // an error of reading names its line itself
 			at.line = int64(q.lines.Line())
+		}
+		if err == nil {
+			err = putBack(r)
+		}
+		if errors.Is(err, recordops.ErrNoOriginal) {
+			w.leaveOut(l, at, err)
+			continue
 		}
 		if err == nil {
 			err = q.fill(r)

@@ -21,7 +21,7 @@ func (p inputPlace) String() string {
 
 // account says which records of the input were written, so that the user can resume after an error.
 // Many records are under way at once, so some that follow a refused one may be among them. It
-// stores only the failures, which the client's buffer bounds.
+// stores only the failures, which the client's buffer bounds, and the dead letters left out.
 type account struct {
 	last             inputPlace // the highest that was written
 	failed, doubtful []int64    // the latter are among the former

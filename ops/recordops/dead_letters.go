@@ -1,0 +1,138 @@
+package recordops
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/logread"
+)
+
+// Letter is a record that a share group has written as a dead letter (KIP-1191).
+type Letter struct {
+	Topic string // that of the record that failed
+
+	record            *kgo.Record
+	partition, offset int64
+	own               []kgo.RecordHeader // the headers of the latest failure
+	omitted           bool
+}
+
+// AsLetter reports whether a record is a dead letter. One that has failed before has several sets of
+// headers, of which the last counts.
+func AsLetter(r *kgo.Record) (l Letter, ok bool) {
+	for _, h := range r.Headers {
+		var err error
+		switch h.Key {
+		case share.LetterHeader + "topic":
+			l = Letter{Topic: string(h.Value), record: r, partition: -1, offset: -1}
+		case share.LetterHeader + "partition":
+			l.partition, err = strconv.ParseInt(string(h.Value), 10, 32)
+		case share.LetterHeader + "offset":
+			l.offset, err = strconv.ParseInt(string(h.Value), 10, 64)
+		case share.LetterOmitted:
+			l.omitted = true
+			continue
+		}
+		if err != nil {
+			l.Topic = ""
+		}
+		if IsLetterHeader(h) {
+			l.own = append(l.own, h)
+		}
+	}
+	return l, l.Topic != "" && l.partition >= 0 && l.offset >= 0
+}
+
+// IsLetterHeader reports whether a broker has added a header to a dead letter.
+func IsLetterHeader(h kgo.RecordHeader) bool { return strings.HasPrefix(h.Key, share.LetterHeader) }
+
+// HasCopy reports whether the letter holds the record that failed.
+func (l Letter) HasCopy() bool { return l.record.Value != nil || !l.omitted && !isBare(l.record) }
+
+func isBare(r *kgo.Record) bool {
+	return r.Key == nil && r.Value == nil &&
+		!slices.ContainsFunc(r.Headers, func(h kgo.RecordHeader) bool { return !IsLetterHeader(h) })
+}
+
+// ErrNoOriginal says that a letter cannot be completed, however often that is tried.
+var ErrNoOriginal = errors.New("the dead letter has no copy of its record")
+
+// Originals reads the records that the dead letters of one topic stand for.
+type Originals struct {
+	ops.Client
+	logs []ops.PartitionLog
+}
+
+// Complete gives a letter without a copy the key, value and headers of its record.
+func (o *Originals) Complete(ctx context.Context, l Letter) error {
+	var found *kgo.Record
+	retriable := func(err error) bool { return !errors.As(err, new(*kerr.Error)) || kerr.IsRetriable(err) }
+	err := ops.Retry{Retriable: retriable, Pause: 50 * time.Millisecond, Timeout: o.Timeout}.Do(ctx, func() (err error) {
+		if found, err = o.read(ctx, l); err != nil {
+			o.logs = nil
+		}
+		return err
+	})
+	r, why := l.record, ""
+	place := fmt.Sprintf("offset %d of partition %d of %s", l.offset, l.partition, l.Topic)
+	switch {
+	case fault.IsDenied(err):
+		why = "needs the permission Read"
+	case err != nil:
+		return fault.About("reading "+place, err)
+	case found == nil:
+		why = "is no longer in the log"
+	case isBare(found):
+		why = "is empty"
+	case found.Timestamp.After(r.Timestamp) || r.Key != nil && !bytes.Equal(r.Key, found.Key):
+		why = "may be another record: it is newer than the letter, or has another key" // the topic was created anew
+	default: // the clones let go of the fetched batch
+		r.Key, r.Value, r.Headers = bytes.Clone(found.Key), bytes.Clone(found.Value), nil
+		for _, h := range slices.Concat(found.Headers, l.own) {
+			r.Headers = append(r.Headers, kgo.RecordHeader{Key: strings.Clone(h.Key), Value: bytes.Clone(h.Value)})
+		}
+		return nil
+	}
+	return fmt.Errorf("%w, and %s %s", ErrNoOriginal, place, why)
+}
+
+// read returns the record at a letter's offset, or nil if the log has none there.
+func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err error) {
+	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
+	defer cancel()
+	if o.logs == nil {
+		if o.logs, err = logread.Leaders(ctx, o.Client, l.Topic); err != nil {
+			return nil, err
+		}
+	}
+	i := slices.IndexFunc(o.logs, func(log ops.PartitionLog) bool { return int64(log.Partition) == l.partition })
+	if i < 0 {
+		return nil, nil
+	}
+	reader := logread.Reader{Send: logread.Retrying(o.Kafka), MaxBytes: 1, Wait: time.Second}
+	f, err := reader.Fetch(ctx, o.logs[i], l.offset)
+	switch {
+	case errors.Is(err, kerr.OffsetOutOfRange):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case len(f.RecordBatches) == 0 && l.offset < f.HighWatermark: // it is being loaded from the object store
+		return nil, logread.ErrLeftOut
+	}
+	if r, _ := reader.FirstRecord(f, l.offset); r != nil && r.Offset == l.offset {
+		return r, nil
+	}
+	return nil, nil
+}
