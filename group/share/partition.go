@@ -162,8 +162,8 @@ func (p *Partition) giveUp(r *offsetRun) {
 		p.archiveRecords(r)
 		return
 	}
-	r.Status, r.member, r.until, p.dirty = Archiving, "", 0, true
-	r.since = 0 // neighbours merge, whenever their pauses ended
+	r.setStatus(Archiving)
+	p.dirty = true
 	p.failures.add(r.Batch, p.observed.Wall)
 }
 

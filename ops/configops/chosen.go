@@ -53,7 +53,7 @@ func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration
 func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, error) {
 	req := of.Describe(nil)
 	req.IncludeSynonyms = true
-	resp, err := req.RequestWith(ctx, c.Kafka)
+	resp, err := req.RequestWith(ctx, c.Via(c.Kafka))
 	if err != nil || len(resp.Resources) == 0 {
 		return nil, cmp.Or(err, fault.ErrNoAnswer)
 	}

@@ -39,7 +39,7 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 		if !ok || topic == "" {
 			continue
 		}
-		described, err := describe(ctx, c, ops.TopicResource(topic))
+		described, err := describe(ctx, c.Optionally(), ops.TopicResource(topic))
 		layers, exists := layersOf(described, changes, topic, anyBroker), err == nil
 		for _, t := range created {
 			if t.Topic != topic {
@@ -56,9 +56,8 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 		}
 		conf, known := letterRules(ctx, c, changes)
 		conf.Topic = topic
-		read := slices.ContainsFunc(topicsOf(ctx, c, a.Resource.Name), func(t private.TopicProgress) bool {
-			return t.Topic == topic
-		})
+		topics, _ := topicsOf(ctx, c, a.Resource.Name) // otherwise this is left to the diagnosis
+		read := slices.ContainsFunc(topics, func(t private.TopicProgress) bool { return t.Topic == topic })
 		if t := share.CheckDeadLetters(conf, layers, exists, read); t.Fault != "" {
 			s := health.ExplainLetters(a.Resource.Name, t)
 			if !known {
@@ -74,30 +73,42 @@ func WarnOfDeadLetters(ctx context.Context, c ops.Client, changes []ops.Alterati
 func letterRules(ctx context.Context, c ops.Client, changes []ops.Alteration) (_ config.DeadLetters, known bool) {
 	var described settings
 	if ids, err := c.Brokers(ctx); err == nil && len(ids) > 0 {
-		described, _ = describe(ctx, c, ops.BrokerResource(ids[0]))
+		described, _ = describe(ctx, c.Optionally(), ops.BrokerResource(ids[0]))
 	}
 	return config.ParseGroup(layersOf(described, changes, "", anyBroker)).Share.DeadLetters, len(described) > 0
 }
 
-// topicsOf returns a group's progress in its topics. A group that cannot be measured has none, and
-// is left to its diagnosis.
-func topicsOf(ctx context.Context, c ops.Client, group string) []private.TopicProgress {
+// topicsOf returns a group's progress in its topics. whole is false if a part may be missing.
+func topicsOf(ctx context.Context, c ops.Client, group string) (topics []private.TopicProgress, whole bool) {
 	ctx, cancel := context.WithTimeout(ctx, min(ops.ResponseTimeout, c.Timeout/4))
 	defer cancel()
-	lags, _ := private.GroupLags.Call(ctx, c.Kafka, private.LagsRequest{Progress: true, Groups: []string{group}})
+	q := private.LagsRequest{Progress: true, Groups: []string{group}}
+	lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Kafka), q)
 	if len(lags.Progress) == 0 {
-		return nil
+		return nil, err == nil && !lags.Partial
 	}
-	return lags.Progress[0].Topics
+	p := lags.Progress[0]
+	return p.Topics, p.AtMs != 0 && !p.Hidden && !p.Unsure
+}
+
+// mayHaveLetterTopic reports false if a group is known to have no dead-letter topic.
+func mayHaveLetterTopic(ctx context.Context, c ops.Client, group ops.Resource) bool {
+	rows, err := c.Optionally().ConfigRows(ctx, group, []string{config.DeadLetterTopic})
+	return err != nil || slices.ContainsFunc(rows, func(r ops.ConfigRow) bool { return r.Value != nil && *r.Value != "" })
 }
 
 // keptLosses names the records that wait for a dead-letter topic which the changes unset.
 func keptLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
 	for _, a := range changes {
-		if topic, ok := namedLetterTopic(a); !ok || topic != "" {
+		if topic, ok := namedLetterTopic(a); !ok || topic != "" || !mayHaveLetterTopic(ctx, c, a.Resource) {
 			continue
 		}
-		for _, t := range topicsOf(ctx, c, a.Resource.Name) {
+		topics, whole := topicsOf(ctx, c, a.Resource.Name)
+		if !whole {
+			lines = append(lines, fmt.Sprintf("%s gives up any records that wait for dead letters; their number is unknown",
+				a.Resource))
+		}
+		for _, t := range topics {
 			if t.Queue.Kept > 0 {
 				lines = append(lines, fmt.Sprintf("%s gives up %s of %s without a dead letter", a.Resource,
 					humanize.Count(t.Queue.Kept, "failed record"), t.Topic))

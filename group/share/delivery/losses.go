@@ -13,7 +13,7 @@ import (
 // with a real record, and its count is too high only by what lay behind that record.
 //
 // A group without members has no queue in memory. Its coordinator measures its lag every minute, and
-// that loads the queue if there is something to count or to skip.
+// that loads the queue if there is something to count or to skip, or a dead letter to write.
 
 // maxSettledBatches and maxSkippedBytes bound what one call of settle reads.
 const maxSettledBatches = 1000
@@ -84,7 +84,7 @@ func (s *Service) loadIfUnsettled(key share.Key, part *replica.Partition, stored
 		return false
 	}
 	next, _ := skipUndeliverable(part, ends, max(stored.Offset, ends.Start), s.o.Settings(key.Group).ReadCommitted, 1)
-	if next == stored.Offset && stored.DismissedMs == 0 {
+	if next == stored.Offset && stored.DismissedMs == 0 && stored.Kept == 0 {
 		return true
 	}
 	if q, err := s.queue(key); err == nil {
