@@ -92,7 +92,10 @@ func TestAFoundFileGetsOnlyTheSecretsOfItsProject(t *testing.T) {
 		{profile: plain, variable: "KCTL_SASL_JAAS_CONFIG=x required username=u password=hunter2;", refused: "JAAS"},
 		{profile: oauth + "token=env:PW", refused: "variable PW"},
 		{profile: oauth + "token.endpoint.url=file:../pw", refused: "../pw"},
-		{profile: oauth + "token.endpoint.url=none sasl.oauthbearer.client.secret=env:PW", refused: "variable PW"},
+		{
+			profile: oauth + "token.endpoint.url=none sasl.oauthbearer.client.id=c sasl.oauthbearer.client.secret=env:PW",
+			refused: "variable PW",
+		},
 		{
 			profile: oauth + `token.endpoint.url=none sasl.jaas.config=x~required~ssl.keystore.location="../pw";`,
 			refused: "../pw",
