@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -100,14 +99,10 @@ func (b *Broker) joinThrough(gossip []string) {
 // a ready one tells its ports. So the first gets a gossip port that is chosen in advance.
 func (c *Cluster) startTogether() {
 	c.t.Helper()
-	free, err := net.Listen("tcp", "127.0.0.1:0")
-	if err == nil {
-		err = free.Close()
-	}
+	meeting, err := reserveAddr(c.t)
 	if err != nil {
 		c.t.Fatalf("karsttest: %v", err)
 	}
-	meeting := free.Addr().String()
 	c.brokers[0].joinThrough(nil)
 	c.brokers[0].config.Settings["karst.gossip.addr"] = meeting
 	for _, b := range c.brokers[1:] {

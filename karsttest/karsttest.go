@@ -111,8 +111,13 @@ func Start(t testing.TB, opts ...Option) *Broker {
 
 // newBroker applies the options. logAttributes go into each line of the broker's log.
 func newBroker(t testing.TB, opts []Option, logAttributes ...any) *Broker {
+	t.Helper()
+	addr, err := reserveAddr(t)
+	if err != nil {
+		t.Fatalf("karsttest: %v", err)
+	}
 	o := options{config: karst.Config{
-		InMemory: true, Listen: "127.0.0.1:0", Logger: slog.New(slog.DiscardHandler),
+		InMemory: true, Listen: addr, Logger: slog.New(slog.DiscardHandler),
 		Settings: map[string]string{
 			"group.initial.rebalance.delay.ms": "0", "group.streams.initial.rebalance.delay.ms": "0",
 		},
@@ -144,7 +149,6 @@ func (b *Broker) tryStart(ctx context.Context) error {
 		return fmt.Errorf("start: %w", err)
 	}
 	b.broker.Store(broker)
-	b.config.Listen = broker.Addr() // for the next start
 	return nil
 }
 

@@ -1,0 +1,29 @@
+package karsttest
+
+import (
+	"fmt"
+	"syscall"
+	"testing"
+)
+
+// reserveAddr returns a loopback address that the system gives to nobody else until the test ends,
+// also while no broker listens there. A socket that is bound, but does not listen, holds the port.
+// With SO_REUSEADDR, Linux lets one listener bind beside it.
+func reserveAddr(t testing.TB) (string, error) {
+	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM|syscall.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return "", err
+	}
+	t.Cleanup(func() { _ = syscall.Close(fd) })
+	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
+		return "", err
+	}
+	if err := syscall.Bind(fd, &syscall.SockaddrInet4{Addr: [4]byte{127, 0, 0, 1}}); err != nil {
+		return "", err
+	}
+	bound, err := syscall.Getsockname(fd)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprint("127.0.0.1:", bound.(*syscall.SockaddrInet4).Port), nil
+}
