@@ -72,8 +72,9 @@ func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []Of
 	}
 	for _, topic := range slices.Sorted(maps.Keys(unknown)) {
 		c.Warn("the group has no offset in %s:%s, so with auto.offset.reset=latest its members skip what is written "+
-			"there while they rejoin; %s beforehand prevents that", topic, strings.Join(unknown[topic], ","),
-			humanize.Command("`kctl group reset %s --topic %s --to end --allow-new-topics --live --yes`",
+			"there while they rejoin; %s beforehand prevents that and replays those partitions, "+
+			"or use `--to end` if none of their records is needed", topic, strings.Join(unknown[topic], ","),
+			humanize.Command("`kctl group reset %s --topic %s --to start --allow-new-topics --live --yes`",
 				group, humanize.ShellWord(topic+":"+strings.Join(unknown[topic], ","))))
 	}
 	return keep
@@ -91,11 +92,13 @@ func uncommittedLogs(ctx context.Context, c ops.Client, group string, moves []Of
 	if err != nil {
 		return nil, err
 	}
-	lacking := kadm.TopicsSet{}
+	moved, lacking := kadm.TopicsSet{}, kadm.TopicsSet{}
+	for _, m := range moves {
+		moved.Add(m.Topic, m.Partition)
+	}
 	for _, m := range groups[0].Members {
 		for _, tp := range m.Assigned {
-			_, has := committed[tp]
-			if !has && !slices.ContainsFunc(moves, func(m OffsetMove) bool { return m.TopicPartition == tp }) {
+			if _, has := committed[tp]; !has && !moved.Lookup(tp.Topic, tp.Partition) {
 				lacking.Add(tp.Topic, tp.Partition)
 			}
 		}
