@@ -3,6 +3,7 @@ package kctlapi
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"path/filepath"
@@ -105,6 +106,9 @@ func describeProblem(t replica.Problem) private.Log {
 			out.UntilMs = h.Until.UnixMilli()
 		}
 		out.Reason, out.HeldBy = describeBlockage(h), string(h.Reason)
+		if errors.As(h.Err, new(*files.FullError)) {
+			out.HeldBy = "room"
+		}
 	}
 	return out
 }

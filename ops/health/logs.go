@@ -167,8 +167,8 @@ func logsHeld(s *Snapshot) []Finding {
 				humanize.ShellWord(l.Topic))
 		case strings.Contains(cause, "replicas"):
 			f.Fix = humanize.Command("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
-		case strings.Contains(l.Reason, "must be freed"):
-			f.Fix = "compaction needs that much room once: enlarge the disk, or free it in other topics"
+		case cause == "room":
+			f.Fix = "compaction needs more room once: enlarge the disk, or free it in other topics"
 		default:
 			f.Fix = "the broker's log says more"
 		}

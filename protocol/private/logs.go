@@ -113,7 +113,7 @@ type Log struct {
 	To        int64  `json:"to"`
 	Bytes     int64  `json:"bytes"`
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
-	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction or failure.
+	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction, room or failure.
 	HeldBy string `json:"held_by,omitempty"`
 	// Dir is the absolute path of its directory, if the broker knows it.
 	Dir    string `json:"dir,omitempty"`
