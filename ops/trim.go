@@ -20,7 +20,13 @@ type Trimmed struct {
 // DeleteRecords deletes the records before the offsets. Every partition has an outcome, also when
 // the error says that a request failed.
 func (c Client) DeleteRecords(ctx context.Context, before kadm.Offsets) (map[TopicPartition]Trimmed, error) {
-	resp, err := c.Admin.DeleteRecords(ctx, before)
+	resp, err := SetInPieces(ctx, func(ctx context.Context, topics kadm.TopicsSet) (kadm.DeleteRecordsResponses, error) {
+		piece := kadm.Offsets{}
+		for t := range topics {
+			piece[t] = before[t]
+		}
+		return c.Admin.DeleteRecords(ctx, piece)
+	}, before.TopicsSet())
 	out := map[TopicPartition]Trimmed{}
 	before.Each(func(o kadm.Offset) {
 		r, found := resp.Lookup(o.Topic, o.Partition)
