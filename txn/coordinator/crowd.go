@@ -124,16 +124,18 @@ func (c *Coordinator) dropIdleIDs(ctx context.Context) {
 	}
 	im := c.o.Quorum.Image()
 	s.room = txn.RoomForIDs(im, c.o.IdleBytes)
-	step := count/8 + 1 // the names' lengths may change, so the room is measured again as the ids grow
-	if count <= s.room {
-		c.crowd.searchAt.Store(int64(min(count+step, s.room+1)))
+	if count <= s.room { // the names' lengths may change, so the room is measured again as the ids grow
+		c.admitUntil(min(count+count/8, s.room), s.room)
 		return
 	}
-	c.crowd.waitAt.Store(int64(min(count+step/2, metadata.MaxTxns)))
+	c.crowd.waitAt.Store(min(c.crowd.waitAt.Load(), int64(count+count/16)))
 	drops, prefix := txn.Crowded(im, txn.LowWater(s.room), &c.crowd.served)
 	s.notBefore = began + crowdPauseFactor*(c.monotonicNow()-began)
 	// New ids must not take the place of all that go, or each round would end with more than the last.
-	c.crowd.waitAt.Store(int64(min(count-len(drops)+s.room/8+1, metadata.MaxTxns)))
+	// For the same reason, ids that fail to go, as in a change of controller, make no room.
+	stay := count - len(drops)
+	c.crowd.waitAt.Store(int64(min(stay+s.room/8+1, metadata.MaxTxns)))
+	c.crowd.searchAt.Store(int64(stay + s.room/8 + 1))
 	dropped := 0
 	for some := range slices.Chunk(drops, expireAtATime) {
 		if c.o.Quorum.IsLeader() {
@@ -141,17 +143,25 @@ func (c *Coordinator) dropIdleIDs(ctx context.Context) {
 		}
 	}
 	c.metrics.droppedIDs.Add(float64(dropped))
-	c.crowd.searchAt.Store(int64(max(count-dropped+step/2, s.room) + 1))
-	c.crowd.waitAt.Store(metadata.MaxTxns)
-	c.broadcast(&c.mu.dropped)
+	if dropped > 0 || len(drops) == 0 {
+		c.admitUntil(max(stay+stay/16, s.room), s.room)
+	}
 
 	outcome := "the longest idle are dropped"
-	if dropped == 0 {
+	if len(drops) == 0 {
 		outcome = fmt.Sprintf("none can go yet, and at %d new ids must wait", metadata.MaxTxns)
 	}
 	c.tellCrowding(s, failing.Work{Part: failing.TxnIDs, Name: prefix + "*"}, fmt.Errorf(
 		"this prefix has most of the %d ids; their %s have room for %d, and %s",
 		count, humanize.Size(c.o.IdleBytes), s.room, outcome))
+}
+
+// admitUntil lets the ids grow to a number before the next search, and a little further during it.
+func (c *Coordinator) admitUntil(ids, room int) {
+	most := max(ids, room)
+	c.crowd.searchAt.Store(int64(ids + 1))
+	c.crowd.waitAt.Store(int64(min(most+most/16+1, metadata.MaxTxns)))
+	c.broadcast(&c.mu.dropped)
 }
 
 func (c *Coordinator) tellCrowding(s *crowding, work failing.Work, why error) {

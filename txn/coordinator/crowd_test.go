@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -81,5 +83,38 @@ func TestManyClientsDoNotOutrunTheDropping(t *testing.T) {
 				t.Errorf("%d ids after the number %d: %v", n, i, err)
 			}
 		})
+	})
+}
+
+// forgetlessQuorum drops no id while it fails, like a controller that is deposed in each round.
+type forgetlessQuorum struct {
+	Quorum
+	fails *atomic.Bool
+}
+
+func (q forgetlessQuorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error {
+	if _, forgets := cs[0].(metadata.ForgetTxn); forgets && q.fails.Load() {
+		return slices.Repeat([]error{context.DeadlineExceeded}, len(cs))
+	}
+	return q.Quorum.ProposeEach(ctx, cs)
+}
+
+func TestFailedDroppingMakesNoRoomForNewIDs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const room = 200
+		var fails atomic.Bool
+		c, s := newMetalog(t).join(1, func(o *Options) {
+			o.IdleBytes, o.Quorum = room*580, forgetlessQuorum{o.Quorum, &fails}
+		})
+		s.lead(1)
+		for i := range 3 * room {
+			fails.Store(i < 2*room)
+			q := txn.Init{ID: fmt.Sprint("job-", i), TimeoutMillis: 1, Producer: txn.Producer{ID: -1, Epoch: -1}}
+			_, err := c.Init(t.Context(), q)
+			synctest.Wait()
+			if n := s.Image().TxnCount(); n > room+room/4 || err != nil && !fails.Load() {
+				t.Fatalf("%d ids after the number %d: %v", n, i, err)
+			}
+		}
 	})
 }
