@@ -110,7 +110,10 @@ func TestLongJobIsNoTrouble(t *testing.T) {
 	s.says("share-group reset g --to start --topic jobs --allow-new-topics --yes", 0)
 	s.write(s.cl, "jobs", 0, 6)
 	for range 4 {
-		s.says("share-group work g --topic jobs -n 1 -- true", 0)
+		argv := append(s.argv("share-group work g --topic jobs -n 1"), "--", "true")
+		if _, said, status := execute(t, "", argv...); status != 0 {
+			t.Fatal(said)
+		}
 		s.millis.Add(2000)
 	}
 	s.answer(s.client(kgo.ShareGroup("g"), kgo.ConsumeTopics("jobs"), kgo.ShareMaxRecords(1), kgo.ShareMaxRecordsStrict()),

@@ -110,6 +110,7 @@ var notNames = map[string][]string{
 	"mirror/shortfalls.go":                       {`strings.Join(flags, " ")`},
 	"mirror/topic_settings_end.go":               {`strings.Join(flags, " ")`},
 	"node/migrate/plan_retention.go":             {`strings.Join(settings, " -c ")`},
+	"ops/groupops/share_start.go":                {"flags"},
 	"ops/health/disks_advice.go":                 {"flags", "names"},
 	"ops/health/fold.go":                         {"first.ID", "m[2]", "m[4]", "m[5]", "targetMark"},
 	"ops/health/logs.go":                         {"flags[topic]", "kind", "v.Set"},

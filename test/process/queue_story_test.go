@@ -49,12 +49,13 @@ func TestQueueStory(t *testing.T) {
 	testkit.SlowParallel(t)
 	for seed := 1; seed <= *queueSeeds; seed++ {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			t.Parallel()
 			s := &queueStory{Rand: rand.New(rand.NewPCG(uint64(seed), 0)), t: t, dir: t.TempDir()}
 			s.Cluster = proc.NewCluster(t, 3, "offsets.topic.num.partitions=1", "log.retention.check.interval.ms=100",
 				"share.coordinator.state.topic.num.partitions=3", "group.share.min.heartbeat.interval.ms=100",
 				"group.share.heartbeat.interval.ms=100", "group.share.min.record.lock.duration.ms=3000")
 			t.Cleanup(s.stopWorkers)
-			s.begin()
+			s.begin(seed%2 == 0)
 			steps := []func(){
 				s.startWorker, s.startWorker, s.signalWorker, s.signalWorker, s.stopWorkers, s.restartBroker,
 				s.trim, s.expire, s.transact, s.transact,
@@ -96,7 +97,7 @@ func (s *queueStory) file(name string) string {
 	return string(text)
 }
 
-func (s *queueStory) begin() {
+func (s *queueStory) begin(down bool) {
 	s.Start()
 	s.AwaitHealth()
 	policy, level := []string{"latest", "latest", "earliest"}[s.IntN(3)], "read_uncommitted"
@@ -108,12 +109,12 @@ func (s *queueStory) begin() {
 	s.kctl("config set group g share.auto.offset.reset=%s share.isolation.level=%s karst.share.retry.backoff.ms=%d "+
 		"errors.deadletterqueue.topic.name=dlq.jobs errors.deadletterqueue.copy.record.enable=true "+
 		"share.record.lock.duration.ms=3000", policy, level, 100*s.IntN(2))
-	earlier, down := s.write(), s.IntN(6)
-	s.t.Logf("%s, %s, a broker is down: %t", policy, level, down < 3)
-	if down < 3 { // its successor may not know yet that the earlier jobs are committed
-		s.Brokers[down].Kill()
+	earlier, b := s.write(), s.Brokers[s.IntN(3)]
+	s.t.Logf("%s, %s, a broker is down: %t", policy, level, down)
+	if down { // its successor may not know yet that the earlier jobs are committed
+		b.Kill()
 		defer s.AwaitHealth()
-		defer s.Brokers[down].Start()
+		defer b.Start()
 	} else if policy == "latest" {
 		for _, r := range earlier {
 			s.first[r.Partition] = max(s.first[r.Partition], r.Offset+1)
@@ -126,7 +127,7 @@ func (s *queueStory) begin() {
 	})
 	if policy == "earliest" {
 		s.jobs = earlier
-	} else if down >= 3 {
+	} else if !down {
 		demandText(s.t, s.file("said"), fmt.Sprintf("skips up to %d earlier records", len(earlier)))
 	}
 	s.jobs = append(s.jobs, s.write()...)

@@ -14,7 +14,7 @@ import (
 
 func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 	testkit.Slow(t)
-	c := karsttest.StartCluster(t, 3, shareOptions()...)
+	c := karsttest.StartCluster(t, 3, append(shareOptions(), karsttest.OnDisk(t.TempDir()))...)
 	r := newShareRig(t, c.Bootstrap(), "other")
 	r.want(r.reset(0), nil) // creates the internal topics
 	topic := kmsg.CreateTopicsRequestTopic{Topic: "jobs", NumPartitions: -1, ReplicationFactor: -1}
@@ -39,6 +39,7 @@ func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 
 func TestTopicThatAGroupAwaitsIsReadWhole(t *testing.T) {
 	r := newShareRig(t, karsttest.Start(t, shareOptions()...).Bootstrap(), "other")
+	r.want(r.reset(0), nil) // creates the internal topics
 	r.name = "jobs"
 	r.await(0, func() any { return r.heartbeat("a", 0).ErrorCode })
 	_, err := r.adm.CreateTopic(t.Context(), 1, 1, nil, "jobs")
