@@ -124,7 +124,7 @@ func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
 
 func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 	a := startAudited(t)
-	owner := a.user("owner", "--op all --topic a-* --group a-*")
+	owner := a.user("owner", "--op all --topic a-*,dlq.a --group a-*")
 	writer := a.user("writer", "--role producer --topic a-*")
 	reader := a.user("reader", "--role consumer --topic a-* --group a-*")
 	watcher := a.user("watcher", "--op describe --cluster --topic a-* --group a-*")
@@ -150,8 +150,9 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 		"topic list", "topic list -o json", "topic describe a-t", "partition list a-t", "group list", "group describe a-g",
 		"group members a-g", "group export a-g", "group wait a-g --state Empty", "share-group list",
 		"share-group describe a-q", "check lag a-g --warn 100 --crit 200", "txn list", "schema list",
+		"kafka-topics --list", "kafka-consumer-groups --describe --group a-g", "kafka-get-offsets --topic a-t",
 	}
-	walk(owner, "topic create a-t -p 2", "produce a-t", "produce a-t -k k")
+	walk(owner, "topic create a-t dlq.a -p 2", "produce a-t", "produce a-t -k k")
 	walk(writer, "produce a-t", "produce a-t -k k", "topic create a-w", "topic describe a-t")
 	walk(reader, "consume a-t -s start --exit", "consume a-t -g a-g -s start -n 1", "group reset a-g --to start --yes",
 		"share-group reset a-q --to start --topic a-t --allow-new-topics --yes", "share-group work a-q --topic a-t -n 1")
@@ -160,6 +161,8 @@ func TestEverydayCommandsCauseNoRefusal(t *testing.T) {
 	walk(owner, "topic describe a-t", "config get topic a-t", "topic alter a-t -c retention.ms=1h",
 		"topic alter a-t -c retention.bytes=1 --dry-run", "topic alter a-t --unset retention.ms",
 		"config set group a-q share.auto.offset.reset=earliest", "topic add-partitions a-t --to 3",
+		"config set group a-q errors.deadletterqueue.topic.name=dlq.a", "kafka-topics --describe --topic a-t",
+		"config unset group a-q errors.deadletterqueue.topic.name --yes",
 		"topic trim a-t --before-offset end --yes", "group delete-offsets a-g --topic a-t --dry-run",
 		"group delete a-g --yes", "topic delete a-t --dry-run", "topic delete a-t --yes")
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -43,7 +44,7 @@ func DescribeGroups(ctx context.Context, c ops.Client, names []string) ([]Consum
 			if _, ok := listed[name]; ok {
 				continue
 			}
-			if listed[name], err = findUnlistedGroup(ctx, c, name); err != nil {
+			if listed[name], err = findUnlistedGroup(ctx, c, name, len(listed) > 0); err != nil {
 				return err
 			}
 		}
@@ -72,13 +73,12 @@ func describeChosen(ctx context.Context, c ops.Client, choose func(kadm.ListedGr
 
 // findUnlistedGroup looks again for a group that no broker has listed, as happens while its
 // coordinator moves.
-func findUnlistedGroup(ctx context.Context, c ops.Client, name string) (kadm.ListedGroup, error) {
+func findUnlistedGroup(ctx context.Context, c ops.Client, name string, othersExist bool) (kadm.ListedGroup, error) {
 	missing := whyGroupIsUnlisted(ctx, c, name)
 	if !errors.Is(missing, kerr.GroupIDNotFound) {
 		return kadm.ListedGroup{}, missing
 	}
-	m, err := ops.MetadataRequest([]string{"__consumer_offsets"}).RequestWith(ctx, c.Kafka)
-	if err == nil && len(m.Topics) == 1 && m.Topics[0].ErrorCode == 0 { // else no group exists, or the user may not know
+	if othersExist || seesOffsetsTopic(ctx, c) { // else no group exists, or the user may not know
 		_ = retryCoordinator(ctx, func() error {
 			return describeClassic(ctx, c, []*ConsumerGroup{{ID: name}})
 		}) // waits for the move
@@ -88,6 +88,14 @@ func findUnlistedGroup(ctx context.Context, c ops.Client, name string) (kadm.Lis
 		return g, err
 	}
 	return kadm.ListedGroup{}, missing
+}
+
+// seesOffsetsTopic asks for all topics, because naming that one would be refused to most users.
+func seesOffsetsTopic(ctx context.Context, c ops.Client) bool {
+	m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.Kafka)
+	return err == nil && slices.ContainsFunc(m.Topics, func(t kmsg.MetadataResponseTopic) bool {
+		return t.Topic != nil && *t.Topic == "__consumer_offsets"
+	})
 }
 
 // whyGroupIsUnlisted finds out why no broker lists a group: it does not exist, or the user may not

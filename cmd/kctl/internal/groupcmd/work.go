@@ -261,7 +261,7 @@ func (w *worker) deliveryLimit(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, idleCheck)
 	defer cancel()
 	group := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: w.group}
-	rows, err := w.l.Ops().ConfigRows(ctx, group, []string{"share.delivery.count.limit"})
+	rows, err := w.l.Optionally().ConfigRows(ctx, group, []string{"share.delivery.count.limit"})
 	if err != nil || len(rows) == 0 || rows[0].Value == nil {
 		w.noLimit = errors.Is(err, kerr.GroupAuthorizationFailed)
 		return 0
