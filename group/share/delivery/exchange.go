@@ -84,10 +84,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 	x.Partitions = nil // free the memory, since a fetch may wait long
 	answer := func(ctx context.Context) {
 		reply(x.finish(ctx))
-		if x.Fetch != nil && x.Epoch != CloseSession {
-			x.results, x.index = nil, nil
-			x.callBack(ctx)
-		}
+		x.callBack(ctx)
 	}
 	if !s.tasks.Go(answer) {
 		return ErrNoSession

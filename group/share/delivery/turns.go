@@ -18,8 +18,8 @@ import (
 // answered such a member. When it has some, it asks the other brokers to end the member's turn, and
 // they answer its current or next fetch at once.
 //
-// That happens at most once for each fetch here, so it cannot make a member spin, and an idle group
-// causes no call. A lost call costs only the wait.
+// That happens at most once for each request here, so it cannot make a member spin, and an idle
+// group causes no call. A lost call costs only the wait.
 
 const (
 	// headStart is how long new records are left to the fetches that wait at this broker.
@@ -34,6 +34,7 @@ type turns struct {
 
 	// Guarded by Service.mu.
 	taken  bool                                // the member seems to fetch from one broker at a time
+	called bool                                // its turns elsewhere have been ended since its last fetch
 	dueAt  time.Duration                       // a member that comes back later has waited elsewhere
 	paused map[metadata.BrokerID]time.Duration // until when a broker is not called
 }
@@ -42,25 +43,41 @@ type turns struct {
 // slow, for which a few more calls do not matter.
 func (t *turns) noteFetchLocked(now time.Duration, f *Fetch) {
 	t.taken = t.taken || f.Exact || t.dueAt > 0 && now > t.dueAt
+	t.called = false
 }
 
-// callBack follows the answer to a fetch. It returns at the latest with the session's next fetch.
+// callBack follows the answer to a request. It returns at the latest with the session's next fetch.
 func (x *shareCall) callBack(ctx context.Context) {
 	s, t := x.s, &x.session.turns
-	s.mu.Lock()
-	t.dueAt = s.now() + x.Fetch.MaxWait/2
-	taken := t.taken
-	s.mu.Unlock()
-	if !taken || len(s.o.Set.Image().Brokers()) == 1 || !x.awaitRecords(ctx) {
+	if x.Epoch == CloseSession || x.Renewing || len(s.o.Set.Image().Brokers()) == 1 {
+		return
+	}
+	if x.Fetch != nil && (!x.mayWaitElsewhere() || !x.awaitRecords(ctx)) {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// A member passes over a broker that has yet to confirm its acknowledgements, so the call is
+	// repeated after those.
+	if t.called = t.called || x.Fetch != nil; !t.called {
+		return
+	}
 	for _, b := range s.o.Set.Image().Brokers() {
 		if b.ID != s.o.BrokerID && !b.Fenced && s.now() >= t.paused[b.ID] {
 			s.tasks.Go(func(ctx context.Context) { s.endTurnAt(ctx, b.ID, x.session) })
 		}
 	}
+}
+
+// mayWaitElsewhere notes the end of a fetch, and frees its results. A member that has got records
+// without being ready to wait comes back by itself.
+func (x *shareCall) mayWaitElsewhere() bool {
+	hurried := x.Fetch.MaxWait == 0 && slices.ContainsFunc(x.results, func(r *Result) bool { return r.Bytes > 0 })
+	x.results, x.index = nil, nil
+	x.s.mu.Lock()
+	defer x.s.mu.Unlock()
+	x.session.turns.dueAt = x.s.now() + x.Fetch.MaxWait/2
+	return x.session.turns.taken && !hurried
 }
 
 // awaitRecords reports whether records have become available before the session's next fetch.

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -35,25 +36,26 @@ func TestEmptyBrokerAnswersWhenAnotherHasRecords(t *testing.T) {
 	empty.fetch(1, 0)
 	r.want(busy.next(1), "0-0#1")
 
-	for i := 1; i <= 3; i++ {
+	// Nothing but a call from the other broker ends these waits, and each needs one of its own.
+	endsWait := func(cause func()) {
 		answered := make(chan struct{})
 		go func() {
 			defer close(answered)
 			empty.fetch(1, time.Hour)
+			empty.fetch(1, time.Hour)
 		}()
-		r.want(busy.ack(int64(i-1), kgo.AckAccept), 0)
-		r.produce(r.cl, "next")
 		testkit.Eventually(t, "the empty broker answers", func() bool {
-			select {
-			case <-answered:
-				return true
-			default:
-				busy.fetch(0, 0) // a lost call is repeated only after a fetch
-				return false
-			}
+			cause()
+			return !tick.Sleep(answered, 100*time.Millisecond)
 		})
-		r.want(busy.next(1), fmt.Sprintf("%d-%[1]d#1", i))
 	}
+	endsWait(func() {
+		r.produce(r.cl, "next")
+		time.Sleep(10 * time.Millisecond) // the member is away
+		busy.next(1)
+	})
+	r.produce(r.cl, "waits")
+	endsWait(func() { busy.ack(0, kgo.AckAccept) })
 }
 
 func TestRenewedLockSurvivesARestart(t *testing.T) {
