@@ -21,6 +21,8 @@ import (
 const (
 	// idleWait is how long a fetch waits once all brokers have been found empty.
 	idleWait = 100 * time.Millisecond
+	// maxTurn is how long the member stays with a broker that has records.
+	maxTurn = 100 * time.Millisecond
 	// recordLimit is the acquire mode in which MaxRecords is a hard limit (KIP-1206).
 	recordLimit = 1
 	// renewVersion is the first version of ShareFetch whose locks can be renewed (KIP-1222).
@@ -96,8 +98,10 @@ func (m *Member) fetchFromNextBroker(ctx context.Context) error {
 		return nil
 	}
 	brokers := slices.Sorted(maps.Keys(assigned))
-	next, _ := slices.BinarySearch(brokers, m.last+1)
-	m.last = brokers[next%len(brokers)]
+	if m.empty > 0 || assigned[m.last] == nil || began.After(m.turnEnds) {
+		next, _ := slices.BinarySearch(brokers, m.last+1)
+		m.last, m.turnEnds = brokers[next%len(brokers)], began.Add(maxTurn)
+	}
 	req := &kmsg.ShareFetchRequest{MaxRecords: 1, BatchSize: 1, ShareAcquireMode: recordLimit}
 	req.MinBytes, _ = m.cl.OptValue(kgo.FetchMinBytes).(int32)
 	req.MaxBytes, _ = m.cl.OptValue(kgo.FetchMaxBytes).(int32)

@@ -59,7 +59,8 @@ type Member struct {
 	stale    bool // a request has failed, or a partition has no leader
 	lookedUp time.Time
 	sessions map[int32]*session
-	last     int32  // the broker of the last fetch
+	last     int32 // the broker of the last fetch
+	turnEnds time.Time
 	empty    int    // fetches since the last record
 	acquired []*Job // more than one only from a broker that knows no hard limit of records
 

@@ -74,11 +74,12 @@ func (w *workshop) awaitLog(text string, times int) {
 	})
 }
 
-// endlessJob starts a worker whose program has a child, and exits with 0 at a signal.
+// endlessJob starts a worker whose program has a child, and exits with 0 at a signal. It pauses first,
+// so that the worker has told its guard of it.
 func (w *workshop) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
 	w.check(os.RemoveAll(filepath.Join(w.dir, "child")))
 	worker = w.worker("sh", "-c", `for s in INT TERM; do trap "echo got $s >&2; exit 0" $s; done
-		sleep 600 >/dev/null & echo $! >child; wait`)
+		sleep 0.5; sleep 600 >/dev/null & echo $! >child; wait`)
 	testkit.Eventually(w.t, "the job runs", func() bool { return w.read("child") != "" })
 	stat := "/proc/" + strings.TrimSpace(w.read("child")) + "/stat"
 	return worker, func() {

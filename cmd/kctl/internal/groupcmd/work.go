@@ -219,9 +219,9 @@ func (w *worker) keepLock(ctx context.Context, job *jobs.Job, program *leash.Pro
 
 // signalled reports whether a signal may have ended the program. A service manager signals one
 // process after the other, so the worker's own signal can still be on its way. The wait for it
-// takes a tenth of the worker's time at most, unless jobs are very short.
+// takes a twentieth of the worker's time at most, unless jobs are very short.
 func (w *worker) signalled(ctx context.Context) bool {
-	tick.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/10, time.Millisecond), maxSignalLag))
+	tick.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/20, time.Millisecond), maxSignalLag))
 	w.lastEnd = time.Now()
 	return ctx.Err() != nil
 }
