@@ -2,7 +2,6 @@ package groupcmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -11,7 +10,6 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
@@ -73,7 +71,6 @@ type worker struct {
 	program []string
 	blocked bool      // the user has been told that no record can come
 	lastEnd time.Time // of the previous job
-	noLimit bool      // the user may not read the group's delivery limit
 }
 
 func work(s *ui.Session, c *cli.Context) error {
@@ -255,15 +252,11 @@ func (w *worker) afterRelease(ctx context.Context, job *jobs.Job) string {
 
 // deliveryLimit returns 0 if the limit is unknown. It can change while the worker runs.
 func (w *worker) deliveryLimit(ctx context.Context) int {
-	if w.noLimit {
-		return 0
-	}
 	ctx, cancel := context.WithTimeout(ctx, idleCheck)
 	defer cancel()
 	group := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: w.group}
 	rows, err := w.l.Optionally().ConfigRows(ctx, group, []string{"share.delivery.count.limit"})
 	if err != nil || len(rows) == 0 || rows[0].Value == nil {
-		w.noLimit = errors.Is(err, kerr.GroupAuthorizationFailed)
 		return 0
 	}
 	limit, _ := strconv.Atoi(*rows[0].Value)
