@@ -57,7 +57,7 @@ func (c Client) standings(ctx context.Context, principals ...string) []standing 
 	}
 	ids, _ := c.Brokers(ctx) // the caller's own requests report a cluster that does not answer
 	all := make([]standing, len(principals))
-	tasks.Each(len(all), 8, func(i int) {
+	tasks.Each(8, len(all), func(i int) {
 		s := &all[i]
 		for _, d := range c.askAuthorizers(ctx, ids, principals[i]) {
 			s.unknown = s.unknown || d == nil || d.Logins == nil
