@@ -84,7 +84,7 @@ func (j *judgement) update(m *Material, role Role, now time.Time) (isNew bool) {
 
 // needSameTrust reports whether the CA at which the old key store ends also vouches for the new one.
 func needSameTrust(old, renewed *Material, now time.Time) bool {
-	top := Chain{old.presented[0]}.extended(old.presented, now).top()
+	top := Verify(old.presented, nil, Listener, now).Chain.top()
 	keyID := top.AuthorityKeyId
 	if hasSigned(top, top) {
 		keyID = top.SubjectKeyId

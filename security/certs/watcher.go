@@ -14,11 +14,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 )
 
-const (
-	reloadInterval = 2 * time.Second
-	// logWarning is the least notice that the log gives of a certificate that lives a month or more.
-	logWarning = 14 * day
-)
+const reloadInterval = 2 * time.Second
 
 // Watcher reloads sources, and reports bad renewals and expiry in the log and as metrics.
 type Watcher struct {
@@ -163,16 +159,12 @@ func (w *Watcher) report(s *Source, err error, now time.Time) {
 func (w *Watcher) reportEnd(s *Source, now time.Time) {
 	w.expiry.WithLabelValues(s.name).Set(float64(s.judged.Chain.end().Sub(now)) / float64(day))
 	due := s.judged.Chain.due(now)
-	if due != nil {
-		w.due.WithLabelValues(s.name).Set(1)
-	} else {
+	if due == nil {
 		w.due.WithLabelValues(s.name).Set(0)
+		return
 	}
-	leaf := s.judged.Chain[0]
-	if leaf.NotAfter.Sub(now) < logWarning && leaf.NotAfter.Sub(leaf.NotBefore) >= expiryWarning {
-		due = cmp.Or(due, leaf)
-	}
-	if due == nil || now.Sub(s.warned) < day {
+	w.due.WithLabelValues(s.name).Set(1)
+	if now.Sub(s.warned) < day {
 		return
 	}
 	s.warned = now
