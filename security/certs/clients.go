@@ -44,7 +44,7 @@ type clientAtRisk struct {
 func (s *Source) CheckNew(state tls.ConnectionState) error {
 	err := s.Check(state)
 	if err == nil && len(state.VerifiedChains) > 0 {
-		s.clients.noteHandshake(LongestLasting(state.VerifiedChains), time.Now())
+		s.clients.noteUse(LongestLasting(state.VerifiedChains), time.Now())
 	}
 	return err
 }
@@ -58,7 +58,7 @@ func (s *Source) CheckOpen(state tls.ConnectionState) error {
 	return err
 }
 
-func (cs *clientsAtRisk) noteHandshake(chain Chain, now time.Time) {
+func (cs *clientsAtRisk) noteUse(chain Chain, now time.Time) {
 	if chain.due(now) != nil {
 		cs.add(chain, false, now)
 		return
@@ -74,8 +74,8 @@ func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x50
 	chains := stillTrusted(verified, trusted)
 	if len(chains) == 0 {
 		cs.add(verified[0], true, now)
-	} else if chain := LongestLasting(chains); notice(chain[0]) == expiryWarning && chain.due(now) != nil {
-		cs.add(chain, false, now)
+	} else if chain := LongestLasting(chains); notice(chain[0]) == expiryWarning || chain.due(now) == nil {
+		cs.noteUse(chain, now)
 	}
 }
 

@@ -161,15 +161,19 @@ func TestClientsAtRiskAreRemembered(t *testing.T) {
 		return all
 	}
 	ending, renewed, brief := chain("app", -700, 20), chain("app", 0, 700), chain("brief", 0, 1)
-	cs.noteHandshake(ending, now)
-	cs.noteHandshake(brief, now)
+	cs.noteUse(ending, now)
+	cs.noteUse(brief, now)
 	after(2*day, "a nightly job", 1)
-	cs.noteHandshake(renewed, now)
+	cs.noteUse(renewed, now)
 	open(brief, root)
 	after(0, "renewed", 0)
 	open(ending, root)
-	cs.noteHandshake(renewed, now)
+	cs.noteUse(renewed, now)
 	after(time.Second, "one instance is not renewed", 1)
+	open(ending, root)
+	open(renewed, root)
+	after(time.Minute, "that instance has stopped after the other's handshake", 0)
+	open(ending, root)
 	after(8*day, "no longer used", 0)
 	open(renewed, issuing)
 	if !after(0, "the CA is removed", 1)[0].Untrusted {
@@ -177,9 +181,9 @@ func TestClientsAtRiskAreRemembered(t *testing.T) {
 	}
 	after(time.Minute, "its connection is closed", 0)
 	for i := range 2 * maxClients {
-		cs.noteHandshake(chain(fmt.Sprint("n", i), -700, 25), now)
+		cs.noteUse(chain(fmt.Sprint("n", i), -700, 25), now)
 	}
-	cs.noteHandshake(ending, now)
+	cs.noteUse(ending, now)
 	if first := after(0, "a crowd", maxClients)[0]; first.Subject != "CN=app" || len(cs.bySubject) != maxClients {
 		t.Errorf("%d are kept, the first is %+v", len(cs.bySubject), first)
 	}

@@ -53,12 +53,12 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		s.demandText(f.Subject, "CN=app")
 		s.AwaitHealth()
 		s.must(app.Close())
-		// These take long enough for the broker to have seen the connection end.
+		connect(ca.Issue("app", years))
+		// The finding stays for some seconds, which these use.
 		s.FollowAdviceBy("certificate-expired", replacing("of B", expired, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-invalid", replacing("serverAuth", invalid, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-issuer-unknown",
 			replacing("CN=stranger", unknown, stranger.Issue("k").Store(stranger)))
-		connect(ca.Issue("app", years))
 	})
 	prolonged := (*certstest.Pair)(nil).Certify(old.Key, "old", certstest.AsCA, years)
 	s.FollowAdviceBy("certificate-expiring", replacing(`its CA "CN=old"`, trust, ca.CertPEM+prolonged.CertPEM))
