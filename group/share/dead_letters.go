@@ -68,6 +68,17 @@ func (s *State) Kept() (n int64) {
 	return n
 }
 
+// Summary returns the state without its batches, which can be many. One batch, whose offsets mean
+// nothing, stands for the Kept records, so that their number travels in Kafka's format of a state.
+func (s State) Summary() *State {
+	kept := s.Kept()
+	s.Batches = nil
+	if kept > 0 {
+		s.Batches = []Batch{{Last: kept - 1, Status: Archiving}}
+	}
+	return &s
+}
+
 // failures counts the records that have failed for good since the last one was accepted. It leaves
 // out those below an accepted one, because the retries of a few bad records all end last.
 type failures struct {

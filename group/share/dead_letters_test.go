@@ -29,6 +29,7 @@ func TestKeptRecordsLetOthersPassUpToALimit(t *testing.T) {
 		p = NewPartition(group.Now{}, *state, 0, p.Config)
 	}
 	same(t, len(state.Batches), 2*maxKeptRuns)
+	same(t, state.Summary().Kept(), maxKeptRuns)
 	same(t, answer(t, p, Accept), false)
 	same(t, p.Backlog(p.end+1).Kept, maxKeptRuns)
 	p.Archive(p.DeadLetters(1))

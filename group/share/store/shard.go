@@ -118,8 +118,7 @@ func (sh *shard) apply(ops []share.Op) (results []Result, end, mustSyncEnd int64
 			changed[op.Key], needsSync = next, needsSync || mustSync(&op, old, next)
 		}
 		if next != nil && op.Kind != share.OpRead && op.Kind != share.OpClaim {
-			next = new(*next)
-			next.Batches = nil
+			next = next.Summary()
 		}
 		results = append(results, Result{State: next, Err: err})
 	}
