@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"time"
@@ -73,6 +74,7 @@ var ErrNoOriginal = errors.New("the dead letter has no copy of its record")
 type Originals struct {
 	ops.Client
 	logs []ops.PartitionLog
+	last []*kgo.Record // the rest of the last fetched batch, which the next letters often need
 }
 
 // Complete gives a letter without a copy the key, value and headers of its record.
@@ -93,7 +95,7 @@ func (o *Originals) Complete(ctx context.Context, l Letter) error {
 	case err != nil:
 		return fault.About("reading "+place, err)
 	case found == nil:
-		why = "is no longer in the log"
+		why = "is no longer in the log, or is damaged"
 	case isBare(found):
 		why = "is empty"
 	case found.Timestamp.After(r.Timestamp) || r.Key != nil && !bytes.Equal(r.Key, found.Key):
@@ -110,6 +112,9 @@ func (o *Originals) Complete(ctx context.Context, l Letter) error {
 
 // read returns the record at a letter's offset, or nil if the log has none there.
 func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err error) {
+	if r := o.fetched(l); r != nil {
+		return r, nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, o.Timeout)
 	defer cancel()
 	if o.logs == nil {
@@ -131,8 +136,16 @@ func (o *Originals) read(ctx context.Context, l Letter) (_ *kgo.Record, err erro
 	case len(f.RecordBatches) == 0 && l.offset < f.HighWatermark: // it is being loaded from the object store
 		return nil, logread.ErrLeftOut
 	}
-	if r, _ := reader.FirstRecord(f, l.offset); r != nil && r.Offset == l.offset {
-		return r, nil
+	from := kgo.ProcessFetchPartitionOpts{Offset: l.offset, Partition: int32(l.partition)}
+	decoded, _ := kgo.ProcessFetchPartition(from, f, kgo.DefaultDecompressor(), nil)
+	o.last = decoded.Records
+	return o.fetched(l), nil
+}
+
+func (o *Originals) fetched(l Letter) *kgo.Record {
+	i := sort.Search(len(o.last), func(i int) bool { return o.last[i].Offset >= l.offset })
+	if i == len(o.last) || o.last[i].Offset != l.offset || int64(o.last[i].Partition) != l.partition {
+		return nil
 	}
-	return nil, nil
+	return o.last[i]
 }
