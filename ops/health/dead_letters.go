@@ -3,7 +3,6 @@ package health
 import (
 	"fmt"
 
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -45,14 +44,13 @@ func ExplainLetters(group string, t private.LetterTopic) Sentence {
 		Reason: NoDeadLetters, Severity: Warning, check: lettersID,
 		Text: fmt.Sprintf("Its dead-letter topic %s %s.", displayName(t.Name), t.Fault),
 	}
-	const enable = config.DeadLetterEnable + "=true"
 	switch t.Fault {
 	case lettersHidden:
 		s.Text, s.Advice = "Its dead-letter topic, which you may not describe, cannot work.", askAnother
 	case private.LettersMissing:
-		s.Advice = humanize.Command("`kctl topic create %s -c %s`", t.Name, enable)
+		s.Advice = humanize.Command("`kctl topic create %s -c errors.deadletterqueue.group.enable=true`", t.Name)
 	case private.LettersDisabled:
-		s.Advice = humanize.Command("`kctl config set topic %s %s`", t.Name, enable)
+		s.Advice = humanize.Command("`kctl config set topic %s errors.deadletterqueue.group.enable=true`", t.Name)
 	case private.LettersCompacted:
 		s.Advice = "if retention may delete its old records: " +
 			humanize.Command("`kctl topic alter %s -c cleanup.policy=delete --yes`", t.Name)
@@ -60,15 +58,17 @@ func ExplainLetters(group string, t private.LetterTopic) Sentence {
 		s.Advice = humanize.Command("`kctl config set topic %s max.message.bytes=16MiB`", t.Name)
 	case private.LettersLoop:
 		s.Advice = "stop its members, take that topic out of their subscription, and run " +
-			humanize.Command("`kctl share-group delete-offsets %s --topic %s --yes`", groupArgument(group), t.Name)
+			humanize.Command("`kctl share-group delete-offsets %s --topic %s --yes`", groupArgument(group),
+				humanize.ShellWord(t.Name))
 	case private.LettersMisnamed, private.LettersUnprefixed:
 		name := t.Prefix + "NAME"
 		if t.Fault == private.LettersUnprefixed {
 			name = t.Prefix + t.Name
 		}
-		s.Advice = "name another topic: " + humanize.Command("`kctl topic create %s -c %s --if-not-exists`", name, enable) +
-			", " + humanize.Command("`kctl config set group %s %s=%s`", groupArgument(group), config.DeadLetterTopic,
-			humanize.ShellWord(name))
+		s.Advice = "name another topic: " +
+			humanize.Command("`kctl topic create %s -c errors.deadletterqueue.group.enable=true --if-not-exists`", name) +
+			", " + humanize.Command("`kctl config set group %s errors.deadletterqueue.topic.name=%s`",
+			groupArgument(group), humanize.ShellWord(name))
 	}
 	return s
 }
