@@ -53,7 +53,6 @@ func TestJobsWaitForTheirDeadLetters(t *testing.T) {
 		s.await("consume dlq."+strings.TrimPrefix(c[0], "dlq.")+" -f %h{%k=%v,}", fmt.Sprintf("offset=%d,", 2*i))
 		s.kctl("group wait workers")
 	}
-	s.kctl("share-group reset workers --topic dlq.jobs --to start --yes")
 	s.MustShell("kctl share-group work workers --topic dlq.jobs -n 1 -- sh -c 'exit 65'")
 	s.await("share-group describe workers", "is read by the group itself. It keeps 1")
 	s.FollowAdvice("dead-letters-unusable")
