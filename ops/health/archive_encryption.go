@@ -89,7 +89,8 @@ func (a Archive) keyText(e *private.Encryption, id string) string {
 		text = "may be needed"
 	}
 	for _, at := range slices.Sorted(maps.Keys(brokers)) {
-		switch who := BrokerList(slices.Sorted(slices.Values(brokers[at]))); at {
+		who := BrokerList(slices.Sorted(slices.Values(brokers[at])))
+		switch at {
 		case -1:
 			text += "; MISSING on " + who
 		case 0:
