@@ -52,6 +52,20 @@ func (p *Partition) inFlightRoom() int64 {
 	return room
 }
 
+// HeldUpBy reports whether the window is full and a member holds records in it, and for how long
+// it has held the first of them.
+func (p *Partition) HeldUpBy(now time.Duration, member string) (held time.Duration, ok bool) {
+	if p.inFlightRoom() > 0 {
+		return 0, false
+	}
+	for i := range p.runs {
+		if r := &p.runs[i]; r.Status == Acquired && r.member == member {
+			return now - r.until + p.Config.LockDuration + r.prolonged, true
+		}
+	}
+	return 0, false
+}
+
 // recordsPass reports whether a record can wait for long, in a pause or for its dead letter. It must
 // not stall the later ones meanwhile.
 func (p *Partition) recordsPass() bool {

@@ -37,6 +37,8 @@ func (x *shareCall) fetch(ctx context.Context) {
 		done = (last || x.hasMinBytes(fetchable)) && x.tryAcquire(ctx, fetchable, wake) || last
 		x.flushAcks()
 		if !done {
+			x.leaveTimeToAcknowledge(fetchable)
+			deadline.Reset(time.Until(x.Fetch.Deadline))
 			park(&appends, fetchable)
 			select {
 			case <-wake:
@@ -55,6 +57,23 @@ func (x *shareCall) fetch(ctx context.Context) {
 			if done && errors.Is(src.failure, share.ErrNoState) {
 				x.result(src.key.TopicPartition).Err = src.failure
 			}
+		}
+	}
+}
+
+// leaveTimeToAcknowledge brings the deadline forward if the member's own records keep a window
+// full. A client that fetches ahead sends their acknowledgements only after this answer, so all
+// members would sit out the wait. The wait grows with the locks' age, so slow work causes no spin.
+func (x *shareCall) leaveTimeToAcknowledge(fetchable []fetchedPartition) {
+	for _, src := range fetchable {
+		if !src.ready {
+			continue
+		}
+		src.mu.Lock()
+		held, ok := src.sharePartition.HeldUpBy(x.s.now(), x.Member)
+		src.mu.Unlock()
+		if soon := time.Now().Add(held.Abs() / 4); ok && soon.Before(x.Fetch.Deadline) {
+			x.Fetch.Deadline = soon
 		}
 	}
 }

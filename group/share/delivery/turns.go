@@ -89,7 +89,7 @@ func (x *shareCall) awaitRecords(ctx context.Context) bool {
 		for _, q := range x.s.openQueues(x.Group, x.fetchable) {
 			watched = append(watched, q.watched(wake))
 		}
-		found := slices.ContainsFunc(watched, fetchedPartition.hasRecords)
+		found := slices.ContainsFunc(watched, x.isNeededAt)
 		if !found {
 			park(&appends, watched)
 			select {
@@ -111,9 +111,9 @@ func (x *shareCall) awaitRecords(ctx context.Context) bool {
 	return false
 }
 
-// hasRecords reports whether a fetch would read the log. It is also true if the leader has changed,
-// which the member should come and learn.
-func (src fetchedPartition) hasRecords() bool {
+// isNeededAt reports whether the member's fetch would read the log, at least after its own
+// acknowledgements. It is also true if the leader has changed, which the member should learn.
+func (x *shareCall) isNeededAt(src fetchedPartition) bool {
 	ends, err := src.part.Ends(src.epoch)
 	if err != nil || !src.ready {
 		return err != nil
@@ -121,6 +121,9 @@ func (src fetchedPartition) hasRecords() bool {
 	src.mu.Lock()
 	defer src.mu.Unlock()
 	at, open := src.sharePartition.Next(0)
+	if !open {
+		_, open = src.sharePartition.HeldUpBy(x.s.now(), x.Member)
+	}
 	if src.sharePartition.Config.ReadCommitted {
 		return open && at < ends.Stable
 	}
