@@ -325,11 +325,12 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 }
 
 // fails reports whether a finding makes doctor exit with 10. A user who may see nothing must not
-// pass the checklist for production, so there every check that could not run counts.
+// pass the checklist for production, so there every check that could not run counts. A broker
+// that merely lacks its own root certificate has no weakness.
 func fails(c *cli.Context, f health.Finding) bool {
 	production := c.Bool("production")
 	return f.Cause == "" && f.Severity != health.Info ||
-		(production || c.Bool("security")) && health.AboutSecurity(f.ID) ||
+		(production || c.Bool("security")) && health.AboutSecurity(f.ID) && f.ID != "certificate-issuer-unknown" ||
 		production && f.ID == health.NotChecked
 }
 
