@@ -93,7 +93,7 @@ func renewalRejected(c private.Certificate, _ time.Time) (Finding, bool) {
 func issuerUnknown(c private.Certificate, _ time.Time) (Finding, bool) {
 	f := Finding{
 		Severity: Info, Evidence: "may be refused by clients: " + c.Doubt,
-		Fix: "add the certificates of its CAs, up to the root, to the key store",
+		Fix: "add the certificates of its CAs, up to the root, to the key store; if one is weak, get a new one",
 	}
 	if c.NewIssuer {
 		f.Severity, f.Fix = Warning, "if clients cannot connect, add the missing intermediate certificate, give them "+

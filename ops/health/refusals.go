@@ -210,6 +210,9 @@ func refusalAdvice(k refused) string {
 		return "remove the cause that the evidence names; the log of " + BrokerList(k.brokers) + " may say more"
 	case e == "CONNECTION_LIMIT" || e == "TOO_MANY_LOGINS":
 		return "let the client keep fewer connections, or raise the limit"
+	case e == "LOGIN_FAILED" && strings.Contains(k.Reason, "certificate"):
+		return "check that the broker's trust store has the client's CA, that the client's has the broker's, and that " +
+			"both certificates are valid; or close the port to that client"
 	case e == "LOGIN_FAILED" || e == "HTTP_401":
 		return "correct the client's credentials and security settings, or close the port to it"
 	case strings.HasSuffix(e, "_AUTHORIZATION_FAILED"):

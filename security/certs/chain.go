@@ -28,9 +28,9 @@ func (c Chain) end() time.Time { return c.firstToEnd().NotAfter }
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// notice is how long before its end a certificate should have been renewed. Tools renew a
+// Notice is how long before its end a certificate should have been renewed. Tools renew a
 // short-lived one when a third of its life is left, so a quarter means that they are late.
-func notice(c *x509.Certificate) time.Duration {
+func Notice(c *x509.Certificate) time.Duration {
 	return min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/4)
 }
 
@@ -38,7 +38,7 @@ func notice(c *x509.Certificate) time.Duration {
 // authority gets at least the notice of the leaf, whose life it cuts short.
 func (c Chain) due(now time.Time) (first *x509.Certificate) {
 	for _, x := range c {
-		if x.NotAfter.Sub(now) < max(notice(x), notice(c[0])) && (first == nil || byEnd(x, first) < 0) {
+		if x.NotAfter.Sub(now) < max(Notice(x), Notice(c[0])) && (first == nil || byEnd(x, first) < 0) {
 			first = x
 		}
 	}

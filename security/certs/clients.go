@@ -74,7 +74,7 @@ func (cs *clientsAtRisk) noteOpen(verified [][]*x509.Certificate, trusted []*x50
 	chains := stillTrusted(verified, trusted)
 	if len(chains) == 0 {
 		cs.add(verified[0], true, now)
-	} else if chain := LongestLasting(chains); notice(chain[0]) == expiryWarning || chain.due(now) == nil {
+	} else if chain := LongestLasting(chains); Notice(chain[0]) == expiryWarning || chain.due(now) == nil {
 		cs.noteUse(chain, now)
 	}
 }
@@ -117,7 +117,7 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 	}
 	c.seen, c.until = now, now.Add(stillOpen)
 	if !untrusted {
-		c.until = c.until.Add(notice(chain.due(now)) / 4)
+		c.until = c.until.Add(Notice(chain.due(now)) / 4)
 	}
 }
 

@@ -43,7 +43,9 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 		override = "restart if no broker uses that host"
 	}
 	for _, host := range Hosts(from) {
-		if !c.AllowSANChanges && !slices.Contains(Hosts(to), host) {
+		// An address does not count as a DNS name.
+		kept := slices.Contains(Hosts(to), host) && (VerifyHost(to, host) == nil || VerifyHost(from, host) != nil)
+		if !c.AllowSANChanges && !kept {
 			return fmt.Errorf("the new certificate lacks %s; %s", host, override)
 		}
 	}
@@ -54,6 +56,7 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 //
 // A listener cannot tell a planned change of its CA from a slip, even if its trust store has changed
 // too. So it warns for a day, unless the trust store has both CAs, as in an orderly rotation.
+// It also warns of a certificate that is weaker than the old one.
 type judgement struct {
 	Verdict
 	of *Material
@@ -75,7 +78,9 @@ func (j *judgement) update(m *Material, role Role, now time.Time) (isNew bool) {
 		j.former, j.changed = j.of, now
 	}
 	j.of, j.Verdict = m, m.Verify(role, now)
-	if j.former != nil && (needSameTrust(j.former, m, now) ||
+	weakened := j.former != nil && Chain(m.presented).checkStrength() != nil &&
+		Chain(j.former.presented).checkStrength() == nil
+	if j.former != nil && !weakened && (needSameTrust(j.former, m, now) ||
 		j.trusted && j.Doubt == nil && Verify(j.former.presented, m.Trusted, role, now).trusted) {
 		j.former = nil
 	}

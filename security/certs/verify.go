@@ -3,6 +3,9 @@ package certs
 import (
 	"bytes"
 	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rsa"
 	"crypto/x509"
 	"errors"
 	"fmt"
@@ -16,7 +19,7 @@ type Role int
 // The roles.
 const (
 	// Listener is a port for clients. The broker does not know what they trust, and Java accepts
-	// chains that Go refuses. So only dates and usage can prove such a certificate wrong.
+	// chains that Go refuses. So only dates, usage and its CAs' limits can prove it wrong.
 	Listener Role = iota
 	// ClusterPort is both ends of a connection between brokers, which all have the same CA file.
 	ClusterPort
@@ -44,6 +47,7 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 		KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageAny},
 	}
 	chains, refusal := presented[0].Verify(o)
+	forbidden := forbiddenByIssuer(refusal)
 	if refusal != nil && !strict {
 		o.Roots = nil // the system's
 		chains, refusal = presented[0].Verify(o)
@@ -69,8 +73,36 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 	v.Fault = cmp.Or(v.Chain.checkDates(now), CheckUsage(presented[0], role))
 	if strict {
 		v.Fault, v.Doubt = cmp.Or(v.Fault, v.Doubt, refusal, checkBothEnds(presented[0], o)), nil
+	} else if role != ClusterPort {
+		v.Fault, v.Doubt = cmp.Or(v.Fault, forbidden), cmp.Or(v.Chain.checkStrength(), v.Doubt)
 	}
 	return v
+}
+
+// forbiddenByIssuer returns a refusal if a CA's path length or name constraints have caused it.
+func forbiddenByIssuer(refusal error) error {
+	e, ok := errors.AsType[x509.CertificateInvalidError](refusal)
+	if ok && (e.Reason == x509.TooManyIntermediates || e.Reason == x509.CANotAuthorizedForThisName) {
+		return refusal
+	}
+	return nil
+}
+
+// checkStrength finds what OpenSSL and Java refuse unless they are told otherwise.
+func (c Chain) checkStrength() error {
+	for _, x := range c {
+		if key, ok := x.PublicKey.(*rsa.PublicKey); ok && key.N.BitLen() < 2048 {
+			return fmt.Errorf("the certificate %q has an RSA key of only %d bits", x.Subject, key.N.BitLen())
+		}
+		weak := []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.ECDSAWithSHA1}
+		if slices.Contains(weak, x.SignatureAlgorithm) && !bytes.Equal(x.RawSubject, x.RawIssuer) {
+			return fmt.Errorf("the certificate %q is signed with the weak %s", x.Subject, x.SignatureAlgorithm)
+		}
+	}
+	if c[0].KeyUsage != 0 && c[0].KeyUsage&x509.KeyUsageDigitalSignature == 0 {
+		return fmt.Errorf("the certificate %q lacks the key usage digitalSignature", c[0].Subject)
+	}
+	return nil
 }
 
 // allowForOtherTrust adapts the chain to peers whose trust store is not known. OpenSSL goes on to
@@ -105,7 +137,9 @@ func CheckUsage(leaf *x509.Certificate, role Role) error {
 		return len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.Contains(leaf.ExtKeyUsage, usage) &&
 			!slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageAny)
 	}
-	switch {
+	switch key, _ := leaf.PublicKey.(*ecdsa.PublicKey); {
+	case key != nil && key.Curve == elliptic.P224():
+		return fmt.Errorf("the certificate %q has a key on the curve P-224, which TLS does not use", leaf.Subject)
 	case (role == Listener || role == ClusterPort) && lacks(x509.ExtKeyUsageServerAuth):
 		return fmt.Errorf("the certificate %q lacks the extended key usage serverAuth", leaf.Subject)
 	case (role == Client || role == ClusterPort) && lacks(x509.ExtKeyUsageClientAuth):

@@ -2,6 +2,8 @@ package certs
 
 import (
 	"cmp"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/x509"
 	"fmt"
 	"log/slog"
@@ -68,6 +70,12 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 	next := root.Issue("next", certstest.AsCA)
 	server, client := certstest.Only(x509.ExtKeyUsageServerAuth), certstest.Only(x509.ExtKeyUsageClientAuth)
 	limited := root.Issue("servers", certstest.AsCA, server)
+	flat := root.Issue("flat", certstest.AsCA, func(c *x509.Certificate) { c.MaxPathLenZero = true })
+	below := flat.Issue("below", certstest.AsCA)
+	asName := func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = []string{"127.0.0.1"}, nil }
+	sha1 := func(c *x509.Certificate) { c.SignatureAlgorithm = x509.ECDSAWithSHA1 }
+	signsNothing := func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign }
+	p224 := certstest.Must(ecdsa.GenerateKey(elliptic.P224(), nil))
 	for _, c := range []struct{ name, store, trust, cluster, listener string }{
 		{"renewed", leaf.Store(issuing), "", "good", "good"},
 		{"another intermediate", next.Issue("k").Store(next), "", "good", "good"},
@@ -80,6 +88,11 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 		{"for servers", issuing.Issue("k", server).Store(issuing), "", "rejected clientAuth", "good"},
 		{"for clients", issuing.Issue("k", client).Store(issuing), "", "rejected serverAuth", "rejected serverAuth"},
 		{"CA for servers", limited.Issue("k").Store(limited), "", "rejected its CAs", "good"},
+		{"too deep", below.Issue("k").Store(below, flat), "", "rejected path length", "rejected path length"},
+		{"address as a name", issuing.Issue("k", asName).Store(issuing), "", "rejected 127.0.0.1", "rejected 127.0.0.1"},
+		{"SHA-1", issuing.Issue("k", sha1).Store(issuing), "", "rejected SHA1", "warned SHA1"},
+		{"key usage", issuing.Issue("k", signsNothing).Store(issuing), "", "good", "warned digitalSignature"},
+		{"curve", issuing.Certify(p224, "k").Store(issuing), "", "rejected P-224", "rejected P-224"},
 		{"foreign", other.Issue("k").Store(other), "", "rejected unknown", "warned another CA"},
 		{"self-signed", certstest.NewCA("k").Store(), "", "rejected unknown", "warned another CA"},
 		{"other CA file", old, other.CertPEM, "rejected unknown", "noted unknown"},

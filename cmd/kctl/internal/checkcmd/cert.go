@@ -75,6 +75,10 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 		}
 	}
 	first := slices.MinFunc(all, func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) })
+	if c.IsSet("for") && !c.IsSet("warn") && !c.IsSet("crit") && !first.IsCA { // as a broker judges a short-lived one
+		warn = certs.Notice(first.Certificate)
+		crit = min(crit, warn/4)
+	}
 	left, status, verb := first.NotAfter.Sub(now), exit.OK, "expires"
 	switch {
 	case left < 0:
