@@ -228,7 +228,8 @@ var (
 // changingCommands lists the commands in the texts of a check's row and of all that it refers to.
 // It goes by names alone, so it may find too much.
 func (r rules) changingCommands(id string) (commands []string, found bool) {
-	todo, seen := slices.Clone(r.rows[id]), map[string]bool{}
+	// In a rule, Command is that of humanize, and not the command of this package.
+	todo, seen := slices.Clone(r.rows[id]), map[string]bool{"Command": true}
 	for i := 0; i < len(todo); i++ {
 		for n := range ast.Preorder(todo[i]) {
 			if name, ok := n.(*ast.Ident); ok && !seen[name.Name] {
