@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -51,6 +52,8 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 		byPartition[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 	}
 	if asked == nil {
+		stored = append(stored, coordinator.AddedPartitions(h.set.Image(), stored)...)
+		slices.SortStableFunc(stored, func(a, b share.Position) int { return cmp.Compare(a.Name, b.Name) })
 		asked = requestForAllPartitions(stored)
 	}
 	for _, t := range asked {

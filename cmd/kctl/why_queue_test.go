@@ -52,6 +52,7 @@ func TestWhatWaitsRaisesNoAlarm(t *testing.T) {
 		s.says("group list -o jsonl "+group, 0, `"time_lag_seconds":0\b`)
 	}
 	s.says("group wait retries --timeout 500ms", 6)
+	s.says("share-group reset retries --to current", 0, "300 finished records")
 
 	s.write(s.cl, "jobs", 1, 98)
 	s.answer(worker, 98, kgo.AckRelease)
@@ -99,6 +100,12 @@ func TestAllSurfacesTellOfLostJobs(t *testing.T) {
 		s.says("check lag g", 0)
 		s.passMinute()
 	}
+	s.says("topic add-partitions jobs --to 2", 0)
+	s.write(s.client(kgo.RecordPartitioner(kgo.ManualPartitioner())), "jobs", 1, 5)
+	s.says("check lag g --warn 1", 1, "is 5 records")
+	s.says("topic trim jobs --yes --before-offset end", 0)
+	s.says("share-group describe g", 0, "given up 26 at most")
+	s.says("group dismiss-loss g --yes", 0)
 	s.says("config set topic jobs cleanup.policy=compact --yes", 0)
 	s.says("doctor --only group-trouble", exit.Unhealthy, "jobs is compacted")
 }

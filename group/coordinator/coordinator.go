@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tasks"
@@ -72,6 +73,9 @@ type Options struct {
 // Coordinator coordinates the groups of this broker. It has one shard for each partition of
 // __consumer_offsets that the broker leads.
 type Coordinator struct {
+	// SyncShare carries out a share group's Sync. It is set before the first request.
+	SyncShare func(ctx context.Context, id string, request share.Sync) error
+
 	self     metadata.BrokerID
 	set      *replica.Set
 	sub      func() replica.Subscription

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -13,6 +14,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -44,10 +46,17 @@ func SharePartitions(g *group.Group) []share.Position {
 }
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
+// Partitions that its topics have gained get theirs first, so that their records count as unread.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
 	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
+	}
+	if added := AddedPartitions(c.set.Image(), partitions); len(added) > 0 && c.SyncShare != nil {
+		if err := c.SyncShare(ctx, id, share.Sync{Added: added}); err != nil {
+			return nil, fmt.Errorf("%w: %w", store.ErrNotAvailable, err)
+		}
+		partitions = slices.Concat(partitions, added)
 	}
 	ops := make([]share.Op, len(partitions))
 	for i, p := range partitions {
@@ -68,6 +77,23 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 		}
 	}
 	return lags, nil
+}
+
+// AddedPartitions returns the partitions after a group's last one in each topic. A copy gets its start
+// offsets from its mirror or restore instead.
+func AddedPartitions(im *metadata.Image, sorted []share.Position) (added []share.Position) {
+	for i, at := range sorted {
+		if i+1 < len(sorted) && sorted[i+1].Topic == at.Topic {
+			continue
+		}
+		t, ok := im.TopicByID(at.Topic)
+		for at.Partition++; ok && int(at.Partition) < len(t.Partitions); at.Partition++ {
+			if t.Partitions[at.Partition].Copying == nil {
+				added = append(added, at)
+			}
+		}
+	}
+	return added
 }
 
 // ShareQueues asks the queues of this broker; see delivery.Service.

@@ -164,6 +164,7 @@ func (g *Group) Decide(s *group.Step, request any) error {
 	case *Heartbeat:
 		return g.heartbeat(s, r)
 	case Sync:
+		g.markAdded(s, r.Added)
 		s.Answer(g.pendingOps(s))
 	case Synced:
 		g.recordSynced(s, r)

@@ -35,8 +35,9 @@ const tagAwaited = 100
 // The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then
 // reports with Synced. The caller runs one such sequence per group at a time.
 type (
-	// Sync asks for the operations that are outstanding.
-	Sync struct{}
+	// Sync asks for the operations that are outstanding. Added names partitions that the group's
+	// topics have gained, of which no heartbeat tells a group without members.
+	Sync struct{ Added []Position }
 	// Synced reports operations that all succeeded.
 	Synced []Op
 	// Reset sets start offsets in an empty group. No operation may be outstanding.
@@ -60,6 +61,17 @@ func (l *ledger) markForInit(name string, tp TopicPartition) {
 	if !l.deleting[tp.Topic] && !l.initialized.Has(tp.Topic, tp.Partition) && !l.initializing.Has(tp.Topic, tp.Partition) {
 		l.names[tp.Topic] = name
 		l.initializing.Add(tp.Topic, tp.Partition)
+	}
+}
+
+func (g *Group) markAdded(s *group.Step, added []Position) {
+	for _, at := range added {
+		if len(g.ledger.initialized[at.Topic]) > 0 { // its offsets may have been deleted meanwhile
+			g.ledger.markForInit(at.Name, at.TopicPartition)
+		}
+	}
+	if len(added) > 0 {
+		g.saveLedger(s)
 	}
 }
 

@@ -73,12 +73,12 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 	return out
 }
 
-// LossText returns what Explain has found about records that the group will never finish, or "". A lag
+// LossText returns what Explain has found about records that the group cannot finish, or "". A lag
 // of 0 does not show them.
 func (g *ConsumerGroup) LossText() string {
 	var texts []string
 	for _, s := range g.Why {
-		if s.Reason == health.Lost || s.Reason == health.GaveUp {
+		if s.Reason == health.Lost || s.Reason == health.GaveUp || s.Reason == health.NoDeadLetters {
 			texts = append(texts, s.Text)
 		}
 	}

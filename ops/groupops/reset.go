@@ -21,6 +21,7 @@ type OffsetMove struct {
 	From     *int64
 	To       int64
 	End      int64 // of the log; 0 if it is unknown
+	start    int64 // of the log
 	epoch    int32 // leader epoch to commit; -1: unknown
 	metadata string
 	expected *int64 // a live reset fails if another offset is committed
@@ -43,7 +44,7 @@ func (m OffsetMove) Delta() *int64 {
 
 // clampedTo limits a move to the offsets that the log has.
 func (m OffsetMove) clampedTo(g ops.PartitionLog) OffsetMove {
-	m.End = g.End
+	m.start, m.End = g.Start, g.End
 	switch {
 	case m.To < g.Start:
 		m.To, m.epoch, m.Note = g.Start, -1, fmt.Sprintf("%d is before the start", m.To)
@@ -122,6 +123,7 @@ func PlanReset(ctx context.Context, c ops.Client, r Reset) ([]OffsetMove, error)
 			}
 		}
 	}
+	warnOfFinished(ctx, c, r.Group, moves)
 	return moves, nil
 }
 

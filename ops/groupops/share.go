@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -63,6 +64,25 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 		}
 	}
 	return partitions, err
+}
+
+// warnOfFinished tells what a share group has finished beyond its start offsets. A reset forgets
+// that, which the difference of the offsets does not show.
+func warnOfFinished(ctx context.Context, c ops.Client, group string, moves []OffsetMove) {
+	if !isShare(ctx, c, group) {
+		return
+	}
+	starts, _, _ := shareOffsets(ctx, c, group) // the plan has just read them
+	var again int64
+	for _, m := range moves {
+		if s, ok := starts[m.Topic][m.Partition]; ok && s.StartOffset >= 0 && s.Lag >= 0 {
+			again += max(0, min(m.End-max(s.StartOffset, m.start)-s.Lag, m.End-m.To))
+		}
+	}
+	if again > 0 {
+		c.Warn("this also delivers up to %s again, which lie beyond the group's start offsets",
+			humanize.Count(again, "finished record"))
+	}
 }
 
 // alterShareOffsets sets the start offsets of a share group, and returns the outcomes in the form

@@ -45,7 +45,7 @@ func gaveUp(p private.GroupProgress) []Sentence {
 		Text: fmt.Sprintf("Has given up %s without a dead letter, the last at %s.", humanize.Count(records, "record"),
 			clockTime(time.UnixMilli(lastMs), time.UnixMilli(p.AtMs))),
 		Advice: "give the group pauses and a usable dead-letter topic (docs/groups.md); to deliver these records " +
-			"again, and with them all later ones: " + again,
+			"again if the log still has them, and with them all later ones: " + again,
 	}}
 }
 

@@ -46,6 +46,7 @@ func TestJobsWaitForTheirDeadLetters(t *testing.T) {
 		s.write("jobs", "bad good")
 		s.work("workers", 3, "bad")
 		s.await("share-group describe workers", "It keeps 1 failed record")
+		s.demandText(s.said("kctl check lag workers"), "WARNING")
 		if i == 0 {
 			s.restart(1) // no worker comes to load the partition again
 		}

@@ -27,9 +27,13 @@ type Admin struct {
 	busy map[string]chan struct{} // by group; closed when the change ends
 }
 
-// New makes an Admin.
+// New makes an Admin, and lets the coordinator use it.
 func New(groups *coordinator.Coordinator, states *store.Store, logger *slog.Logger) *Admin {
-	return &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
+	a := &Admin{groups: groups, store: states, logger: logger, tasks: tasks.New(), busy: map[string]chan struct{}{}}
+	groups.SyncShare = func(ctx context.Context, id string, request share.Sync) error {
+		return a.withGroupLock(ctx, id, func() error { return a.requestAndApplyOps(ctx, id, request, a.applyWithStarts) })
+	}
+	return a
 }
 
 // Run lets the Admin's background work run until ctx ends.

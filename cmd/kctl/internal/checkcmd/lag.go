@@ -31,7 +31,7 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 		Usage:     "check how far a group is behind",
 		ArgsUsage: "GROUP",
 		Description: cmdline.Describe("Status 0 is good, 1 a warning, 2 critical, 3 not known. Prints performance data behind a bar. "+
-			"A group whose diagnosis is lost or gave-up gets at least a warning.",
+			"A group whose diagnosis is lost, gave-up or no-dead-letters gets at least a warning.",
 			"kctl check lag billing --warn 1000 --crit 10000",
 			"kctl check lag billing --time-lag 60s"),
 		Flags: cmdline.FlagSet([]cli.Flag{
