@@ -46,25 +46,35 @@ func SharePartitions(g *group.Group) []share.Position {
 }
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.
-// Partitions that its topics have gained get theirs first, so that their records count as unread.
+// Partitions that were added, or were offline when it began, get theirs first. So their records count
+// although the group has no members.
 func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []share.Position) (lags []Lag, err error) {
 	// Viewing an imported share group must not create __share_group_state.
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
 	}
-	if added := AddedPartitions(c.set.Image(), partitions); len(added) > 0 && c.SyncShare != nil {
-		if err := c.SyncShare(ctx, id, share.Sync{Added: added}); err != nil {
-			return nil, fmt.Errorf("%w: %w", store.ErrNotAvailable, err)
-		}
-		partitions = slices.Concat(partitions, added)
+	added := AddedPartitions(c.set.Image(), partitions)
+	lags, undecided, err := c.storedShareLags(ctx, id, partitions)
+	if err != nil || len(added) == 0 && !undecided || c.SyncShare == nil {
+		return lags, err
 	}
+	if err := c.SyncShare(ctx, id, share.Sync{Added: added, Verify: undecided}); err != nil {
+		return nil, fmt.Errorf("%w: %w", store.ErrNotAvailable, err)
+	}
+	lags, _, err = c.storedShareLags(ctx, id, slices.Concat(partitions, added))
+	return lags, err
+}
+
+// storedShareLags also reports whether a partition has a leader again that had none when the group began.
+func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions []share.Position,
+) (lags []Lag, undecided bool, _ error) {
 	ops := make([]share.Op, len(partitions))
 	for i, p := range partitions {
 		ops[i] = share.Op{Kind: share.OpSummary, Key: share.Key{Group: id, TopicPartition: p.TopicPartition}}
 	}
 	for i, r := range c.states.Do(ctx, ops...) {
 		if r.Err != nil {
-			return nil, r.Err
+			return nil, false, r.Err
 		}
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
 			lags = append(lags, Lag{
@@ -74,9 +84,13 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 				Committed: time.UnixMilli(s.Written),
 				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch, GivenUp: s.GivenUp,
 			})
+		} else if s != nil && s.UnseenEpoch > 0 {
+			t, ok := c.set.Image().TopicByID(p.Topic)
+			undecided = undecided || ok && int(p.Partition) < len(t.Partitions) &&
+				t.Partitions[p.Partition].Leader != metadata.NoBroker
 		}
 	}
-	return lags, nil
+	return lags, undecided, nil
 }
 
 // AddedPartitions returns the partitions after a group's last one in each topic. A copy gets its start

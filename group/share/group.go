@@ -165,6 +165,9 @@ func (g *Group) Decide(s *group.Step, request any) error {
 		return g.heartbeat(s, r)
 	case Sync:
 		g.markAdded(s, r.Added)
+		if r.Verify {
+			g.verifyAt = 0
+		}
 		s.Answer(g.pendingOps(s))
 	case Synced:
 		g.recordSynced(s, r)

@@ -35,9 +35,11 @@ const tagAwaited = 100
 // The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then
 // reports with Synced. The caller runs one such sequence per group at a time.
 type (
-	// Sync asks for the operations that are outstanding. Added names partitions that the group's
-	// topics have gained, of which no heartbeat tells a group without members.
-	Sync struct{ Added []Position }
+	// Sync asks for the operations that are outstanding.
+	Sync struct {
+		Added  []Position // partitions that the group's topics have gained
+		Verify bool       // also ask for those that verify the existing states
+	}
 	// Synced reports operations that all succeeded.
 	Synced []Op
 	// Reset sets start offsets in an empty group. No operation may be outstanding.

@@ -34,6 +34,7 @@ func TestGroupBeginsAtOneMomentWhileALeaderIsDown(t *testing.T) {
 	c.Broker(1).Restart()
 	r.seeds = c.Bootstrap()
 	write(-time.Hour)
+	r.await("1+1", r.position) // before any fetch
 	r.want(r.session("a").next(10), "1-1#1")
 }
 
