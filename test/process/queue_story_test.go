@@ -26,6 +26,7 @@ var queueSeeds = flag.Int("queue-seeds", 2, "number of stories of a work queue; 
 
 // storyProgram exits with 0 after a signal, as many programs do, although its job is not done.
 const storyProgram = `trap 'exit 0' INT TERM; job=$(cat)
+while [ -e hold ]; do echo "$job" > held; sleep 0.2; done
 case $job in bad*) exit 65;; flaky*) [ "$JOB_DELIVERY" -ge 2 ] || exit 1;; esac
 sleep 0.05; echo "$job" >> done`
 
@@ -57,7 +58,7 @@ func TestQueueStory(t *testing.T) {
 			t.Cleanup(s.stopWorkers)
 			s.begin(seed%2 == 0)
 			steps := []func(){
-				s.startWorker, s.startWorker, s.signalWorker, s.signalWorker, s.stopWorkers, s.restartBroker,
+				s.startWorker, s.startWorker, s.signalWorker, s.signalWorker, s.interruptJob, s.restartBroker,
 				s.trim, s.expire, s.transact, s.transact,
 			}
 			for _, i := range s.Perm(len(steps)) {
@@ -200,6 +201,17 @@ func (s *queueStory) stopWorkers() {
 	for len(s.workers) > 0 {
 		s.signalWorker()
 	}
+}
+
+// interruptJob stops all workers while at least one is in the middle of a job.
+func (s *queueStory) interruptJob() {
+	hold := filepath.Join(s.dir, "hold")
+	s.must(os.WriteFile(hold, nil, 0o600))
+	s.jobs = append(s.jobs, s.write()...)
+	s.startWorker()
+	testkit.Eventually(s.t, "a job runs", func() bool { return s.file("held") != "" })
+	s.stopWorkers()
+	s.must(os.Remove(hold))
 }
 
 func (s *queueStory) restartBroker() {
