@@ -52,7 +52,7 @@ func (h *shareAPI) shareOffsets(c *protocol.Call, id string, asked []kmsg.Descri
 		byPartition[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = l
 	}
 	if asked == nil {
-		stored = append(stored, coordinator.AddedPartitions(h.set.Image(), stored)...)
+		stored = append(stored, h.groups.AddedPartitions(stored)...)
 		slices.SortStableFunc(stored, func(a, b share.Position) int { return cmp.Compare(a.Name, b.Name) })
 		asked = requestForAllPartitions(stored)
 	}

@@ -53,7 +53,7 @@ func (c *Coordinator) ShareLags(ctx context.Context, id string, partitions []sha
 	if _, ok := c.set.Image().Topic(metadata.ShareStateTopic); !ok {
 		return nil, nil
 	}
-	added := AddedPartitions(c.set.Image(), partitions)
+	added := c.AddedPartitions(partitions)
 	lags, undecided, err := c.storedShareLags(ctx, id, partitions)
 	if err != nil || len(added) == 0 && !undecided || c.SyncShare == nil {
 		return lags, err
@@ -95,7 +95,11 @@ func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions
 
 // AddedPartitions returns the partitions after a group's last one in each topic. A copy gets its start
 // offsets from its mirror or restore instead.
-func AddedPartitions(im *metadata.Image, sorted []share.Position) (added []share.Position) {
+func (c *Coordinator) AddedPartitions(sorted []share.Position) (added []share.Position) {
+	if !c.conf.NewPartitionsFromStart {
+		return nil
+	}
+	im := c.set.Image()
 	for i, at := range sorted {
 		if i+1 < len(sorted) && sorted[i+1].Topic == at.Topic {
 			continue

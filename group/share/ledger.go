@@ -73,6 +73,8 @@ func (g *Group) markAdded(s *group.Step, added []Position) {
 		}
 	}
 	if len(added) > 0 {
+		// Verifying would choose the start offsets that a reset has left to the first member.
+		g.verifyAt = max(g.verifyAt, s.Now.Mono+1)
 		g.saveLedger(s)
 	}
 }
