@@ -23,7 +23,10 @@ func TestStepsAfterALeakedKey(t *testing.T) {
 	if len(blocks) != 6 {
 		t.Fatalf("the section has %d blocks", len(blocks))
 	}
-	run := func(block int) { s.MustShell("set -e; cd " + humanize.ShellWord(dir) + "\n" + blocks[block][1]) }
+	run := func(block int) {
+		agreed := strings.ReplaceAll(blocks[block][1], " delete ", " delete --yes ")
+		s.MustShell("set -e; cd " + humanize.ShellWord(dir) + "\n" + agreed)
+	}
 	shows := func(pattern string) error {
 		_, said, _ := s.Kctl("store", "status")
 		return testkit.Unless(regexp.MustCompile(pattern).MatchString(said), "store status lacks %s:\n%s", pattern, said)

@@ -176,7 +176,7 @@ func (s *queueStory) transact() {
 func (s *queueStory) startWorker() {
 	said, err := os.OpenFile(filepath.Join(s.dir, "said"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	s.must(err)
-	defer said.Close()
+	defer func() { s.must(said.Close()) }()
 	kctl, err := filepath.Abs(proc.Binary(s.t))
 	s.must(err)
 	w := exec.Command(kctl, "share-group", "work", "g", "--topic", "jobs", "--", "sh", "-c", storyProgram)
