@@ -149,7 +149,10 @@ var formCases = []formCase{
 		form: "Add user", page: "/users", fields: "user=@", line: "user create @ --generate", want: "exists",
 		refused: true,
 	},
-	{form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate"},
+	{
+		form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate",
+		want: "ends no open connection",
+	},
 	{
 		form: "Revoke user", page: "/users", fields: "user=*", line: "user revoke *", want: "not one user",
 		refused: true,

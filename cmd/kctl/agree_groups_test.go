@@ -13,6 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -224,7 +225,13 @@ func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 		kadm.AlterPartitionAssignmentsReq{"a": {0: {last.Leader%3 + 1, (last.Leader+1)%3 + 1}}})
 	s.check(err)
 	s.check(moved.Error())
-	s.until("another broker leads", func() bool { return partition().LeaderEpoch > last.LeaderEpoch })
+	for id := 1; id <= 3; id++ { // the old leader must take no more records
+		s.until("every broker knows the new epoch", func() bool {
+			req := kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("a")}}}
+			m, err := req.RequestWith(t.Context(), s.cl.Broker(id))
+			return err == nil && len(m.Topics[0].Partitions) > 0 && m.Topics[0].Partitions[0].LeaderEpoch > last.LeaderEpoch
+		})
+	}
 	write(3)
 	commit("constant-epoch", 4)
 	s.measure()

@@ -113,7 +113,7 @@ func TestAuditLogHasEachOrderOnceWithItsOutcome(t *testing.T) {
 	execute(t, "", a.argv("schema register t-value -f "+a.file(`"string"`))...)
 	a.changed("failed KarstSchemas t .*ncompatible")
 
-	defer a.background("consume t -g live")()
+	defer a.background("consume t -g live --follow")()
 	a.until("the group has a member", func() bool {
 		groups, _ := a.adm.ListGroups(t.Context(), "Stable")
 		return len(groups) > 0

@@ -40,9 +40,9 @@ func TestTheLastReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 	noError(t, consumer.CommitUncommittedOffsets(t.Context()))
 	consumer.Close()
 
-	allSay := func(sentence string) {
+	allSay := func(sentence string, groups ...string) {
 		t.Helper()
-		for _, group := range []string{"classic", "consumer", "share"} {
+		for _, group := range groups {
 			said := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
 			for _, want := range []string{sentence, group + " " + group + " Empty", "t 0 9 9 0"} {
 				if !strings.Contains(said, want) {
@@ -51,9 +51,10 @@ func TestTheLastReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 			}
 		}
 	}
-	allSay("Has lost 8 records")
+	allSay("Has lost 8 records", "classic", "consumer", "share")
 	restartWith(released)
-	allSay("nothing to read")
+	allSay("nothing to read", "classic", "consumer")
+	allSay("given up 8", "share") // the release has that count too
 	if strings.Contains(b.Log(), "unreadable") {
 		t.Errorf("the release has skipped records:\n%s", b.Log())
 	}

@@ -31,7 +31,7 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 			"broker's directory of `kctl cluster certs` need neither --for nor --ca. Without files it connects to each "+
 			"bootstrap address and verifies the chain as a client would, without logging in. Status 0 is good, 1 a "+
 			"warning, 2 critical, 3 unknown.",
-			"kctl check cert renewed.pem --for cluster --ca company-ca.pem",
+			"kctl check cert certs/clients/app.pem --for client --ca certs/ca.pem",
 			"kctl check cert certs/k1/listener.pem certs/k1/cluster.pem",
 			"kctl check cert --warn 60d --crit 14d -X ssl.ca.location=certs/ca.pem"),
 		Flags: cmdline.FlagSet([]cli.Flag{
