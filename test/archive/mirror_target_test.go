@@ -3,6 +3,7 @@ package archive_test
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -34,8 +35,13 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 func (s *site) mirror(source *site, pairs ...string) {
 	s.T.Helper()
 	from := inproc.Settings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
+	attempts := 0
 	s.Eventually(func() error {
+		attempts++
 		plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, private.CreateMirrorRequest{Name: "m", Settings: from})
+		if attempts > 1 && strings.Contains(plan.Reason, "exists already") { // an attempt has lost its answer
+			return nil
+		}
 		return errors.Join(err, plan.Err())
 	})
 }

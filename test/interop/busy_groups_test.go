@@ -190,8 +190,12 @@ func (b *busyGroups) reset(to int64) (wait func()) {
 func (b *busyGroups) expectCommitted(from int64) {
 	b.t.Helper()
 	for range 40 {
-		for group, r := range kadm.NewClient(b.client).FetchManyOffsets(b.t.Context(), b.names...) {
-			b.must(r.Err)
+		var all kadm.FetchOffsetsResponses
+		testkit.Await(b.t, func() error { // the connection may be to a broker that has been killed
+			all = kadm.NewClient(b.client).FetchManyOffsets(b.t.Context(), b.names...)
+			return all.Error()
+		})
+		for group, r := range all {
 			if at := r.Fetched["work"][0].At; at < from || at >= from+stretch {
 				b.t.Fatalf("%s was reset to %d, and is at %d", group, from, at)
 			}
