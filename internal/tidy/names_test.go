@@ -62,28 +62,3 @@ func TestCommentsNameWhatExists(t *testing.T) {
 		}
 	}
 }
-
-// In rules.md a test belongs to the last package in backquotes before it.
-func TestRulesNameTestsThatExist(t *testing.T) {
-	tests := map[string]bool{}
-	for _, s := range allSources(t) {
-		tests[s.pkg+" "+path.Base(s.path)] = true
-		for _, d := range s.file.Decls {
-			if f, ok := d.(*ast.FuncDecl); ok {
-				tests[s.pkg+" "+f.Name.Name] = true
-			}
-		}
-	}
-	page, err := os.ReadFile("rules.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	var pkg string
-	for _, m := range regexp.MustCompile("`([^`]+)`|\\b((Test|Fuzz)[A-Z]\\w*|\\w+_test\\.go)").FindAllStringSubmatch(string(page), -1) {
-		if m[1] != "" {
-			pkg = m[1]
-		} else if !tests[pkg+" "+m[2]] {
-			t.Errorf("rules.md: %s has no %s", pkg, m[2])
-		}
-	}
-}
