@@ -85,7 +85,7 @@ func (s *Service) loadIfUnsettled(key share.Key, part *replica.Partition, stored
 	}
 	next, layers := max(stored.Offset, ends.Start), s.o.Set.Layers(s.o.Set.Image(), t.Name)
 	// Where retention deletes nothing, no marker can come to look like a lost record.
-	if policy, _ := layers.TopicValue("cleanup.policy"); policy.Value != "compact" {
+	if !layers.TopicHas("cleanup.policy", "compact") {
 		next, _ = skipUndeliverable(part, ends, next, s.o.Settings(key.Group).ReadCommitted, 1)
 	}
 	if next == stored.Offset && stored.DismissedMs == 0 && stored.Kept == 0 {

@@ -63,7 +63,7 @@ func (s *Service) advanceSession(x *shareCall) error {
 			return ErrSessionLimit
 		}
 		ss = &session{key: key, holds: map[share.TopicPartition]struct{}{}, unhook: func() bool { return false }, interrupt: func() {}}
-		ss.turns = turns{ended: make(signal, 1), paused: map[metadata.BrokerID]time.Duration{}}
+		ss.turns = turns{ended: make(signal, 1), acked: make(signal, 1), paused: map[metadata.BrokerID]time.Duration{}}
 	case ss == nil:
 		return ErrNoSession
 	case x.Epoch == CloseSession:

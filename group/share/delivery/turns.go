@@ -18,12 +18,15 @@ import (
 // answered such a member. When it has some, it asks the other brokers to end the member's turn, and
 // they answer its current or next fetch at once.
 //
-// That happens at most once for each request here, so it cannot make a member spin, and an idle
-// group causes no call. A lost call costs only the wait.
+// A member passes over a broker that has yet to confirm its acknowledgements, and can thereby use up
+// a call without coming back. So the call is repeated, but only a few times for each request here:
+// it cannot make a member spin, and an idle group causes no call. A lost call costs only the wait.
 
 const (
 	// headStart is how long new records are left to the fetches that wait at this broker.
 	headStart = time.Millisecond
+	// A call is repeated after pauses that grow threefold from firstRepeat up to lastRepeat.
+	firstRepeat, lastRepeat = 5 * time.Millisecond, 135 * time.Millisecond
 	// turnCallPause is the time limit of a call, and the pause after one that was of no use.
 	turnCallPause = time.Second
 )
@@ -31,10 +34,10 @@ const (
 // turns is the part of a session that concerns its member's other brokers.
 type turns struct {
 	ended signal // another broker has records for the member
+	acked signal // this broker has answered a ShareAcknowledge
 
 	// Guarded by Service.mu.
 	taken  bool                                // the member seems to fetch from one broker at a time
-	called bool                                // its turns elsewhere have been ended since its last fetch
 	dueAt  time.Duration                       // a member that comes back later has waited elsewhere
 	paused map[metadata.BrokerID]time.Duration // until when a broker is not called
 }
@@ -43,7 +46,6 @@ type turns struct {
 // slow, for which a few more calls do not matter.
 func (t *turns) noteFetchLocked(now time.Duration, f *Fetch) {
 	t.taken = t.taken || f.Exact || t.dueAt > 0 && now > t.dueAt
-	t.called = false
 }
 
 // callBack follows the answer to a request. It returns at the latest with the session's next fetch.
@@ -52,19 +54,37 @@ func (x *shareCall) callBack(ctx context.Context) {
 	if x.Epoch == CloseSession || x.Renewing || len(s.o.Set.Image().Brokers()) == 1 {
 		return
 	}
-	if x.Fetch != nil && (!x.mayWaitElsewhere() || !x.awaitRecords(ctx)) {
+	if x.Fetch == nil {
+		tick.Wake(t.acked)
 		return
 	}
+	if !x.mayWaitElsewhere() {
+		return
+	}
+	for pause := firstRepeat; x.awaitRecords(ctx); {
+		s.endTurns(x.session)
+		var again <-chan time.Time
+		if pause <= lastRepeat {
+			again = time.After(pause)
+		}
+		select {
+		case <-again:
+			pause *= 3
+		case <-t.acked:
+			pause = firstRepeat
+		case <-x.waiting.Done():
+		case <-ctx.Done():
+		}
+	}
+}
+
+// endTurns asks all other brokers to answer the member.
+func (s *Service) endTurns(ss *session) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// A member passes over a broker that has yet to confirm its acknowledgements, so the call is
-	// repeated after those.
-	if t.called = t.called || x.Fetch != nil; !t.called {
-		return
-	}
 	for _, b := range s.o.Set.Image().Brokers() {
-		if b.ID != s.o.BrokerID && !b.Fenced && s.now() >= t.paused[b.ID] {
-			s.tasks.Go(func(ctx context.Context) { s.endTurnAt(ctx, b.ID, x.session) })
+		if b.ID != s.o.BrokerID && !b.Fenced && s.now() >= ss.turns.paused[b.ID] {
+			s.tasks.Go(func(ctx context.Context) { s.endTurnAt(ctx, b.ID, ss) })
 		}
 	}
 }

@@ -56,6 +56,16 @@ func TestEmptyBrokerAnswersWhenAnotherHasRecords(t *testing.T) {
 	})
 	r.produce(r.cl, "waits")
 	endsWait(func() { busy.ack(0, kgo.AckAccept) })
+
+	// The member uses up calls without coming back. One call may be left over from before.
+	testkit.Eventually(t, "one request ends three waits", func() bool {
+		busy.ack(0, kgo.AckAccept)
+		end := time.Now().Add(time.Second)
+		for range 3 {
+			empty.fetch(1, time.Second)
+		}
+		return time.Now().Before(end)
+	})
 }
 
 func TestFetchDoesNotWaitForItsMembersOwnAcknowledgements(t *testing.T) {
