@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -94,7 +95,7 @@ func findUnlistedGroup(ctx context.Context, c ops.Client, name string, othersExi
 func seesOffsetsTopic(ctx context.Context, c ops.Client) bool {
 	m, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, c.Kafka)
 	return err == nil && slices.ContainsFunc(m.Topics, func(t kmsg.MetadataResponseTopic) bool {
-		return t.Topic != nil && *t.Topic == "__consumer_offsets"
+		return t.Topic != nil && *t.Topic == metadata.OffsetsTopic
 	})
 }
 
