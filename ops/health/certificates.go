@@ -93,13 +93,20 @@ func renewalRejected(c private.Certificate, _ time.Time) (Finding, bool) {
 func issuerUnknown(c private.Certificate, _ time.Time) (Finding, bool) {
 	f := Finding{
 		Severity: Info, Evidence: "may be refused by clients: " + c.Doubt,
-		Fix: "add the certificates of its CAs, up to the root, to the key store; if one is weak, get a new one",
+		Fix: "add the certificates of its CAs, up to the root, to the key store",
 	}
 	if c.NewIssuer {
 		f.Severity, f.Fix = Warning, "if clients cannot connect, add the missing intermediate certificate, give them "+
 			"the new CA, or put the old files back; otherwise this warning ends a day after the renewal"
 	}
-	return f, c.Doubt != ""
+	return f, c.Doubt != "" && !c.Weak
+}
+
+func certificateWeak(c private.Certificate, _ time.Time) (Finding, bool) {
+	return Finding{
+		Severity: Warning, Evidence: "may be refused by clients: " + c.Doubt,
+		Fix: "put a new certificate without that weakness into the key store",
+	}, c.Weak
 }
 
 // clientsAtRisk lists each subject once, with the certificate that ends first on any broker.

@@ -100,6 +100,7 @@ func Checks() []Check {
 		{"certificate-renewal-rejected", "ports that reject a new certificate", 0, certificates(renewalRejected), nil},
 		{"certificate-expiring", "ports whose certificate or CA ends soon", 0, certificates(certificateExpiring), nil},
 		{"certificate-issuer-unknown", "certificates that clients may not trust", 0, certificates(issuerUnknown), nil},
+		{"certificate-weak", "certificates with a weak key or signature", 0, certificates(certificateWeak), nil},
 		{"certificate-client-expiring", "certificates that clients use, and that end soon", 0, clientsExpiring, nil},
 		{"certificate-client-untrusted", "connected clients whose CA has been removed", 0, clientsUntrusted, nil},
 		{"crl-outdated", "listeners whose revocation lists are broken or past their next update", 0, crlOutdated, nil},

@@ -144,6 +144,9 @@ var faults = []example{
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
 	{"certificate-invalid", "fails verification: why", false, onBroker2(func(n *private.Node) { n.Certificates[0].Fault = "why" })},
 	{"certificate-issuer-unknown", "info broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Doubt = "why" })},
+	{"certificate-weak", "warning broker 2", false, onBroker2(func(n *private.Node) {
+		n.Certificates[0].Doubt, n.Certificates[0].Weak = "why", true
+	})},
 	{"certificate-client-expiring", "warning client CN=a b", false, clientCertificate(false)},
 	{"certificate-client-untrusted", "revoke 'CN=a b'", false, clientCertificate(true)},
 	{"certificate-refused", "broker 2 with broker 3 is refused: x509: why", true, refusedBy2("k3:9093")},

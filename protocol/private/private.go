@@ -179,6 +179,7 @@ type Certificate struct {
 	Fault     string `json:"fault,omitempty"`      // why peers refuse the certificate
 	Doubt     string `json:"doubt,omitempty"`      // why clients may refuse it
 	NewIssuer bool   `json:"new_issuer,omitempty"` // the doubt has come with a recent renewal
+	Weak      bool   `json:"weak,omitempty"`       // the doubt is about a key or a signature
 }
 
 // ClusterListener is the Listener of the cluster port's certificate.

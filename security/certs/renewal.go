@@ -78,9 +78,7 @@ func (j *judgement) update(m *Material, role Role, now time.Time) (isNew bool) {
 		j.former, j.changed = j.of, now
 	}
 	j.of, j.Verdict = m, m.Verify(role, now)
-	weakened := j.former != nil && Chain(m.presented).checkStrength() != nil &&
-		Chain(j.former.presented).checkStrength() == nil
-	if j.former != nil && !weakened && (needSameTrust(j.former, m, now) ||
+	if j.former != nil && (needSameTrust(j.former, m, now) ||
 		j.trusted && j.Doubt == nil && Verify(j.former.presented, m.Trusted, role, now).trusted) {
 		j.former = nil
 	}

@@ -13,6 +13,7 @@ type Status struct {
 	DueCA             string    // says which CA ends when, if that is what must be renewed
 	Fault, Doubt      string    // see Verdict
 	NewIssuer         bool      // the doubt has come with a recent renewal
+	Weak              bool      // see Verdict
 }
 
 // Status describes the watched certificates.
@@ -25,7 +26,7 @@ func (w *Watcher) Status() (all []Status) {
 			Listener: s.name, Subject: j.Chain[0].Subject.String(), Expires: j.Chain.end(),
 			Expiring: j.Chain.due(now) != nil, DueCA: j.Chain.dueAuthority(now),
 			Rejected: s.failure != "", Rejection: s.failure, CRLProblem: s.crlProblem,
-			Fault: textOf(j.Fault), Doubt: j.doubt(), NewIssuer: j.former != nil,
+			Fault: textOf(j.Fault), Doubt: j.doubt(), NewIssuer: j.former != nil, Weak: j.Weak,
 		})
 	}
 	return all

@@ -34,6 +34,7 @@ type Verdict struct {
 	Chain Chain // as far as it is known; never empty
 	Fault error // why peers refuse it
 	Doubt error // why they may refuse it, depending on what they trust
+	Weak  bool  // the doubt is about a key or a signature, and not about the issuer
 
 	trusted bool // the chain leads to an authority of the trust store or of the system
 }
@@ -74,7 +75,8 @@ func Verify(presented, trusted []*x509.Certificate, role Role, now time.Time) Ve
 	if strict {
 		v.Fault, v.Doubt = cmp.Or(v.Fault, v.Doubt, refusal, checkBothEnds(presented[0], o)), nil
 	} else if role != ClusterPort {
-		v.Fault, v.Doubt = cmp.Or(v.Fault, forbidden), cmp.Or(v.Chain.checkStrength(), v.Doubt)
+		weakness := v.Chain.checkStrength()
+		v.Fault, v.Doubt, v.Weak = cmp.Or(v.Fault, forbidden), cmp.Or(weakness, v.Doubt), weakness != nil
 	}
 	return v
 }

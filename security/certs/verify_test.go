@@ -44,7 +44,7 @@ func outcome(s Status) string {
 		return "rejected: " + s.Rejection
 	case s.Fault != "":
 		return "faulty: " + s.Fault
-	case s.NewIssuer:
+	case s.NewIssuer || s.Weak:
 		return "warned: " + s.Doubt
 	case s.Expiring:
 		return "due: " + s.DueCA
@@ -107,7 +107,7 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 			if got.Rejected != (w.sources[0].Current() == before) {
 				t.Errorf("%s: rejected is %v, but other files are in use", c.name, got.Rejected)
 			}
-			if got.Rejected || got.NewIssuer {
+			if got.Rejected || got.NewIssuer || got.Weak {
 				demandOutcome(t, c.name+", undone", replace(old, root.CertPEM), "good")
 			}
 		}

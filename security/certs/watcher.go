@@ -150,7 +150,7 @@ func (w *Watcher) report(s *Source, err error, now time.Time) {
 		w.failed.WithLabelValues(s.name).Set(1)
 		w.log.Error("TLS renewal rejected; the old certificates stay in use", "listener", s.name, "err", err)
 	}
-	if s.judged.update(s.Current(), s.config.Role, now) && s.judged.former != nil {
+	if s.judged.update(s.Current(), s.config.Role, now) && (s.judged.former != nil || s.judged.Weak) {
 		w.log.Warn("clients may refuse the renewed TLS certificate", "listener", s.name, "reason", s.judged.doubt())
 	}
 	w.reportEnd(s, now)

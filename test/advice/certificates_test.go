@@ -20,7 +20,8 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	trust, addr := certstest.File(t, ca.CertPEM+removed.CertPEM+old.CertPEM), proc.FreeAddrs(t)[0]
 	s := startSite(t, 1)
 	b := s.Broker(1)
-	b.Listeners = "PLAINTEXT://" + b.Addr + ",A://" + addr + ",B://127.0.0.1:0,C://127.0.0.1:0,D://127.0.0.1:0"
+	b.Listeners = "PLAINTEXT://" + b.Addr + ",A://" + addr +
+		",B://127.0.0.1:0,C://127.0.0.1:0,D://127.0.0.1:0,E://127.0.0.1:0"
 	store := func(listener string, p *certstest.Pair) string {
 		path := certstest.File(t, p.Store())
 		b.AddSettings("listener.name." + listener + ".ssl.keystore.location=" + path)
@@ -30,7 +31,8 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	expired := store("b", ca.Issue("k", certstest.Days(-9, -1)))
 	invalid := store("c", ca.Issue("k", certstest.Only(x509.ExtKeyUsageClientAuth)))
 	unknown := store("d", stranger.Issue("k"))
-	s.restart(1, "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,A:SSL,B:SSL,C:SSL,D:SSL",
+	weak := store("e", ca.Issue("k", func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageKeyAgreement }))
+	s.restart(1, "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,A:SSL,B:SSL,C:SSL,D:SSL,E:SSL",
 		"ssl.truststore.location="+trust, "ssl.client.auth=required")
 	connect := func(p *certstest.Pair) net.Conn {
 		own := tls.Certificate{Certificate: [][]byte{p.Cert.Raw}, PrivateKey: p.Key}
@@ -57,6 +59,7 @@ func TestCertificatesAreRenewed(t *testing.T) {
 		// The finding stays for some seconds, which these use.
 		s.FollowAdviceBy("certificate-expired", replacing("of B", expired, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-invalid", replacing("serverAuth", invalid, ca.Issue("k").Store()))
+		s.FollowAdviceBy("certificate-weak", replacing("digitalSignature", weak, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-issuer-unknown",
 			replacing("CN=stranger", unknown, stranger.Issue("k").Store(stranger)))
 	})
