@@ -1,0 +1,151 @@
+// Package hostedtest makes one broker answer as a hosted Kafka service does, so that a mirror can
+// be tested against it. It shows what the services document, or what their users have reported,
+// and is no proof of how a real one behaves.
+package hostedtest
+
+import (
+	"context"
+	"encoding/binary"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// Proxy stands in front of a lone broker without TLS. It expects an answer to each request, so it
+// cannot serve a producer with acks=0. Create topics and ACLs at the broker's own address.
+type Proxy struct {
+	Addr string
+
+	broker  string
+	port    int32
+	service atomic.Pointer[Service]
+	fetched atomic.Int64
+}
+
+const host = "127.0.0.1"
+
+// Start imitates a service until the test ends.
+func Start(t testing.TB, broker string, s Service) *Proxy {
+	t.Helper()
+	l, err := net.Listen("tcp", host+":0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := &Proxy{Addr: l.Addr().String(), broker: broker, port: int32(l.Addr().(*net.TCPAddr).Port)}
+	p.Become(s)
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() {
+		for client, err := l.Accept(); err == nil; client, err = l.Accept() {
+			running.Go(func() { p.serve(ctx, client) })
+		}
+	})
+	t.Cleanup(func() {
+		cancel()
+		_ = l.Close()
+		running.Wait()
+	})
+	return p
+}
+
+// Become changes the answers from the next request on.
+func (p *Proxy) Become(s Service) { p.service.Store(&s) }
+
+// Fetched returns how many bytes of records the clients have received.
+func (p *Proxy) Fetched() int64 { return p.fetched.Load() }
+
+func (p *Proxy) serve(ctx context.Context, client net.Conn) {
+	defer client.Close()
+	broker, err := new(net.Dialer).DialContext(ctx, "tcp", p.broker)
+	if err != nil {
+		return
+	}
+	defer broker.Close()
+	defer context.AfterFunc(ctx, func() { _, _ = client.Close(), broker.Close() })()
+	for request := read(client); len(request) >= 8; request = read(client) {
+		answer := p.answer(ctx, broker, request)
+		if answer == nil {
+			return
+		}
+		write(client, answer)
+	}
+}
+
+// answer returns nil to close the connection, as Kafka does after a request that it does not know.
+func (p *Proxy) answer(ctx context.Context, broker net.Conn, request []byte) []byte {
+	s := p.service.Load()
+	key, version := int16(binary.BigEndian.Uint16(request)), int16(binary.BigEndian.Uint16(request[2:]))
+	highest, offered := s.highest(key)
+	negotiates := key == kmsg.ApiVersions.Int16()
+	switch {
+	case !offered:
+		return nil
+	case negotiates && version > highest:
+		refusal := kmsg.ApiVersionsResponse{ErrorCode: kerr.UnsupportedVersion.Code}
+		refusal.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: key, MaxVersion: highest}}
+		return refusal.AppendTo(slices.Clone(request[4:8]))
+	}
+	write(broker, s.disarm(key, request))
+	answer := read(broker)
+	if len(answer) < 6 {
+		return nil
+	}
+	resp, head := kmsg.ResponseForKey(key), 4
+	resp.SetVersion(version)
+	if resp.IsFlexible() && !negotiates {
+		head++
+	}
+	if negotiates && answer[5] != 0 || resp.ReadFrom(answer[head:]) != nil {
+		return answer
+	}
+	p.redirect(resp)
+	s.change(resp)
+	if r, ok := resp.(*kmsg.FetchResponse); ok {
+		p.fetched.Add(s.changeFetch(ctx, r))
+	}
+	if s.Edit != nil {
+		s.Edit(resp)
+	}
+	return resp.AppendTo(slices.Clone(answer[:head]))
+}
+
+// redirect advertises the proxy in place of the broker.
+func (p *Proxy) redirect(resp kmsg.Response) {
+	switch r := resp.(type) {
+	case *kmsg.MetadataResponse:
+		for i := range r.Brokers {
+			r.Brokers[i].Host, r.Brokers[i].Port = host, p.port
+		}
+	case *kmsg.DescribeClusterResponse:
+		for i := range r.Brokers {
+			r.Brokers[i].Host, r.Brokers[i].Port = host, p.port
+		}
+	case *kmsg.FindCoordinatorResponse:
+		r.Host, r.Port = host, p.port
+		for i := range r.Coordinators {
+			r.Coordinators[i].Host, r.Coordinators[i].Port = host, p.port
+		}
+	}
+}
+
+func read(c net.Conn) []byte {
+	var size uint32
+	if binary.Read(c, binary.BigEndian, &size) != nil || size > 1<<27 {
+		return nil
+	}
+	frame := make([]byte, size)
+	if _, err := io.ReadFull(c, frame); err != nil {
+		return nil
+	}
+	return frame
+}
+
+func write(c net.Conn, frame []byte) {
+	_, _ = c.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(frame))), frame...)) // the next read fails
+}
