@@ -57,7 +57,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	call("DELETE", "/subjects/:.other:gone", "")
 	before := registerAll()
 
-	page, err := os.ReadFile("../../docs/upgrade.md")
+	page, err := os.ReadFile("../../docs/upgrade-old.md")
 	blocks := regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(string(page), -1)
 	if len(blocks) != 2 {
 		t.Fatal(blocks, err)
