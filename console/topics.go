@@ -111,7 +111,8 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 			return refuse(http.StatusNotFound, "There is no topic %q.", name)
 		}
 		v.Title, v.Tab, v.Tabs = name, tab, []page.Link{link("Overview", addressByName("/topic", name))}
-		for _, other := range []string{"Messages", "Producers", "Settings"} {
+		v.Tabs = append(v.Tabs, link("Records", addressByName("/topic/messages", name)))
+		for _, other := range []string{"Producers", "Settings"} {
 			v.Tabs = append(v.Tabs, link(other, addressByName("/topic/"+strings.ToLower(other), name)))
 		}
 		if c := metadata.CopyOf(t); c != nil {
