@@ -99,7 +99,7 @@ func TestReadme(t *testing.T) {
 	machines := map[string]string{}
 	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../README.md"), -1) {
 		if block[1] == "go" {
-			write(t, c.dir+"/orders/orders_test.go", "package orders\n"+block[2])
+			write(t, c.dir+"/orders/orders_test.go", block[2])
 			contains(t, c.build("go test -v ./orders"), "--- PASS")
 			continue
 		}

@@ -25,14 +25,7 @@ func headline(page string) string {
 	for _, r := range rowsOf(page, "start") {
 		add("", r)
 	}
-	stalls := stallsOf(page)
-	longest := slices.MaxFunc(stalls, func(a, b row) int { return cmp.Compare(number(a.ours), number(b.ours)) })
-	addStall := func(label string, r row) {
-		lines = append(lines, []string{label + r.workload, "stall of clients", r.ours + " s", r.kafka + " s", ""})
-	}
-	addStall("**failure:** ", stalls[0])
-	addStall("**worst failure:** ", longest)
-	return perfpage.Markdown(lines)
+	return perfpage.Markdown(lines) + "\n" + perfpage.Markdown(stallsOf(page))
 }
 
 func byLead(a, b row) int {
@@ -41,17 +34,20 @@ func byLead(a, b row) int {
 	return cmp.Compare(first, second)
 }
 
-// stallsOf returns the failures that were measured on three brokers of both programs.
-func stallsOf(page string) (rows []row) {
-	table := perfpage.Table(page, "zones-stalls")
-	ours, kafka := slices.Index(table[0], "3 brokers"), slices.Index(table[0], "Kafka, 3 brokers")
+// stallsOf returns the table of the stalls that client libraries see with their default settings.
+func stallsOf(page string) [][]string {
+	table := perfpage.Table(page, "zones-clients")
+	lines := [][]string{append([]string{"stall of a producer with default settings"}, table[0][1:]...)}
 	for _, cells := range table[1:] {
-		if cells[ours] != "" && cells[kafka] != "" {
-			failure := strings.ToLower(cells[0][:1]) + strings.TrimSuffix(cells[0][1:], ".")
-			rows = append(rows, row{workload: failure, ours: longerRun(cells[ours]), kafka: longerRun(cells[kafka])})
+		if client, ok := strings.CutSuffix(cells[0], ", defaults"); ok {
+			line := []string{client}
+			for _, cell := range cells[1:] {
+				line = append(line, longerRun(cell)+" s")
+			}
+			lines = append(lines, line)
 		}
 	}
-	return rows
+	return lines
 }
 
 // longerRun returns "> 60" for the cell "31.2 (10.5) / > 60 (11.3)".

@@ -24,7 +24,7 @@ func TestClientsPage(t *testing.T) {
 		language, file, source, command := p[1], p[2], p[3], p[4]
 		t.Run(language, func(t *testing.T) {
 			s := serve(t, "--set", "group.initial.rebalance.delay.ms=0", "--set", "offsets.topic.num.partitions=1")
-			run(t, nil, kctl(t), "topic", "create", "greetings", "-b", s.Addr)
+			run(t, nil, kctl(t), "topic", "create", "visits", "-b", s.Addr)
 			dir := clientProject(t)
 			source = strings.ReplaceAll(source, "localhost:9092", s.Addr)
 			if err := os.WriteFile(filepath.Join(dir, file), []byte(source), 0o644); err != nil {
@@ -36,7 +36,7 @@ func TestClientsPage(t *testing.T) {
 			}
 			group := "hello-" + strings.ToLower(language)
 			offsets := run(t, nil, kctl(t), "group", "export", group, "-o", "csv", "--no-headers", "-b", s.Addr)
-			if !regexp.MustCompile(`,greetings,\d+,1,`).MatchString(offsets) {
+			if !regexp.MustCompile(`,visits,\d+,1,`).MatchString(offsets) {
 				t.Errorf("the record is not committed: %s", offsets)
 			}
 		})

@@ -53,10 +53,10 @@ func (p *packageSite) showJournals() {
 // makePackages gives the administrator the two files that the page names. The first has another
 // binary, and other shipped settings, about which dpkg would ask at the upgrade.
 func (p *packageSite) makePackages(deb, kctl string) {
-	p.sh(fmt.Sprintf(`cp '%s' karst_1.1.0_amd64.deb; dpkg-deb --raw-extract karst_1.1.0_amd64.deb first
+	p.sh(fmt.Sprintf(`cp '%s' karst_0.6.0_amd64.deb; dpkg-deb --raw-extract karst_0.6.0_amd64.deb first
 		install '%s' first/usr/bin/kctl; sed -i /^#/d first/etc/karst/server.properties; rm first/DEBIAN/md5sums
-		sed -i 's/^Version: .*/Version: 1.0.0/' first/DEBIAN/control
-		dpkg-deb -Znone --build first karst_1.0.0_amd64.deb`, deb, kctl))
+		sed -i 's/^Version: .*/Version: 0.5.0/' first/DEBIAN/control
+		dpkg-deb -Znone --build first karst_0.5.0_amd64.deb`, deb, kctl))
 }
 
 func (p *packageSite) followPage() {
@@ -70,7 +70,7 @@ func (p *packageSite) followPage() {
 		block  string
 		before func()
 	}{
-		{"karst_1.1.0", p.startLoad},
+		{"karst_0.6.0", p.startLoad},
 		{"add_broker k4 4", p.checkUpgradeAndRefusedShrink},
 		{"decommission 4", func() { p.demandReplicasOn(4) }},
 		{"ssh k2 sudo systemctl restart", p.loseDisk},
@@ -123,7 +123,7 @@ func (p *packageSite) checkRecords() {
 
 func (p *packageSite) checkUpgradeAndRefusedShrink() {
 	p.sh(`for k in k1 k2 k3; do
-		ssh $k dpkg-query -W karst | grep -F 1.1.0
+		ssh $k dpkg-query -W karst | grep -F 0.6.0
 		ssh $k 'sudo cmp /proc/$(systemctl show -P MainPID karst)/exe /usr/bin/kctl'
 	done`)
 	said, err := p.try("kctl cluster decommission 3 --yes")

@@ -55,10 +55,31 @@ func (s *site) awaitReasons(host string, reasons ...string) {
 	}
 }
 
+// startSecured forms the cluster that the guide begins with, as its steps without the package say.
+func (s *site) startSecured() {
+	s.sh(`kctl cluster certs k1 k2 k3 --install-dir /etc/karst/certs
+		for k in k1 k2 k3; do
+			tar -C certs/$k -c . |
+				ssh $k 'sudo install -d -o karst /etc/karst/certs && sudo -u karst tar -C /etc/karst/certs -x'
+		done
+		(umask 077; head -c 24 /dev/urandom | base64 >admin.pw)
+		ssh k1 sudo -u karst kctl user create admin --admin --data /var/lib/karst --password-file - <admin.pw`)
+	for id := 1; id <= 3; id++ {
+		s.serve(fmt.Sprint("k", id), fmt.Sprintf("sudo -u karst kctl serve --config /etc/karst/certs/server.properties "+
+			"--data /var/lib/karst --listen SASL_SSL://k%[1]d:9092 --id %[1]d --http-addr https://k%[1]d:9644 "+
+			"--bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946\n", id))
+	}
+	s.sh(`kctl profile add secure -b k1:9092,k2:9092,k3:9092 -X security.protocol=SASL_SSL \
+			-X ssl.ca.location=$PWD/certs/ca.pem \
+			-X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin -X sasl.password=@$PWD/admin.pw
+		kctl cluster health --wait --brokers 3 --timeout 2m`)
+}
+
 // TestSecurityGuide follows the manual: it secures a new cluster, and replaces keys under load.
 func TestSecurityGuide(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
+	s.startSecured()
 	s.follow(s.section("security.md", "Secure a new cluster"), nil)
 	s.follow(s.section("security.md", "Quotas"), nil)
 	settings := s.section("security.md", "Client settings")

@@ -20,7 +20,8 @@ func uncheckableItems(x *machine) (out []health.Finding) {
 	}
 	add("limits", "how much each client needs", "set max.connections, and give clients quotas")
 	add("durability", "the settings of producers, or what a power cut may cost you",
-		"use acks=all, and set karst.durability=fsync on topics that must survive a power cut of all brokers")
+		"use acks=all and the short timeouts in docs/production.md, and set karst.durability=fsync on topics that "+
+			"must survive a power cut of all brokers")
 	add("backups", "whether you could restore without this cluster",
 		"keep a copy of karst.store.key elsewhere, and rehearse a restore as in docs/backup.md")
 	add("security", "firewalls, the encryption of disks, or who needs which permission",
