@@ -273,7 +273,7 @@ func (f *Follower) Checked(now time.Time, r CheckResponse, local LocalLog) Step 
 		f.phase = copying
 	}
 	f.noteSourceOffsets(now, r.Start, r.End, log)
-	f.oldest = f.oldest.after(r, log)
+	f.oldest, f.gaps.resumedAt = f.oldest.after(r, log), now
 	if r.Start < r.End || r.Start <= log.End {
 		return Step{}
 	}

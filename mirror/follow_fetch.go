@@ -77,7 +77,7 @@ func (f *Follower) deliver(now time.Time, a *fetchedBatches, log LogState, local
 		f.gaps.emptyAt = now
 	}
 	if a.gaps {
-		if !f.noteGap(now, a.trimmed, log, local) {
+		if !f.onlyHidden(now, a, log) && !f.noteGap(now, a.trimmed, log, local) {
 			return Step{Wait: errSuspicionNotStored}
 		}
 		var err error

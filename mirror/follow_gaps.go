@@ -1,6 +1,7 @@
 package mirror
 
 import (
+	"cmp"
 	"errors"
 	"slices"
 	"strconv"
@@ -18,12 +19,13 @@ import (
 // may have had another value at any time, as when an operator lowers it for an hour to get rid of
 // tombstones. So time decides only what the source can no longer show: the keys below its log start
 // (see Suspicion), and the markers of transactions without records there (see OpenTxnCheck).
+// The one exception is for offsets that never had a record; see follow_hidden.go.
 
 // SourceCleanup has the settings of the source's topic that decide what its cleaner removes. The
 // local ones may differ, because they follow later or not at all. With the zero value, the source
 // may remove a tombstone or a marker at once.
 type SourceCleanup struct {
-	Compacts                bool
+	Known, Compacts         bool // Known says that the source has shown its cleanup policy
 	DeleteRetention, MinLag time.Duration
 }
 
@@ -39,16 +41,23 @@ func CleanupOf(settings map[string]string) SourceCleanup {
 	const longest = 100 * 365 * 24 * time.Hour // well within a Duration
 	duration := func(name string) time.Duration {
 		ms, _ := strconv.ParseInt(settings[name], 10, 64) // 0 if the value is missing
+		if ms < 0 && name == deleteRetentionMs {
+			return longest
+		}
 		return time.Duration(min(ms, longest.Milliseconds())) * time.Millisecond
 	}
 	return SourceCleanup{
+		Known:           settings[cleanupPolicy] != "",
 		Compacts:        slices.Contains(policies(settings[cleanupPolicy]), "compact"),
 		DeleteRetention: duration(deleteRetentionMs), MinLag: duration(minCompactionLagMs),
 	}
 }
 
-// SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked.
-func (f *Follower) SetSourceCleanup(c SourceCleanup) { f.gaps.cleanup = c }
+// SetSourceCleanup tells the follower the source's settings. Call it before each call of Checked,
+// and with new values before a call of Fetched for which SkipsOffsets holds.
+func (f *Follower) SetSourceCleanup(c SourceCleanup) {
+	f.gaps.earlier, f.gaps.cleanup = cmp.Or(f.gaps.cleanup, c), c
+}
 
 // Suspicion says that a partition may have keys that the source has deleted. The zero value says
 // that it has none.
@@ -67,8 +76,8 @@ const uncheckedKeys = "the source removed records before they were copied, and t
 
 // gapState is what a follower knows about the gaps in the local log.
 type gapState struct {
-	cleanup   SourceCleanup
-	suspicion Suspicion
+	cleanup, earlier SourceCleanup // the last two readings
+	suspicion        Suspicion
 	// late says that a gap of this suspicion can have held a tombstone even if the source's
 	// settings have never changed.
 	late bool
@@ -81,6 +90,13 @@ type gapState struct {
 	comparison *KeyComparison            // nil until it has begun; a gap ends it
 	emptyAt    time.Time                 // when the local log was last given batches while it was empty
 	txnBatches map[int64]fetchedTxnBatch // by producer id
+	hasTxns    bool                      // a batch of a transaction has been fetched
+	// resumedAt is when the source last answered a check, or answered after a silence.
+	resumedAt time.Time
+	// gapAt is the time of the last suspect gap. comparisons counts those that have begun since the
+	// partition last went for calmFor without one.
+	gapAt       time.Time
+	comparisons int
 }
 
 // Inherit gives a new follower the suspicion that an earlier leader has stored.
@@ -132,6 +148,10 @@ func (f *Follower) noteGap(now time.Time, trimmed bool, log LogState, local Loca
 	late := keyed && (trimmed ||
 		f.mayHaveExpired(now, g.emptyAt, log) && f.mayHaveExpired(now, f.writtenAfter(local), log))
 	g.suspect(log.End, f.source.end, late)
+	if now.Sub(g.gapAt) >= calmFor {
+		g.comparisons = 0
+	}
+	g.gapAt = now
 	return log.Suspicion == g.suspicion
 }
 

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/mark"
@@ -67,6 +68,28 @@ type doubt struct {
 	live    bool  // the confirmation has found a local value of the key, and no tombstone after it
 }
 
+// Each comparison reads the whole partition, and the next gap makes it worthless. So a repeated one
+// waits for a time without gaps, which doubles with each repetition.
+const (
+	firstRest    = 3 * time.Second
+	maxDoublings = 8
+	calmFor      = time.Hour
+)
+
+// ComparisonRests reports whether it is too early to call KeyComparison. A cut-over waits no longer
+// than it does for the source to stand still.
+func (f *Follower) ComparisonRests(now time.Time, cutover bool) bool {
+	g := &f.gaps
+	if g.comparison != nil || g.comparisons == 0 {
+		return false
+	}
+	rest := firstRest << min(g.comparisons-1, maxDoublings)
+	if cutover {
+		rest = StillFor
+	}
+	return now.Sub(g.gapAt) < rest
+}
+
 // KeyComparison returns the comparison that is to run now, or nil. Call it before each step,
 // because a new gap ends a comparison, and a later one begins anew.
 func (f *Follower) KeyComparison(log LogState) *KeyComparison {
@@ -80,6 +103,7 @@ func (f *Follower) KeyComparison(log LogState) *KeyComparison {
 		g.compareAt, g.lastGap = f.source.end, min(log.End, f.source.start)
 	}
 	if g.comparison == nil && log.HighWatermark >= min(g.compareAt, f.source.end) && log.Stable >= g.lastGap {
+		g.comparisons++
 		g.comparison = &KeyComparison{
 			end: unknownEnd, doubts: map[keyDigest]doubt{}, maxKeys: maxKeysInDoubt, trimmed: g.late, deleted: -1,
 		}

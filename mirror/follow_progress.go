@@ -44,6 +44,9 @@ func (s *sourceEnds) updateCompleteAt(logEnd int64) {
 func (f *Follower) noteSourceOffsets(now time.Time, start, end int64, log LogState) {
 	s := &f.source
 	s.updateCompleteAt(log.End)
+	if now.Sub(s.answeredAt) >= closely { // the response may have been under way for all that time
+		f.gaps.resumedAt = now
+	}
 	if !s.known || log.End >= s.goal {
 		s.goal, s.goalAt = end, now
 	}

@@ -35,6 +35,7 @@ type fetchedTxnBatch struct {
 func (f *Follower) noteTxnBatches(now time.Time, p []byte) {
 	g := &f.gaps
 	eachBatch(p, func(b batch.Batch) bool {
+		g.hasTxns = g.hasTxns || b.Transactional()
 		switch {
 		case b.Control():
 			delete(g.txnBatches, b.ProducerID())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
 )
@@ -101,8 +102,11 @@ func (c *comparer) due(ctx context.Context, p *partition, log *localLog) (check,
 		return nil, nil
 	}
 	var next check
+	cutover := p.topic.view.Load().mirrored.State == metadata.MirrorStopping
 	if holes := p.mu.follower.HoleCheck(log.state); holes != nil {
 		next = holes
+	} else if p.mu.follower.ComparisonRests(time.Now(), cutover) {
+		return nil, nil
 	} else if keys := p.mu.follower.KeyComparison(log.state); keys != nil {
 		next = keys
 	}

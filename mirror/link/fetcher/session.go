@@ -67,7 +67,8 @@ type entry struct {
 	request      mirror.Request // the last request that was sent for the partition
 	listed       bool           // the source's fetch session has the partition, with this request
 	blockedSince time.Time
-	seenStart    int64 // the source's log start when the recorder was last notified
+	cleanupAt    time.Time // when the source was last asked for the topic's cleanup settings
+	seenStart    int64     // the source's log start when the recorder was last notified
 }
 
 func newSession(s *source, k sessionKey) *session {

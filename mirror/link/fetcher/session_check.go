@@ -61,12 +61,10 @@ func (s *session) checkDivergence(ctx context.Context) error {
 	if err := s.askOffsets(ctx, due, as); err != nil {
 		return fmt.Errorf("ask broker %d of the source for offsets: %w", s.sessionKey.broker, err)
 	}
-	cleanup, err := s.askCleanup(ctx, due)
-	if err != nil {
-		return fmt.Errorf("ask broker %d of the source for the settings of topics: %w", s.sessionKey.broker, err)
+	if err := s.askCleanup(ctx, due); err != nil {
+		return err
 	}
 	for _, e := range due {
-		e.withFollower(func(f *mirror.Follower) { f.SetSourceCleanup(cleanup[e.key.topic]) })
 		s.applyCheckResult(ctx, e, as[e.key])
 	}
 	return nil

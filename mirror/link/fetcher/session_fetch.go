@@ -34,6 +34,8 @@ const (
 	// emptyFor is how long a fetch of one partition is repeated before its empty response is
 	// believed.
 	emptyFor = time.Second
+	// cleanupLasts is how long one reading of a topic's cleanup settings serves to judge its gaps.
+	cleanupLasts = time.Second
 
 	readCommitted = 1 // the isolation level
 )
@@ -94,7 +96,9 @@ func (s *session) fetch(ctx context.Context, changed []*entry, wait time.Duratio
 	}
 	s.remote.advance(resp.SessionID)
 	s.remote.behind, s.remote.throttled = size >= smallFetchBytes/2, resp.ThrottleMillis > 0
-	s.handleFetchResponse(ctx, resp, false)
+	if err := s.handleFetchResponse(ctx, resp, false); err != nil {
+		return err
+	}
 	if !s.remote.throttled { // a throttled response is empty even if partitions have changed
 		s.answeredAt.Store(&sentAt)
 	}
@@ -192,7 +196,26 @@ func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.Fetch
 
 // handleFetchResponse passes each partition of a response to handleFetchedPartition. For the
 // argument alone, see mirror.FetchResponse.Alone.
-func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, alone bool) {
+func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchResponse, alone bool) error {
+	var skipping []*entry
+	s.eachFetched(resp, func(e *entry, p *kmsg.FetchResponseTopicPartition) {
+		if time.Since(e.cleanupAt) >= cleanupLasts && mirror.SkipsOffsets(p.RecordBatches, e.request.From) {
+			skipping = append(skipping, e)
+		}
+	})
+	if len(skipping) > 0 {
+		if err := s.askCleanup(ctx, skipping); err != nil {
+			return err
+		}
+	}
+	s.eachFetched(resp, func(e *entry, p *kmsg.FetchResponseTopicPartition) {
+		s.handleFetchedPartition(ctx, e, p, alone)
+	})
+	return nil
+}
+
+// eachFetched calls do for the partitions of a response that the session still has.
+func (s *session) eachFetched(resp *kmsg.FetchResponse, do func(*entry, *kmsg.FetchResponseTopicPartition)) {
 	for _, t := range resp.Topics {
 		if resp.Version > lastNamedFetch {
 			t.Topic = s.names[t.TopicID]
@@ -201,7 +224,7 @@ func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchRespo
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
 			if e != nil && e.listed && (resp.Version <= lastNamedFetch || e.id == t.TopicID) {
-				s.handleFetchedPartition(ctx, e, p, alone)
+				do(e, p)
 			}
 		}
 	}
@@ -243,7 +266,9 @@ func (s *session) handleFetchedPartition(ctx context.Context, e *entry, p *kmsg.
 		e.resetBackoff()
 	}
 	_, was := s.starved[e]
-	if len(r.Records) > 0 || !behind || !log.state.Compacted {
+	// No cleaner removes the first batch of an open transaction, but the source may hide it.
+	beginsTxn := p.LastStableOffset == r.To.From
+	if len(r.Records) > 0 || !behind || !log.state.Compacted || beginsTxn {
 		delete(s.starved, e)
 		e.withheld.Store(false)
 	} else if !was {
@@ -277,8 +302,11 @@ func (s *session) fetchStarvedPartitions(ctx context.Context) error {
 			return err
 		}
 		reserved := s.source.set.o.Memory.Force(size)
-		s.handleFetchResponse(ctx, resp, alone)
+		err = s.handleFetchResponse(ctx, resp, alone)
 		reserved.Release()
+		if err != nil {
+			return err
+		}
 	}
 	return nil
 }

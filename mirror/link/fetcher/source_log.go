@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -81,14 +82,23 @@ func (l *sourceLog) OpenTxns() (open []mirror.OpenTxn) {
 	return open
 }
 
-// askCleanup reads the settings of the due partitions' topics that decide what the source's cleaner
+// askCleanup tells the due partitions' followers the settings that decide what the source's cleaner
 // removes. A topic for which the source refuses them keeps the zero value.
-func (s *session) askCleanup(ctx context.Context, due []*entry) (map[string]mirror.SourceCleanup, error) {
+func (s *session) askCleanup(ctx context.Context, due []*entry) error {
 	var topics []string
 	for same := range byTopic(due) {
 		topics = append(topics, same[0].key.topic)
 	}
-	return readCleanup(ctx, s.broker(), topics)
+	askedAt := time.Now()
+	cleanup, err := readCleanup(ctx, s.broker(), topics)
+	if err != nil {
+		return fmt.Errorf("ask broker %d of the source for the settings of topics: %w", s.sessionKey.broker, err)
+	}
+	for _, e := range due {
+		e.cleanupAt = askedAt
+		e.withFollower(func(f *mirror.Follower) { f.SetSourceCleanup(cleanup[e.key.topic]) })
+	}
+	return nil
 }
 
 func readCleanup(ctx context.Context, from kmsg.Requestor, topics []string) (map[string]mirror.SourceCleanup, error) {
