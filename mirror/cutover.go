@@ -188,16 +188,21 @@ func Cutovers(im *metadata.Image, m *metadata.Mirror) (all []Target) {
 	return all
 }
 
+// OwnSizeLimit returns the max.message.bytes that is set on the topic itself, or "".
+func (s *SourceTopic) OwnSizeLimit() string {
+	if limit := s.Settings[MaxMessageBytes]; limit.Own {
+		return limit.Value
+	}
+	return ""
+}
+
 // RecordFreeze returns the change that marks the topics as frozen (blocked for writes at the
 // source). It stores each topic's max.message.bytes at the source, so that the setting can be
 // restored.
 func (t Target) RecordFreeze(source []SourceTopic) metadata.AlterMirror {
 	own := map[string]string{}
 	for _, s := range source {
-		own[s.Name] = ""
-		if s.Settings[MaxMessageBytes].Own {
-			own[s.Name] = s.Settings[MaxMessageBytes].Value
-		}
+		own[s.Name] = s.OwnSizeLimit()
 	}
 	unrecorded := t.topicsWhere(func(mt *metadata.MirrorTopic) bool {
 		_, read := own[mt.Name]

@@ -37,6 +37,7 @@ type SourceTopic struct {
 	Starts []int64
 	// These say that the mirror's user lacks Read, and AlterConfigs, if permissions were asked for.
 	Unreadable, Unfreezable bool
+	Alterable               bool // the source says that the user has AlterConfigs
 }
 
 // FindTopic finds a topic in a list that is sorted by name.

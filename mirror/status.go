@@ -143,7 +143,8 @@ func topicStatus(im *metadata.Image, m *metadata.Mirror, mt *metadata.MirrorTopi
 ) private.MirrorTopic {
 	t := private.MirrorTopic{
 		Name: mt.Name, ID: mt.ID.String(), State: stateNames[mt.State], Pending: pendingDeletions(mt, g, o.Delay),
-		Frozen: mt.Frozen, ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
+		Frozen: mt.Frozen && mt.Ends != nil, // a cut-over ends only if the source shows its freeze
+		ThawTo: mt.ThawTo, EndedAtMs: mt.EndedMillis, Ends: mt.Ends, AdoptedAtMs: mt.Adopted.Millis,
 	}
 	if !mt.SourceID.IsZero() {
 		t.SourceID = mt.SourceID.String()

@@ -166,10 +166,11 @@ func (e *endWatch) update(m private.Mirror, now time.Time) (done bool, err error
 	if e.failed = states[e.topics[i]] == private.Failed; e.failed {
 		return false, refusal(mirror.FailedCopy(m.Name, e.topics[i]))
 	}
-	return false, &fault.Error{
-		Kind: fault.Precondition, Text: "the cut-over did not happen, and the mirror goes on" + noteLines(m.Waiting),
-		Advice: "stop what is active at the source or raise --timeout, then run the command again",
+	givenUp := mirror.Obstacle{Reason: "the cut-over did not happen, and the mirror goes on", Notes: m.Waiting}
+	if !slices.ContainsFunc(m.Waiting, func(n private.MirrorNote) bool { return n.Kind == private.NoteUnfreezable }) {
+		givenUp.Advice = "stop what is active at the source or raise --timeout, then run the command again"
 	}
+	return false, refusal(givenUp)
 }
 
 func refusal(o mirror.Obstacle) error {

@@ -41,12 +41,18 @@ func Notes(m private.Mirror, now time.Time) (notes []Note) {
 		}
 		notes = append(notes, n)
 	}
-	frozen := 0
+	frozen, unknown := 0, 0
 	for _, t := range m.Topics {
 		notes = append(notes, pendingNotes(t, now)...)
-		if t.Frozen {
+		if t.FreezeUnknown {
+			unknown++
+		} else if t.Frozen {
 			frozen++
 		}
+	}
+	if unknown > 0 {
+		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(
+			"unknown for %d of these topics, because the source does not show their settings now", unknown)})
 	}
 	if frozen > 0 {
 		notes = append(notes, Note{Kind: "frozen", Text: fmt.Sprintf(

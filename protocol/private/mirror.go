@@ -108,6 +108,7 @@ const (
 	NoteOtherSchemas = "other-schemas" // the source's schemas are left out, and Topic has others here
 	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
 	NoteDeniedGroups = "denied-groups" // in MissingRights: offsets are not copied, which holds up a cut-over
+	NoteUnfreezable  = "unfreezable"   // in Waiting: the cut-over was given up, and Text says what to do
 	NoteWarning      = "warning"       // anything else that can do harm
 )
 
@@ -158,6 +159,9 @@ type MirrorTopic struct {
 	// max.message.bytes that the topic had before, to be restored later; "" if it had none.
 	Frozen bool   `json:"frozen,omitempty"`
 	ThawTo string `json:"thaw_to,omitempty"`
+	// FreezeUnknown says that the source did not tell whether a freeze holds, so Frozen is what the
+	// cut-over saw. The source is asked only for a request with Partitions.
+	FreezeUnknown bool `json:"freeze_unknown,omitempty"`
 	// EndedAtMs is when the copy ended, in Unix milliseconds. Ends are the offsets up to which both
 	// sides were equal then, by partition. A failover has none.
 	EndedAtMs int64   `json:"ended_at_ms,omitempty"`

@@ -56,5 +56,6 @@ func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest
 		return badRequest("%v", err)
 	}
 	defer source.client.Close()
-	return source.thaw(ctx, m, frozen)
+	_, err = source.thaw(ctx, frozen)
+	return err
 }

@@ -182,9 +182,10 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 ) {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	var warnings []private.MirrorNote
+	var warnings, toFreeze, unfreezable []private.MirrorNote
 	var checks sync.WaitGroup
 	checks.Go(func() { warnings = s.previewWarnings(ctx, source, m, found) })
+	checks.Go(func() { toFreeze, unfreezable = source.previewFreeze(ctx, m, found.topics) })
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
 	var sizes map[mirror.PartitionName]int64
@@ -221,9 +222,9 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 		plan.Skipped = append(plan.Skipped, private.MirrorNote{Text: fmt.Sprintf(
 			"the settings of %d topics were not read in time; the mirror adds those topics a little later", unread)})
 	}
-	plan.MissingRights = slices.Concat(missing, plan.MissingRights, freezeNote(found.topics))
 	checks.Wait()
-	plan.Skipped = slices.Concat(warnings, tieredNotes(found.topics, sizes), plan.Skipped,
+	plan.MissingRights = slices.Concat(missing, plan.MissingRights, toFreeze)
+	plan.Skipped = slices.Concat(warnings, unfreezable, tieredNotes(found.topics, sizes), plan.Skipped,
 		unmatchedPatternNotes(m.Settings[mirror.TopicsInclude], names))
 }
 

@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -21,9 +22,10 @@ import (
 //     growing, the copy has all its records, and the groups that read them have no members there.
 //  2. Log starts that were waiting for the delete delay are applied.
 //  3. If a freeze was requested: each topic's max.message.bytes is stored here, then lowered at
-//     the source, and the change is given time to reach all of the source's brokers.
+//     the source, and the change is given time to reach all of the source's brokers. If the
+//     source refuses or ignores it for any topic, the cut-over is given up.
 //  4. Group offsets, ACLs and quotas are copied once more.
-//  5. The offsets of step 1 are checked again, and one command ends the copy of all topics.
+//  5. The freeze and the offsets are checked again, and one command ends the copy of all topics.
 
 const (
 	cutoverPause = 100 * time.Millisecond
@@ -33,14 +35,17 @@ const (
 	// thawTimeout bounds one attempt to lift a freeze, so that a source which does not answer cannot
 	// keep a cut-over from timing out.
 	thawTimeout = 5 * time.Second
+	// freezeShowsWithin is how long the source may take to show a freeze that it has accepted.
+	freezeShowsWithin = 5 * time.Second
 )
 
 // cutovers carries out a mirror's cut-overs. It holds the state that the poller's main goroutine
 // keeps between two attempts to complete them.
 type cutovers struct {
 	*poller
-	stillness mirror.Stillness
-	frozenAt  map[string]time.Time // by topic, when the source first showed it as frozen
+	stillness  mirror.Stillness
+	frozenAt   map[string]time.Time // by topic, when the source first showed it as frozen
+	acceptedAt map[string]time.Time // by topic, when it accepted a freeze that it has not shown since
 	// polledFor has the cut-overs for which the source's topics were polled. A cut-over is identified
 	// by its deadline.
 	polledFor map[time.Time]bool
@@ -62,8 +67,8 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	if !exists {
 		return false
 	}
-	if frozen := mirror.ToThaw(m); len(frozen) > 0 && c.thaw(ctx, m, frozen) {
-		c.recordThaw(ctx, frozen)
+	if thawed := c.thaw(ctx, mirror.ToThaw(m)); len(thawed) > 0 {
+		c.s.recordThaw(ctx, c.name, thawed)
 		return true // recordThaw has changed the mirror, so m is out of date
 	}
 	all := mirror.Cutovers(im, m)
@@ -74,8 +79,7 @@ func (c *cutovers) advance(ctx context.Context) bool {
 	complete := len(all) > 0
 	for _, t := range all {
 		if expired(t) {
-			frozen := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
-			c.giveUp(ctx, t, len(frozen) > 0 && c.thaw(ctx, m, frozen))
+			c.giveUp(ctx, t, c.thaw(ctx, t.Topics))
 			complete = false
 			continue
 		}
@@ -83,6 +87,11 @@ func (c *cutovers) advance(ctx context.Context) bool {
 		notes, err := c.round(bounded, t)
 		if err != nil {
 			notes = []private.MirrorNote{{Text: err.Error()}}
+		}
+		if errors.As(err, new(freezeRefusedError)) {
+			notes[0].Kind = private.NoteUnfreezable
+			c.setWaiting(notes)
+			c.giveUp(ctx, t, c.thaw(ctx, t.Topics))
 		}
 		waiting, complete = append(waiting, notes...), complete && bounded.Err() == nil
 		cancel()
@@ -116,6 +125,9 @@ func (c *cutovers) round(ctx context.Context, t mirror.Target) ([]private.Mirror
 	}
 	if failpoint.Here("cutover-stop", c.name) {
 		return waitingNote("the copy is being ended"), nil
+	}
+	if settled, err := c.freeze(ctx, t, source); !settled { // somebody may have lifted it during step 4
+		return waitingNote("the source is being frozen"), err
 	}
 	return c.stopCopy(ctx, t)
 }
@@ -215,7 +227,7 @@ func (c *cutovers) applyDeletions(ctx context.Context, t mirror.Target) error {
 // value is stored in the metadata, so that any later controller can restore it.
 func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceListing) (settled bool, err error) {
 	topics := slices.DeleteFunc(slices.Clone(t.Topics), func(mt *metadata.MirrorTopic) bool { return !mt.Freeze })
-	atSource := source.sourcesOf(topics)
+	atSource, askedAt := source.sourcesOf(topics), time.Now()
 	if err := c.source.loadTopicSettings(ctx, atSource, mirror.MaxMessageBytes); err != nil {
 		return false, err
 	}
@@ -230,14 +242,22 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 			return t.RecordFreeze(atSource)
 		})
 	}
+	for _, s := range atSource {
+		if s.Settings[mirror.MaxMessageBytes].Value == mirror.FrozenBytes {
+			delete(c.acceptedAt, s.Name)
+		} else {
+			delete(c.frozenAt, s.Name)
+		}
+	}
 	if limits := freezeLimits(atSource); len(limits) > 0 {
 		if failpoint.Here("cutover-freeze", c.name) {
 			return false, nil
 		}
-		for _, l := range limits {
-			delete(c.frozenAt, l.topic.Name)
+		refusals, err := c.requestFreeze(ctx, limits, askedAt)
+		if len(refusals) > 0 {
+			err = freezeRefusedError(refusals.Explain(t.Mirror, topicNames(atSource)))
 		}
-		return false, c.source.setMaxMessageBytes(ctx, limits, false)
+		return false, err
 	}
 	settled = true
 	for _, mt := range topics {
@@ -247,6 +267,30 @@ func (c *cutovers) freeze(ctx context.Context, t mirror.Target, source sourceLis
 		settled = settled && time.Since(c.frozenAt[mt.Name]) >= mirror.FreezeSettles
 	}
 	return settled && !failpoint.Here("cutover-check", c.name), nil
+}
+
+// freezeRefusedError ends a cut-over before its deadline, because the clients are stopped, and
+// waiting would not help.
+type freezeRefusedError string
+
+func (e freezeRefusedError) Error() string { return string(e) }
+
+// requestFreeze sets limits that the source did not show when it was asked at the given time. It
+// returns the topics for which the source refuses or ignores them.
+func (c *cutovers) requestFreeze(ctx context.Context, limits []sizeLimit, askedAt time.Time,
+) (mirror.FreezeRefusals, error) {
+	refusals, err := c.source.setMaxMessageBytes(ctx, limits, false)
+	if err != nil || len(refusals) > 0 {
+		return refusals, err
+	}
+	for _, l := range limits {
+		if at, accepted := c.acceptedAt[l.topic.Name]; !accepted {
+			c.acceptedAt[l.topic.Name] = time.Now()
+		} else if askedAt.Sub(at) > freezeShowsWithin {
+			refusals[l.topic.Name] = "the source accepts a new " + mirror.MaxMessageBytes + ", but does not apply it"
+		}
+	}
+	return refusals, nil
 }
 
 // stopCopy is step 5 of a cut-over. It checks the conditions once more on the same metadata image
@@ -276,9 +320,9 @@ func (c *cutovers) stopCopy(ctx context.Context, t mirror.Target) (waiting []pri
 	return waiting, err
 }
 
-// giveUp cancels a cut-over that has reached its deadline. thawed says that the caller has already
-// lifted the freeze at the source.
-func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
+// giveUp cancels a cut-over that has reached its deadline or cannot freeze the source. thawed are
+// the topics whose freeze the caller has already lifted.
+func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed []*metadata.MirrorTopic) {
 	p.mu.Lock()
 	if len(p.mu.waiting) == 0 {
 		p.mu.waiting = waitingNote("the source or a leader here did not answer in time")
@@ -286,38 +330,46 @@ func (p *poller) giveUp(ctx context.Context, t mirror.Target, thawed bool) {
 	first := p.mu.waiting[0].Text
 	p.mu.Unlock()
 	err := p.changeCutover(ctx, t, func(t mirror.Target) metadata.AlterMirror {
-		c := t.Cancel().Change
+		c, names := t.Cancel().Change, mirror.Names(thawed)
 		for i := range c.Put {
-			if thawed {
+			if slices.Contains(names, c.Put[i].Name) {
 				c.Put[i].Frozen, c.Put[i].ThawTo = false, ""
 			}
 		}
 		return c
 	})
 	if err == nil {
-		p.log.Warn("the cut-over has timed out, and the mirror goes on", "waiting", first)
+		p.log.Warn("the cut-over was given up, and the mirror goes on", "waiting", first)
 	}
 }
 
-// thaw lifts the freeze at the source after a cut-over was cancelled or has timed out, and reports
-// whether that succeeded. If not, the poller tries again in its next round.
-func (c *cutovers) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) bool {
+// thaw lifts the freeze at the source after a cut-over was cancelled or given up, and returns the
+// topics for which that succeeded. The poller tries the others again in its next round.
+func (c *cutovers) thaw(ctx context.Context, topics []*metadata.MirrorTopic) []*metadata.MirrorTopic {
+	topics = slices.DeleteFunc(slices.Clone(topics), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
+	if len(topics) == 0 {
+		return nil
+	}
 	bounded, cancel := context.WithTimeout(ctx, thawTimeout)
 	defer cancel()
 	for _, t := range topics {
 		delete(c.frozenAt, t.Name)
+		delete(c.acceptedAt, t.Name)
 	}
-	err := c.source.thaw(bounded, m, topics)
+	thawed, err := c.source.thaw(bounded, topics)
 	c.reportOutcome("the freeze at the source", c.thawing, err)
 	if err != nil && ctx.Err() == nil {
 		c.log.Warn("cannot lift the freeze at the source yet", "err", err)
 	}
-	return err == nil
+	return thawed
 }
 
 // recordThaw stores in the metadata that the topics are no longer frozen.
-func (p *poller) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic) {
-	err := p.s.proposeChange(ctx, p.name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
+func (s *Service) recordThaw(ctx context.Context, name string, thawed []*metadata.MirrorTopic) {
+	if len(thawed) == 0 {
+		return
+	}
+	err := s.proposeChange(ctx, name, nil, func(v controller.View, t mirror.Target) (metadata.AlterMirror, error) {
 		topics := slices.DeleteFunc(slices.Collect(t.Mirror.Topics()), func(mt *metadata.MirrorTopic) bool {
 			return !slices.Contains(thawed, mt) // an entry that has changed since may be frozen again
 		})
@@ -326,6 +378,6 @@ func (p *poller) recordThaw(ctx context.Context, thawed []*metadata.MirrorTopic)
 		}), nil
 	})
 	if err == nil {
-		p.log.Info("the freeze at the source has been lifted", "topics", len(thawed))
+		s.o.Logger.Info("the freeze at the source has been lifted", "mirror", name, "topics", len(thawed))
 	}
 }

@@ -3,13 +3,13 @@ package control
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -47,7 +47,7 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		} else {
 			err = cmp.Or(err, keepsLess) // kctl's question about the deletions does not cover it
 		}
-		a.Answer.Notes = slices.Concat(a.Answer.Notes, shortfalls, t.StartNotes(progress),
+		a.Answer.Notes = slices.Concat(a.Answer.Notes, seen.notes, shortfalls, t.StartNotes(progress),
 			originsNotes(t.Image, sourceListing{}, stored == metadata.DeleteNothing))
 		switch {
 		case err != nil:
@@ -90,6 +90,9 @@ func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []privat
 	if err != nil {
 		active = waitingNote(err.Error())
 	}
+	if err := remote.WithAllCoordinators(ctx, source.client, func() error { return nil }); err != nil {
+		active = append(active, waitingNote(err.Error())...)
+	}
 	return append(active, verdict.Waiting...)
 }
 
@@ -98,6 +101,7 @@ func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []privat
 type sourceNow struct {
 	starts map[mirror.PartitionName]int64
 	polled []metadata.MirrorTopic // the mirror's entries that the source's settings change
+	notes  []private.MirrorNote   // about the trial of the freeze
 }
 
 // prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
@@ -106,10 +110,15 @@ type sourceNow struct {
 func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (seen sourceNow, err error) {
 	source, found, err := s.describeSource(ctx, m, false)
-	if err != nil {
+	if err != nil && q.DryRun && q.Freeze && !m.State.Ended() {
+		return seen, refused("the freeze cannot be tried: %v", err)
+	} else if err != nil {
 		return seen, nil // the cut-over itself waits for the source, and reports that it is unreachable
 	}
 	defer source.client.Close()
+	if !q.DryRun {
+		s.recordThaw(ctx, m.Name, source.liftedFreezes(ctx, m))
+	}
 	reading, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
 	seen.starts = source.offsets(reading, found.topics, earliest, readUncommitted)
@@ -133,16 +142,12 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 	if err != nil {
 		return seen, err
 	}
-	ctx, cancel = context.WithTimeout(ctx, surveyTimeout)
+	reading, cancel = context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	outdated := t.Outdated(found.topics, source.endOffsets(ctx, found.sourcesOf(t.StoppedBefore())))
+	outdated := t.Outdated(found.topics, source.endOffsets(reading, found.sourcesOf(t.StoppedBefore())))
 	if err := errorFromNotes(outdated); err != nil || !q.Freeze {
 		return seen, err
 	}
-	copying := slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Ended() })
-	err = source.setMaxMessageBytes(ctx, freezeLimits(found.sourcesOf(copying)), true)
-	if errors.As(err, new(*alterDeniedError)) {
-		return seen, refused("%v; grant it, or cut over without a freeze", err)
-	}
-	return seen, nil
+	seen.notes, err = source.checkFreeze(ctx, t.Mirror, q.Topics, found)
+	return seen, err
 }

@@ -93,7 +93,10 @@ func (p *poller) run(ctx context.Context) {
 	var groups sync.WaitGroup
 	defer groups.Wait()
 	groups.Go(func() { p.copyGroupsAndAccess(ctx) })
-	cutovers := cutovers{poller: p, frozenAt: map[string]time.Time{}, polledFor: map[time.Time]bool{}}
+	cutovers := cutovers{
+		poller: p, frozenAt: map[string]time.Time{}, acceptedAt: map[string]time.Time{},
+		polledFor: map[time.Time]bool{},
+	}
 	for ctx.Err() == nil {
 		m, exists := p.currentMirror()
 		if !exists {
@@ -131,7 +134,7 @@ func (p *poller) runWithoutSource(ctx context.Context, reason error) {
 		for _, t := range mirror.Cutovers(p.s.o.Quorum.Image(), m) {
 			p.setWaiting([]private.MirrorNote{{Text: reason.Error()}})
 			if expired(t) {
-				p.giveUp(ctx, t, false)
+				p.giveUp(ctx, t, nil)
 			}
 		}
 		tick.SleepOr(ctx.Done(), p.changed, time.Second)
@@ -178,9 +181,7 @@ func (p *poller) refresh(ctx context.Context, m *metadata.Mirror) {
 	}
 	if watched := mirror.Watched(m, p.s.o.Wall()); len(watched) > 0 {
 		p.countLateRecords(ctx, m, watched)
-		if lifted := p.source.liftedFreezes(ctx, m); len(lifted) > 0 {
-			p.recordThaw(ctx, lifted)
-		}
+		p.s.recordThaw(ctx, p.name, p.source.liftedFreezes(ctx, m))
 	}
 }
 

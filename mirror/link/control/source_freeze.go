@@ -3,8 +3,8 @@ package control
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -35,68 +35,124 @@ func freezeLimits(topics []mirror.SourceTopic) (limits []sizeLimit) {
 
 // thaw restores the max.message.bytes that topics had at the source before their freeze. It also
 // does so for topics that do not look frozen, because the freeze may not yet have reached the
-// broker that answered.
-func (s *source) thaw(ctx context.Context, m *metadata.Mirror, topics []*metadata.MirrorTopic) error {
+// broker that answered. It returns the topics that are no longer frozen, also with an error.
+func (s *source) thaw(ctx context.Context, topics []*metadata.MirrorTopic) (thawed []*metadata.MirrorTopic, _ error) {
 	if err := s.checkAnswer(remote.ClusterID(ctx, s.client)); err != nil {
-		return err
+		return nil, err
 	}
 	read, err := remote.Topics(ctx, s.client, mirror.Names(topics))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var limits []sizeLimit
 	for _, mt := range topics {
 		if t := read[mt.Name].Value(); read[mt.Name].IsPresent() && !t.Replaces(mt) {
 			limits = append(limits, sizeLimit{t, mt.ThawTo})
-		} else if unknown := read[mt.Name].Err(); unknown != nil {
-			err = fmt.Errorf("topic %s may still be frozen at the source: %w", mt.Name, unknown)
 		}
 	}
-	return cmp.Or(s.setMaxMessageBytes(ctx, limits, false), err)
+	refusals, err := s.setMaxMessageBytes(ctx, limits, false)
+	if err != nil {
+		return nil, err
+	}
+	shown := s.freezes(ctx, slices.Collect(maps.Keys(refusals))) // it may have refused the freeze too
+	for _, mt := range topics {
+		switch frozen, known := shown[mt.Name]; {
+		case read[mt.Name].Err() != nil:
+			err = fmt.Errorf("topic %s may still be frozen at the source: %w", mt.Name, read[mt.Name].Err())
+		case refusals[mt.Name] != "" && (frozen || !known):
+			err = fmt.Errorf("cannot lift the freeze: %s on the topic %s", refusals[mt.Name], mt.Name)
+		default:
+			thawed = append(thawed, mt)
+		}
+	}
+	return thawed, err
+}
+
+// freezes returns whether the source shows each topic as frozen now. It leaves out the topics for
+// which that is unknown.
+func (s *source) freezes(ctx context.Context, topics []string) map[string]bool {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	if len(topics) == 0 || s.checkAnswer(remote.ClusterID(ctx, s.client)) != nil {
+		return nil
+	}
+	// After an error, all are unknown.
+	read, _ := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, topics, mirror.MaxMessageBytes)
+	shown := map[string]bool{}
+	for name, settings := range read {
+		if settings.IsPresent() {
+			shown[name] = settings.Value()[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
+		}
+	}
+	return shown
 }
 
 // liftedFreezes returns the stopped topics that a cut-over has frozen, and that the source shows as
 // taking writes again. A return lifts a freeze, and so can an operator.
 func (s *source) liftedFreezes(ctx context.Context, m *metadata.Mirror) []*metadata.MirrorTopic {
-	frozen := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
+	topics := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool {
 		return !mt.Frozen || mt.State != metadata.MirrorStopped
 	})
-	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
-	defer cancel()
-	if len(frozen) == 0 || s.checkAnswer(remote.ClusterID(ctx, s.client)) != nil {
-		return nil
-	}
-	// After an error, all are unknown.
-	read, _ := remote.Settings(ctx, s.client, kmsg.ConfigResourceTypeTopic, mirror.Names(frozen),
-		mirror.MaxMessageBytes)
-	return slices.DeleteFunc(frozen, func(mt *metadata.MirrorTopic) bool {
-		return !read[mt.Name].IsPresent() || read[mt.Name].Value()[mirror.MaxMessageBytes].Value == mirror.FrozenBytes
+	shown := s.freezes(ctx, mirror.Names(topics))
+	return slices.DeleteFunc(topics, func(mt *metadata.MirrorTopic) bool {
+		frozen, known := shown[mt.Name]
+		return frozen || !known
 	})
 }
 
-// setMaxMessageBytes changes max.message.bytes at the source. With validateOnly it changes nothing,
-// and only finds out whether the change would be allowed.
-func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
+// validationsPerRequest is how many topics a request names that the source only validates.
+const validationsPerRequest = 500
+
+// setMaxMessageBytes changes max.message.bytes at the source, and returns the topics for which the
+// source refuses that. An error says that another attempt may succeed. With validateOnly it changes
+// nothing.
+func (s *source) setMaxMessageBytes(ctx context.Context, limits []sizeLimit, validateOnly bool,
+) (mirror.FreezeRefusals, error) {
 	if len(limits) == 0 {
-		return nil
+		return nil, nil
 	}
 	offered, err := remote.Offers(ctx, s.client)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	set := s.replaceSettings
+	refusals, set, size := mirror.FreezeRefusals{}, s.replaceSettings, remote.TopicsPerRequest
 	if offered.Has(kmsg.IncrementalAlterConfigs) {
 		set = s.alterSettings
+	} else if !offered.Has(kmsg.AlterConfigs) {
+		for _, l := range limits {
+			refusals[l.topic.Name] = "the source lets no client alter settings"
+		}
+		return refusals, nil
 	}
-	for part := range slices.Chunk(limits, remote.TopicsPerRequest) {
-		if err := set(ctx, part, validateOnly); err != nil {
-			return fmt.Errorf("cannot change %s at the source: %w", mirror.MaxMessageBytes, err)
+	if validateOnly {
+		size = validationsPerRequest
+	}
+	for part := range slices.Chunk(limits, size) {
+		if err = set(ctx, part, validateOnly, refusals); err != nil {
+			err = fmt.Errorf("cannot change %s at the source: %w", mirror.MaxMessageBytes, err)
+			break
 		}
 	}
-	return nil
+	s.explainDenials(ctx, refusals)
+	return refusals, err
 }
 
-func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
+// explainDenials keeps the user from granting a permission that the source reports as granted.
+func (s *source) explainDenials(ctx context.Context, refusals mirror.FreezeRefusals) {
+	if len(refusals) == 0 {
+		return
+	}
+	listed, _ := remote.ListTopics(ctx, s.client, true) // without it, the permission is the best guess
+	for _, t := range listed.Topics {
+		if t.Alterable && refusals[t.Name] == mirror.LacksAlterConfigs {
+			refusals[t.Name] = "whatever the permissions, the source protects the settings"
+		}
+	}
+}
+
+func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validateOnly bool,
+	refusals mirror.FreezeRefusals,
+) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
@@ -110,15 +166,20 @@ func (s *source) alterSettings(ctx context.Context, limits []sizeLimit, validate
 		})
 	}
 	resp, err := req.RequestWith(ctx, s.client)
-	for i := 0; err == nil && i < len(resp.Resources); i++ {
-		err = alterError(resp.Resources[i].ResourceName, resp.Resources[i].ErrorCode)
+	if err != nil {
+		return err
+	}
+	for _, r := range resp.Resources {
+		err = cmp.Or(err, noteRefusal(refusals, r.ResourceName, r.ErrorCode, r.ErrorMessage))
 	}
 	return err
 }
 
 // replaceSettings sets the limits on Kafka before 2.3, which lacks IncrementalAlterConfigs.
 // AlterConfigs replaces all settings of a topic, so the others are read first and sent along.
-func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool) error {
+func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, validateOnly bool,
+	refusals mirror.FreezeRefusals,
+) error {
 	req := kmsg.NewPtrAlterConfigsRequest()
 	req.ValidateOnly = validateOnly
 	for _, l := range limits {
@@ -140,24 +201,26 @@ func (s *source) replaceSettings(ctx context.Context, limits []sizeLimit, valida
 		req.Resources = append(req.Resources, r)
 	}
 	resp, err := req.RequestWith(ctx, s.client)
-	for i := 0; err == nil && i < len(resp.Resources); i++ {
-		err = alterError(resp.Resources[i].ResourceName, resp.Resources[i].ErrorCode)
+	if err != nil {
+		return err
+	}
+	for _, r := range resp.Resources {
+		err = cmp.Or(err, noteRefusal(refusals, r.ResourceName, r.ErrorCode, r.ErrorMessage))
 	}
 	return err
 }
 
-type alterDeniedError struct{ topic string }
-
-func (e *alterDeniedError) Error() string {
-	return "the mirror's user needs AlterConfigs on the topic " + e.topic
-}
-
-func alterError(topic string, code int16) error {
-	switch err := kerr.ErrorForCode(code); {
-	case errors.Is(err, kerr.TopicAuthorizationFailed):
-		return &alterDeniedError{topic}
-	case err != nil:
+// noteRefusal adds a topic's error to refusals, or returns it if it is retriable.
+func noteRefusal(refusals mirror.FreezeRefusals, topic string, code int16, message *string) error {
+	switch err := kerr.TypedErrorForCode(code); {
+	case err == nil:
+	case err.Retriable:
 		return fmt.Errorf("topic %s: %w", topic, err)
+	case code == kerr.TopicAuthorizationFailed.Code:
+		refusals[topic] = mirror.LacksAlterConfigs
+	default:
+		refusals[topic] = fmt.Sprintf("the source answers %s (%.200q) to a change of %s",
+			err.Message, *cmp.Or(message, &err.Description), mirror.MaxMessageBytes)
 	}
 	return nil
 }

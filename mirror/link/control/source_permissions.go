@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -151,21 +150,6 @@ func (s *source) maySelect(patterns []string, prefix string) bool {
 		fixed, _ := fixedPrefix(p)
 		return strings.Contains(p, "|") || strings.HasPrefix(fixed, prefix) || strings.HasPrefix(prefix, fixed)
 	})
-}
-
-// freezeNote names the permission that a cut-over lacks to freeze the topics, if it lacks any.
-func freezeNote(all []mirror.SourceTopic) []private.MirrorNote {
-	mayFreeze := func(t mirror.SourceTopic) bool { return !t.Unfreezable }
-	topics := topicNames(slices.DeleteFunc(slices.Clone(all), mayFreeze))
-	if len(topics) == 0 {
-		return nil
-	}
-	text := "for `kctl mirror cutover --freeze`, the mirror's user needs AlterConfigs at the source on the topic " +
-		slices.Min(topics)
-	if len(topics) > 1 {
-		text += fmt.Sprintf(" and %d more", len(topics)-1)
-	}
-	return []private.MirrorNote{{Topic: slices.Min(topics), Text: text}}
 }
 
 func topicNames(topics []mirror.SourceTopic) (names []string) {

@@ -30,6 +30,9 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		}
 		gathered, unreached := s.gatherBrokerReports(ctx, im, m, q.Partitions)
 		status := mirror.Status(im, m, gathered, options)
+		if q.Partitions {
+			s.checkFreezes(ctx, m, &status)
+		}
 		status.Settings = dial.Settings(m.Settings).Redacted()
 		if err := s.checkTokenURL(m.Settings); err != nil {
 			status.Skipped = append(status.Skipped, private.MirrorNote{Kind: private.NoteTokenURL, Text: err.Error()})
@@ -39,6 +42,28 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 	slices.Sort(answer.Unreached)
 	answer.Unreached = slices.Compact(answer.Unreached)
 	return answer
+}
+
+// checkFreezes makes a status say which freezes the source shows now. The metadata has only those
+// that were attempted, and anybody may have lifted them since.
+func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *private.Mirror) {
+	attempted := slices.DeleteFunc(slices.Collect(m.Topics()), func(mt *metadata.MirrorTopic) bool { return !mt.Frozen })
+	if len(attempted) == 0 {
+		return
+	}
+	var shown map[string]bool
+	if source, err := connect(s.o.Config.Key, m.MirrorHead); err == nil {
+		shown = source.freezes(ctx, mirror.Names(attempted))
+		source.client.Close()
+	}
+	for i := range status.Topics {
+		t := &status.Topics[i]
+		if frozen, known := shown[t.Name]; known {
+			t.Frozen = frozen
+		} else if mt, _ := m.Topic(t.Name); mt.Frozen {
+			t.FreezeUnknown = true
+		}
+	}
 }
 
 // gatherBrokerReports asks all brokers that are not fenced what they know about a mirror, and also

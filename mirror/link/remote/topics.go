@@ -88,6 +88,7 @@ func topicOf(t *kmsg.MetadataResponseTopic) mirror.SourceTopic {
 	const describe = 1 << kmsg.ACLOperationDescribe
 	denies := func(op kmsg.ACLOperation) bool { return t.AuthorizedOperations&(describe|1<<op) == describe }
 	topic.Unreadable, topic.Unfreezable = denies(kmsg.ACLOperationRead), denies(kmsg.ACLOperationAlterConfigs)
+	topic.Alterable = t.AuthorizedOperations&describe != 0 && !topic.Unfreezable
 	for _, p := range t.Partitions {
 		if p.Partition >= 0 && int(p.Partition) < len(topic.Epochs) {
 			topic.Epochs[p.Partition] = p.LeaderEpoch

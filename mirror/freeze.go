@@ -1,0 +1,68 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+)
+
+// FreezeRefusals has, by topic, why the source does not let it be frozen.
+type FreezeRefusals map[string]string
+
+// LacksAlterConfigs is the one reason in FreezeRefusals that a permission removes.
+const LacksAlterConfigs = "the mirror's user needs AlterConfigs"
+
+// First returns the topic that stands for all in a message. r must not be empty.
+func (r FreezeRefusals) First() string { return slices.Min(slices.Collect(maps.Keys(r))) }
+
+// Topics names the refused topics.
+func (r FreezeRefusals) Topics() string {
+	if len(r) == 1 {
+		return "the topic " + r.First()
+	}
+	return fmt.Sprintf("the topic %s and %d more", r.First(), len(r)-1)
+}
+
+// Explain says why a cut-over cannot freeze the topics that were tried, and what to do instead.
+func (r FreezeRefusals) Explain(m *metadata.Mirror, tried []string) string {
+	text := fmt.Sprintf("%s cannot be frozen: %s; ", r.Topics(), r[r.First()])
+	if r[r.First()] == LacksAlterConfigs {
+		text = fmt.Sprintf("%s on %s at the source; grant it, or ", LacksAlterConfigs, r.Topics())
+	}
+	others := slices.DeleteFunc(slices.Sorted(slices.Values(tried)), func(name string) bool { return r[name] != "" })
+	if len(others) == 0 {
+		return text + "stop the producers yourself and cut over without --freeze"
+	}
+	avoided := slices.Collect(maps.Keys(r))
+	for mt := range m.Topics() {
+		if _, found := slices.BinarySearch(others, mt.Name); !found {
+			avoided = append(avoided, mt.Name)
+		}
+	}
+	patterns := humanize.ShellWord(strings.Join(patternsFor(others, avoided), ","))
+	return text + "first run " + humanize.Command("`kctl mirror cutover %s --freeze --topics "+patterns+"`", m.Name) +
+		", and then cut the rest over without --freeze"
+}
+
+// patternsFor returns patterns that match some sorted names, and none of the avoided ones. It
+// shortens a long list to prefixes.
+func patternsFor(names, avoided []string) (patterns []string) {
+	const longList = 10
+	slices.Sort(avoided)
+	for _, name := range names {
+		p := regexp.QuoteMeta(name)
+		for n := 1; n <= len(name) && len(names) > longList; n++ {
+			if i, _ := slices.BinarySearch(avoided, name[:n]); i == len(avoided) || !strings.HasPrefix(avoided[i], name[:n]) {
+				p = regexp.QuoteMeta(name[:n]) + ".*"
+				break
+			}
+		}
+		patterns = append(patterns, p)
+	}
+	return slices.Compact(patterns)
+}

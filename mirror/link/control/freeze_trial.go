@@ -1,0 +1,81 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// tryFreeze has the source validate the freeze of some topics, and the change that lifts it. It
+// changes nothing. A preview, a dry run and a cut-over all make this trial, so that a refusal shows
+// before the clients are stopped. With an error, the outcome for the other topics is unknown.
+func (s *source) tryFreeze(ctx context.Context, topics []mirror.SourceTopic) (mirror.FreezeRefusals, error) {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	refusals := mirror.FreezeRefusals{}
+	for _, t := range topics {
+		if t.Unfreezable { // the source would log the request as an offence
+			refusals[t.Name] = mirror.LacksAlterConfigs
+		} else if t.Problem == lacksDescribeConfigs {
+			refusals[t.Name] = t.Problem
+		}
+	}
+	limits := freezeLimits(topics)
+	for _, lifts := range []bool{false, true} {
+		limits = slices.DeleteFunc(limits, func(l sizeLimit) bool { return refusals[l.topic.Name] != "" })
+		for i := 0; lifts && i < len(limits); i++ {
+			limits[i].value = limits[i].topic.OwnSizeLimit()
+		}
+		more, err := s.setMaxMessageBytes(ctx, limits, true)
+		maps.Copy(refusals, more)
+		if err != nil {
+			return refusals, fmt.Errorf("it is unknown whether the source can be frozen: %w", err)
+		}
+	}
+	return refusals, nil
+}
+
+// previewFreeze returns what the trial means for a new mirror: a missing permission, or a warning.
+func (s *source) previewFreeze(ctx context.Context, m *metadata.Mirror, topics []mirror.SourceTopic,
+) (missing, warnings []private.MirrorNote) {
+	const when = "for `kctl mirror cutover --freeze`, "
+	topics = slices.DeleteFunc(slices.Clone(topics), func(t mirror.SourceTopic) bool { return len(t.Epochs) == 0 })
+	switch r, err := s.tryFreeze(ctx, topics); {
+	case len(r) > 0 && r[r.First()] == mirror.LacksAlterConfigs:
+		text := when + mirror.LacksAlterConfigs + " at the source on " + r.Topics()
+		missing = append(missing, private.MirrorNote{Topic: r.First(), Text: text})
+	case len(r) > 0:
+		warnings = append(warnings, warningf(when+"%s", r.Explain(m, topicNames(topics))))
+	case err != nil:
+		warnings = append(warnings, warningf(when+"%v", err))
+	}
+	return missing, warnings
+}
+
+// checkFreeze refuses a cut-over whose freeze fails the trial. It goes by the source's list, since
+// a dry run has not added the newest topics to m. A source that is only slow causes a note.
+func (s *source) checkFreeze(ctx context.Context, m *metadata.Mirror, patterns []string, found sourceListing,
+) ([]private.MirrorNote, error) {
+	named, _ := mirror.NewFilter(patterns...) // mirror.TargetOf has validated them
+	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
+		mt, known := m.Topic(t.Name)
+		return !named.Match(t.Name) || m.State.Ended() || known && (!mt.State.Fetches() || t.Replaces(mt))
+	})
+	switch r, err := s.tryFreeze(ctx, topics); {
+	case len(r) > 0:
+		return nil, refused("%s", r.Explain(m, topicNames(topics)))
+	case errors.Is(err, context.DeadlineExceeded), kerr.IsRetriable(err):
+		return waitingNote(err.Error()), nil
+	case err != nil: // some sources refuse a request by closing the connection
+		return nil, refused("%v; try again, or stop the producers yourself and cut over without --freeze", err)
+	}
+	return nil, nil
+}
