@@ -66,6 +66,7 @@ func Obstacles(m private.Mirror, maxLag int64) (all []Obstacle) {
 	})
 	add(denied, Obstacle{Reason: "the mirror's user lacks Describe on groups at the source, so their offsets are not copied"})
 	add(m.OffsetsDue, Obstacle{Reason: "the offsets of groups are not copied yet"})
+	add(m.Stale, Obstacle{Reason: "the source is being asked for its topics and offsets"})
 	return all
 }
 

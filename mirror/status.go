@@ -20,6 +20,7 @@ type Gathered struct {
 	OpenTxns map[PartitionName][]private.OpenTxn // open transactions, if they were asked for
 	// Findings is nil if the controller did not answer, or has not begun to poll.
 	Findings *Findings
+	Stale    bool // see private.MirrorsRequest.WithinMs
 }
 
 // Findings are what the controller has seen at the source.
@@ -52,7 +53,7 @@ var stateNames = [...]string{
 func Status(im *metadata.Image, m *metadata.Mirror, g Gathered, o StatusOptions) private.Mirror {
 	s := private.Mirror{
 		Name: m.Name, State: stateNames[m.State], SourceID: m.SourceID, PolledMs: -1, Topics: []private.MirrorTopic{},
-		Restored: wasRestored(im),
+		Restored: wasRestored(im), Stale: g.Stale,
 	}
 	found := cmp.Or(g.Findings, &Findings{PolledMs: -1})
 	s.SourceError, s.PolledMs, s.Waiting = found.SourceError, found.PolledMs, found.Waiting

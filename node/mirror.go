@@ -41,7 +41,7 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 	m.Service = control.New(control.Options{
 		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers,
 		Extras: m.extras, Progress: m.fetchers.Progress, Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
-		Logger: n.log, Failures: n.failures, Truncate: n.truncateArchive,
+		Logger: n.log, Failures: n.failures, Truncate: n.truncateArchive, RenewEnds: m.fetchers.RenewEnds,
 	})
 	n.registry.MustRegister(gauges.Collector(func(ctx context.Context) []private.Mirror {
 		if n.phase.Load() != nil || !n.quorum.IsLeader() {

@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -27,6 +28,7 @@ type PbMirrorQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	OpenTxns      bool                   `protobuf:"varint,2,opt,name=open_txns,json=openTxns" json:"open_txns,omitempty"`
+	WithinMs      int64                  `protobuf:"varint,20,opt,name=within_ms,json=withinMs" json:"within_ms,omitempty"` // brokers of level 5 ignore it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -75,10 +77,20 @@ func (x *PbMirrorQuery) GetOpenTxns() bool {
 	return false
 }
 
+func (x *PbMirrorQuery) GetWithinMs() int64 {
+	if x != nil {
+		return x.WithinMs
+	}
+	return 0
+}
+
 type PbMirrorAnswer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Partitions    []*PbMirrorProgress    `protobuf:"bytes,1,rep,name=partitions" json:"partitions,omitempty"` // those that it leads
-	Findings      *PbMirrorFindings      `protobuf:"bytes,2,opt,name=findings" json:"findings,omitempty"`     // only from the controller
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Partitions []*PbMirrorProgress    `protobuf:"bytes,1,rep,name=partitions" json:"partitions,omitempty"` // those that it leads
+	Findings   *PbMirrorFindings      `protobuf:"bytes,2,opt,name=findings" json:"findings,omitempty"`     // only from the controller
+	// These answer within_ms: something is older, and the mirror's version after the last poll.
+	Stale         bool   `protobuf:"varint,20,opt,name=stale" json:"stale,omitempty"`
+	PolledVersion uint64 `protobuf:"varint,21,opt,name=polled_version,json=polledVersion" json:"polled_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -125,6 +137,20 @@ func (x *PbMirrorAnswer) GetFindings() *PbMirrorFindings {
 		return x.Findings
 	}
 	return nil
+}
+
+func (x *PbMirrorAnswer) GetStale() bool {
+	if x != nil {
+		return x.Stale
+	}
+	return false
+}
+
+func (x *PbMirrorAnswer) GetPolledVersion() uint64 {
+	if x != nil {
+		return x.PolledVersion
+	}
+	return 0
 }
 
 type PbMirrorProgress struct {
@@ -613,15 +639,18 @@ var File_mirror_report_proto protoreflect.FileDescriptor
 const file_mirror_report_proto_rawDesc = "" +
 	"\n" +
 	"\x13mirror_report.proto\x12\n" +
-	"karst.wire\"@\n" +
+	"karst.wire\"]\n" +
 	"\rPbMirrorQuery\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1b\n" +
-	"\topen_txns\x18\x02 \x01(\bR\bopenTxns\"\x88\x01\n" +
+	"\topen_txns\x18\x02 \x01(\bR\bopenTxns\x12\x1b\n" +
+	"\twithin_ms\x18\x14 \x01(\x03R\bwithinMs\"\xc5\x01\n" +
 	"\x0ePbMirrorAnswer\x12<\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2\x1c.karst.wire.PbMirrorProgressR\n" +
 	"partitions\x128\n" +
-	"\bfindings\x18\x02 \x01(\v2\x1c.karst.wire.PbMirrorFindingsR\bfindings\"\xe2\x05\n" +
+	"\bfindings\x18\x02 \x01(\v2\x1c.karst.wire.PbMirrorFindingsR\bfindings\x12\x14\n" +
+	"\x05stale\x18\x14 \x01(\bR\x05stale\x12%\n" +
+	"\x0epolled_version\x18\x15 \x01(\x04R\rpolledVersion\"\xe2\x05\n" +
 	"\x10PbMirrorProgress\x12\x14\n" +
 	"\x05topic\x18\x01 \x01(\tR\x05topic\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12\x14\n" +
@@ -693,16 +722,19 @@ func file_mirror_report_proto_rawDescGZIP() []byte {
 	return file_mirror_report_proto_rawDescData
 }
 
-var file_mirror_report_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
-var file_mirror_report_proto_goTypes = []any{
-	(*PbMirrorQuery)(nil),    // 0: karst.wire.PbMirrorQuery
-	(*PbMirrorAnswer)(nil),   // 1: karst.wire.PbMirrorAnswer
-	(*PbMirrorProgress)(nil), // 2: karst.wire.PbMirrorProgress
-	(*PbMirrorTxn)(nil),      // 3: karst.wire.PbMirrorTxn
-	(*PbMirrorFindings)(nil), // 4: karst.wire.PbMirrorFindings
-	(*PbMirrorNote)(nil),     // 5: karst.wire.PbMirrorNote
-	nil,                      // 6: karst.wire.PbMirrorFindings.LateEntry
-}
+var (
+	file_mirror_report_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+	file_mirror_report_proto_goTypes  = []any{
+		(*PbMirrorQuery)(nil),    // 0: karst.wire.PbMirrorQuery
+		(*PbMirrorAnswer)(nil),   // 1: karst.wire.PbMirrorAnswer
+		(*PbMirrorProgress)(nil), // 2: karst.wire.PbMirrorProgress
+		(*PbMirrorTxn)(nil),      // 3: karst.wire.PbMirrorTxn
+		(*PbMirrorFindings)(nil), // 4: karst.wire.PbMirrorFindings
+		(*PbMirrorNote)(nil),     // 5: karst.wire.PbMirrorNote
+		nil,                      // 6: karst.wire.PbMirrorFindings.LateEntry
+	}
+)
+
 var file_mirror_report_proto_depIdxs = []int32{
 	2, // 0: karst.wire.PbMirrorAnswer.partitions:type_name -> karst.wire.PbMirrorProgress
 	4, // 1: karst.wire.PbMirrorAnswer.findings:type_name -> karst.wire.PbMirrorFindings

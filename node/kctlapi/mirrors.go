@@ -113,8 +113,10 @@ func (h *Handlers) mirrorBack(ctx context.Context, q private.BackRequest) privat
 // hideMirror removes the names that the caller's ACLs hide. The entries and their states stay, as
 // in hideLogs.
 func hideMirror(m *private.Mirror, who caller) {
+	hides := false
 	for i, t := range m.Topics {
 		if !who.Sees(acl.Topic, t.Name) {
+			hides = true
 			m.Topics[i] = private.MirrorTopic{
 				Name: private.Hidden, State: t.State, MirrorLag: t.MirrorLag, LateRecords: t.LateRecords,
 			}
@@ -128,7 +130,8 @@ func hideMirror(m *private.Mirror, who caller) {
 	}
 	for _, notes := range [][]private.MirrorNote{m.Waiting, m.Skipped, m.MissingRights} {
 		for i, n := range notes {
-			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) {
+			if n.Topic != "" && !who.Sees(acl.Topic, n.Topic) || n.Group != "" && !who.Sees(acl.Group, n.Group) ||
+				hides && n.Kind == private.NoteUnfreezable { // its advice can name any topic
 				notes[i] = private.MirrorNote{Text: "something about a topic or group that you may not describe"}
 				if n.Kind != "" {
 					notes[i].Kind, notes[i].Topic = n.Kind, private.Hidden

@@ -28,11 +28,32 @@ const (
 // Follow polls a mirror's status until done returns true or an error. It keeps polling after the
 // loss of a broker. It returns the last status that it has seen.
 func (c Client) Follow(ctx context.Context, name string, done func(private.Mirror) (bool, error),
+) (private.Mirror, error) {
+	return c.follow(ctx, func() private.MirrorsRequest { return private.MirrorsRequest{Name: name} }, done)
+}
+
+// AwaitCatchUp waits until a mirror is at most maxLag records behind what its source shows after
+// the call. progress gets each status meanwhile.
+func (c Client) AwaitCatchUp(ctx context.Context, name string, maxLag int64, progress func(private.Mirror)) error {
+	began, waited := time.Now(), time.Duration(0)
+	_, err := c.follow(ctx, func() private.MirrorsRequest {
+		waited = max(time.Since(began), time.Millisecond)
+		return private.MirrorsRequest{Name: name, WithinMs: waited.Milliseconds()}
+	}, func(m private.Mirror) (bool, error) {
+		m.Stale = m.Stale || m.PolledMs > waited.Milliseconds() // brokers of level 5 do not set it
+		progress(m)
+		return CaughtUp(m, maxLag, waited)
+	})
+	return err
+}
+
+func (c Client) follow(ctx context.Context, request func() private.MirrorsRequest,
+	done func(private.Mirror) (bool, error),
 ) (last private.Mirror, _ error) {
 	for {
 		began := time.Now()
 		attempt, cancel := context.WithTimeout(ctx, c.Timeout)
-		m, err := c.Status(attempt, name, false)
+		m, err := c.status(attempt, request())
 		cancel()
 		if err == nil {
 			last = m

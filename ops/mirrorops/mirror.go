@@ -45,14 +45,18 @@ func (c Client) Describe(ctx context.Context, q private.MirrorsRequest) (private
 
 // Status returns the status of one mirror. It lists all partitions, or only those with an error.
 func (c Client) Status(ctx context.Context, name string, partitions bool) (private.Mirror, error) {
-	all, err := c.Describe(ctx, private.MirrorsRequest{Name: name, Partitions: partitions})
+	return c.status(ctx, private.MirrorsRequest{Name: name, Partitions: partitions})
+}
+
+func (c Client) status(ctx context.Context, q private.MirrorsRequest) (private.Mirror, error) {
+	all, err := c.Describe(ctx, q)
 	if err != nil {
 		return private.Mirror{}, err
 	}
-	i := slices.IndexFunc(all.Mirrors, func(m private.Mirror) bool { return m.Name == name })
+	i := slices.IndexFunc(all.Mirrors, func(m private.Mirror) bool { return m.Name == q.Name })
 	if i < 0 {
 		return private.Mirror{}, &fault.Error{
-			Kind: fault.NotFound, Text: "there is no mirror " + name, Advice: listAdvice,
+			Kind: fault.NotFound, Text: "there is no mirror " + q.Name, Advice: listAdvice,
 		}
 	}
 	return all.Mirrors[i], nil

@@ -31,6 +31,9 @@ const (
 type MirrorsRequest struct {
 	Name       string `json:"name,omitempty"`
 	Partitions bool   `json:"partitions,omitempty"` // list every partition, not only those with an error
+	// WithinMs, unless it is 0, asks for what the source has shown within so many milliseconds. The
+	// brokers ask it again if they must, and set Mirror.Stale until it has answered.
+	WithinMs int64 `json:"within_ms,omitempty"`
 }
 
 // Mirrors is the status of mirrors.
@@ -53,6 +56,7 @@ type Mirror struct {
 	// that succeeded; -1: none has.
 	SourceError string        `json:"source_error,omitempty"`
 	PolledMs    int64         `json:"polled_ms"`
+	Stale       bool          `json:"stale,omitempty"` // see MirrorsRequest.WithinMs
 	Topics      []MirrorTopic `json:"topics"`
 	MirrorExtras
 	// Waiting is what a cut-over waits for, or what was still active when the cut-over gave up.

@@ -38,6 +38,8 @@ type Options struct {
 	Extras   *extras.Service
 	// Progress reports the partitions of a mirror that this broker leads.
 	Progress func(mirror string) []mirror.Progress
+	// RenewEnds is fetcher.Set.RenewEnds.
+	RenewEnds func(mirror string, since time.Time) bool
 	// Truncate writes a shorter archive into the object store.
 	Truncate func(context.Context, *metadata.Image, mirror.Truncation) (metadata.Pointer, error)
 	Wall     func() time.Time

@@ -52,7 +52,7 @@ func (r *rig) start() {
 	r.service = control.New(control.Options{
 		Self: linktest.BrokerID, Config: r.Config.Mirror, Quorum: r.Quorum, Cluster: r.Cluster, Replicas: r.Replicas,
 		Extras: r.Extras, Progress: r.Fetchers.Progress, Wall: time.Now, Logger: r.Logger, Failures: r.Failures,
-		Cutoff: linktest.Ago,
+		Cutoff: linktest.Ago, RenewEnds: r.Fetchers.RenewEnds,
 	})
 	r.stop = testkit.Run(r.t, r.service.Run)
 	r.t.Cleanup(r.stop)

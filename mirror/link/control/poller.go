@@ -38,9 +38,10 @@ type poller struct {
 	copier *extras.Copier
 	source *source
 	stop   func()
-	// Only the main goroutine uses due, the time of the next refresh, and pace.
-	due  time.Time
-	pace pollPace
+	// Only the main goroutine uses these. due is the time of the next refresh, which a user's wait
+	// can bring forward as far as earliest.
+	due, earliest time.Time
+	pace          pollPace
 	// changed and groupsChanged wake the two goroutines when the mirror has changed.
 	changed, groupsChanged chan struct{}
 	// copying and thawing say how long the failure tracker keeps a reported failure. copying lasts
@@ -53,7 +54,9 @@ type poller struct {
 
 	mu struct {
 		sync.Mutex
-		polledAt          time.Time
+		polledAt          time.Time // when the last successful poll began
+		polledVersion     uint64    // the mirror's version after that poll
+		wantedSince       time.Time // a user waits for a poll that begins after it
 		sourceError       string
 		groupsAccessError string
 		refused, skipped  []private.MirrorNote
@@ -85,7 +88,7 @@ func (p *poller) run(ctx context.Context) {
 	p.thawing = while(func(m *metadata.Mirror) bool { return len(mirror.ToThaw(m)) > 0 })
 	var err error
 	if p.source, err = connect(p.s.o.Config.Key, p.head); err != nil {
-		p.recordPollResult(err)
+		p.recordPollResult(time.Now(), err)
 		p.runWithoutSource(ctx, err)
 		return
 	}
@@ -105,11 +108,14 @@ func (p *poller) run(ctx context.Context) {
 		p.suspendCleanupOfFailed(ctx, m)
 		p.mu.Lock()
 		p.forgetLateLocked(m)
+		if m.State.Fetches() && p.mu.wantedSince.After(p.mu.polledAt) && p.earliest.Before(p.due) {
+			p.due = p.earliest
+		}
 		p.mu.Unlock()
 		adopting := p.checkAdoptions(ctx, m)
 		waits := cutovers.advance(ctx)
 		if !time.Now().Before(p.due) {
-			p.due = time.Now().Add(p.s.o.Config.Refresh)
+			p.due, p.earliest = time.Now().Add(p.s.o.Config.Refresh), time.Now().Add(costlyCheckPause)
 			p.refresh(ctx, m)
 		}
 		switch {
@@ -197,7 +203,8 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		d, err = p.s.syncTopics(ctx, p.name, l, false)
 	}
 	if err == nil {
-		p.due = time.Now().Add(max(p.s.o.Config.Refresh, p.pace.pauseAfter(time.Since(began))))
+		pause := p.pace.pauseAfter(time.Since(began))
+		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, pause)), time.Now().Add(pause)
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
 		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), l.others)
 		atSource := make(map[string]bool, len(l.topics))
@@ -210,9 +217,20 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		p.mu.Unlock()
 	}
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		p.recordPollResult(err)
+		p.recordPollResult(began, err)
 	}
 	return err
+}
+
+// wantPoll brings the next poll forward if the last one began before a time, and reports that.
+func (p *poller) wantPoll(since time.Time) (stale bool, version uint64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if stale = p.mu.polledAt.Before(since); stale {
+		p.mu.wantedSince = since
+		tick.Wake(p.changed)
+	}
+	return stale, p.mu.polledVersion
 }
 
 // refusalNotes turns each reason why a topic cannot be copied into a sentence that names the topic.
@@ -226,12 +244,14 @@ func refusalNotes(refused []private.MirrorNote) (notes []private.MirrorNote) {
 
 // recordPollResult keeps the outcome of a poll for the status, and logs when polls begin or cease
 // to fail.
-func (p *poller) recordPollResult(err error) {
+func (p *poller) recordPollResult(began time.Time, err error) {
+	m, exists := p.currentMirror()
 	p.mu.Lock()
 	failed := p.mu.sourceError != ""
 	p.mu.sourceError = errorText(err)
-	if err == nil {
-		p.mu.polledAt = time.Now()
+	p.mu.wantedSince = time.Time{} // whoever still waits asks again
+	if err == nil && exists {
+		p.mu.polledAt, p.mu.polledVersion = began, m.Version
 	}
 	p.mu.Unlock()
 	p.reportOutcome("the source's topics", p.copying, err)

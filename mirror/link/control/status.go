@@ -28,7 +28,8 @@ func (s *Service) Status(ctx context.Context, q private.MirrorsRequest) private.
 		if q.Name != "" && q.Name != m.Name {
 			continue
 		}
-		gathered, unreached := s.gatherBrokerReports(ctx, im, m, q.Partitions)
+		gathered, unreached := s.gather(ctx, im, m,
+			&wire.PbMirrorQuery{Name: m.Name, OpenTxns: q.Partitions, WithinMs: q.WithinMs})
 		status := mirror.Status(im, m, gathered, options)
 		if q.Partitions {
 			s.checkFreezes(ctx, m, &status)
@@ -71,9 +72,14 @@ func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *
 // leader.
 func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m *metadata.Mirror, openTxns bool,
 ) (g mirror.Gathered, unreached []int32) {
+	return s.gather(ctx, im, m, &wire.PbMirrorQuery{Name: m.Name, OpenTxns: openTxns})
+}
+
+func (s *Service) gather(ctx context.Context, im *metadata.Image, m *metadata.Mirror, q *wire.PbMirrorQuery,
+) (g mirror.Gathered, unreached []int32) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	q, brokers := &wire.PbMirrorQuery{Name: m.Name, OpenTxns: openTxns}, im.Brokers()
+	brokers := im.Brokers()
 	answers := make([]*wire.PbMirrorAnswer, len(brokers))
 	var calls sync.WaitGroup
 	for i, b := range brokers {
@@ -92,6 +98,7 @@ func (s *Service) gatherBrokerReports(ctx context.Context, im *metadata.Image, m
 		if a == nil && !brokers[i].Fenced {
 			unreached = append(unreached, int32(brokers[i].ID))
 		}
+		g.Stale = g.Stale || a.GetStale() || m.Version < a.GetPolledVersion() // im may lack a new topic
 		if a.GetFindings() != nil {
 			g.Findings = findingsFromProto(a.GetFindings())
 		}
@@ -117,6 +124,9 @@ func (s *Service) API() protocol.API {
 // leads and, on the controller, what the poller has seen at the source.
 func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 	a := &wire.PbMirrorAnswer{}
+	if q.GetWithinMs() > 0 { // first, so that the rest is at least as new
+		a.Stale, a.PolledVersion = s.renew(q.GetName(), time.Now().Add(-time.Duration(q.GetWithinMs())*time.Millisecond))
+	}
 	m, exists := metadata.MirrorsOf(s.o.Quorum.Image()).Get(q.GetName())
 	if !exists {
 		return a
@@ -139,6 +149,15 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 		a.Findings = findingsToProto(p.findings(m))
 	}
 	return a
+}
+
+// renew has the source asked again for what this broker last heard before a time. It reports
+// whether an answer is outstanding and, on the controller, the mirror's version after the last poll.
+func (s *Service) renew(name string, since time.Time) (stale bool, version uint64) {
+	if p, polls := s.pollerOf(name); polls {
+		stale, version = p.wantPoll(since)
+	}
+	return !s.o.RenewEnds(name, since) || stale, version
 }
 
 func (s *Service) addDetails(to *wire.PbMirrorProgress, t *metadata.MirrorTopic, withTxns bool) {

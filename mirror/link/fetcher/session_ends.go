@@ -2,6 +2,7 @@ package fetcher
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -68,16 +69,34 @@ func (s *session) askEnds(ctx context.Context) {
 	}
 }
 
-// refreshEnds makes those sessions of the partitions that have no fetch at the source ask for its
-// end offsets, and waits at most endsWait for the answers.
-func refreshEnds(parts []*partition) {
+// RenewEnds asks a mirror's source for the end offsets that it has not reported since a time, as a
+// fetch may be waiting at a broker that hangs. It reports whether all are that new afterwards.
+func (s *Set) RenewEnds(name string, since time.Time) bool {
+	s.mu.Lock()
+	src := s.mu.sources[name]
+	s.mu.Unlock()
+	if src == nil {
+		return true
+	}
+	isNew := func(p *partition) bool {
+		log, err := p.log()
+		return !p.fetches || err == nil && !p.progress(time.Now(), log.state).AnsweredAt.Before(since)
+	}
+	old := slices.DeleteFunc(src.partitions(), isNew)
+	refreshEnds(old, true)
+	return len(slices.DeleteFunc(old, isNew)) == 0
+}
+
+// refreshEnds makes the partitions' sessions ask for the source's end offsets: all of them, or those
+// that have no fetch there. It waits at most endsWait for the answers.
+func refreshEnds(parts []*partition, all bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), endsWait)
 	defer cancel()
 	var asks sync.WaitGroup
 	defer asks.Wait()
 	asked := map[*session]bool{}
 	for _, p := range parts {
-		if s := p.session.Load(); s != nil && !asked[s] && !s.listening.Load() {
+		if s := p.session.Load(); s != nil && !asked[s] && (all || !s.listening.Load()) {
 			asked[s] = true
 			asks.Go(func() { s.awaitEnds(ctx) })
 		}

@@ -159,7 +159,7 @@ func (s *Set) Progress(name string) []mirror.Progress {
 	if src == nil {
 		return nil
 	}
-	refreshEnds(src.partitions())
+	refreshEnds(src.partitions(), false)
 	now, parts := time.Now(), src.partitions()
 	slices.SortFunc(parts, func(a, b *partition) int { return a.key.compare(b.key) })
 	all := make([]mirror.Progress, 0, len(parts))

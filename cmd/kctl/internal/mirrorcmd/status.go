@@ -261,15 +261,14 @@ func awaitCatchUp(s *ui.Session, c *cli.Context, m mirrorops.Client, name string
 	}
 	ctx, cancel := context.WithTimeout(c.Context, limit)
 	defer cancel()
-	tell, began, why := s.Progress(), s.Now(), ""
-	_, err = m.Follow(ctx, name, func(found private.Mirror) (bool, error) {
+	tell, why := s.Progress(), ""
+	err = m.AwaitCatchUp(ctx, name, c.Int64("max-lag"), func(found private.Mirror) {
 		why = ": " + mirrorProgress(found).line()
 		if found.SourceError != "" {
 			tell("the source does not answer: " + found.SourceError)
 		} else {
 			tell(mirrorProgress(found).line())
 		}
-		return mirrorops.CaughtUp(found, c.Int64("max-lag"), s.Now().Sub(began))
 	})
 	if errors.Is(err, context.DeadlineExceeded) {
 		return &exit.Error{
