@@ -92,7 +92,7 @@ func hasFilter(values map[string]string) bool {
 
 func filtersTopics(values map[string]string) bool {
 	return !includesAll(values[TopicsInclude]) || slices.ContainsFunc(SplitPatterns(values[TopicsExclude]),
-		func(p string) bool { return p != filterDefaults[TopicsExclude] })
+		func(p string) bool { return p != filterDefaults[TopicsExclude] && p != BrokerTopics })
 }
 
 func includesAll(list string) bool {

@@ -62,10 +62,27 @@ func FilterFaults(settings map[string]string) (faults []FilterFault) {
 // MirrorMakerExcludes is the default of MirrorMaker's topics.exclude.
 const MirrorMakerExcludes = `mm2.*\.internal,.*\.replica,__.*`
 
+// BrokerTopics matches the topics that some vendors' brokers write themselves. Nobody can stop
+// those writers, so a copy of them would hold up a cut-over, or have late writes after it.
+const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
+
+// BrokerTopicsAmong returns the source's topics for which a new mirror adds BrokerTopics to its
+// topics.exclude. There are none if the user has chosen the topics. The pattern is no part of the
+// default, which existing mirrors use too. It is stored only where it is needed, because a broker
+// of level 5 takes it for a user's filter, and then copies fewer ACLs.
+func BrokerTopicsAmong(topics []string, settings map[string]string) []string {
+	exclude := settings[TopicsExclude]
+	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {
+		return nil
+	}
+	f, _ := NewFilter(BrokerTopics) // the pattern is valid
+	return slices.DeleteFunc(slices.Clone(topics), func(name string) bool { return !f.Match(name) })
+}
+
 // ChosenExclusions returns the patterns of an exclusion that are meant for particular names. The
 // others are defaults, or stand for all names or for none.
 func ChosenExclusions(list string) []string {
-	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", NoName)
+	usual := append(SplitPatterns(MirrorMakerExcludes), ".*", NoName, BrokerTopics)
 	return slices.DeleteFunc(SplitPatterns(list), func(p string) bool { return slices.Contains(usual, p) })
 }
 

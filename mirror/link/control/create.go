@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -53,7 +54,9 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 		return plan, badRequest("%s is this cluster itself; a mirror is created on the cluster that gets the copy",
 			source.address)
 	}
+	leftOut := source.excludeBrokerTopics(m, &found)
 	s.addSizesAndPermissions(ctx, source, m, found, &plan)
+	plan.Skipped = append(plan.Skipped, leftOut...)
 	var d mirror.Differences
 	proposed := false
 	err = s.o.Cluster.Decide(ctx, func(v controller.View) (metadata.Command, error) {
@@ -75,6 +78,19 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 	})
 	addDifferences(&plan, d)
 	return plan, err
+}
+
+// excludeBrokerTopics takes mirror.BrokerTopicsAmong out of a new mirror, and says so.
+func (s *source) excludeBrokerTopics(m *metadata.Mirror, found *sourceListing) []private.MirrorNote {
+	names := mirror.BrokerTopicsAmong(topicNames(found.topics), m.Settings)
+	if len(names) == 0 {
+		return nil
+	}
+	m.Settings[mirror.TopicsExclude] = mirror.Excluding(m.Settings, mirror.BrokerTopics)
+	s.settings, _ = mirror.ParseSettings(m.Settings) // they were valid without the pattern
+	found.topics = slices.DeleteFunc(found.topics, func(t mirror.SourceTopic) bool { return !s.settings.Selects(t.Name) })
+	return []private.MirrorNote{{Text: "the mirror leaves out the topics that the source's brokers write: " +
+		strings.Join(names, ", ") + "; to copy them, give --exclude-topics '__.*'"}}
 }
 
 // newMirror validates a request as far as that is possible without the source, and returns the
