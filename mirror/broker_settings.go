@@ -16,8 +16,9 @@ import (
 // are harmless, and a list of them all would hide the few that are not. So the preview names only
 // those with which this cluster keeps less than the source, or refuses what the source takes.
 
-// weakerCopies has the names of the copies that promise clients less than their sources, by a text
-// about the setting. One default can cause that for thousands, so they share a note.
+// weakerCopies has the names of the copies that promise clients less than their sources, or have
+// only the nearest value, by a text about the setting. One default can cause that for thousands, so
+// they share a note.
 type weakerCopies map[string][]string
 
 func (w weakerCopies) add(s *SourceTopic, names Filter, local config.Layers) {
@@ -26,7 +27,10 @@ func (w weakerCopies) add(s *SourceTopic, names Filter, local config.Layers) {
 		if !known || here.Value == there.Value || !names.Match(name) {
 			continue
 		}
-		if harm := here.Option.Weaker(here.Value, there.Value); harm != "" {
+		if o, _ := config.Lookup(config.ScopeTopic, name); here.Value == nearestValue(o, there.Value) {
+			text := fmt.Sprintf("%s=%s here, the nearest valid value to the source's %s", name, here.Value, there.Value)
+			w[text] = append(w[text], s.Name)
+		} else if harm := here.Option.Weaker(here.Value, there.Value); harm != "" {
 			text := weakerText(name, here.Value, there.Value, harm)
 			w[text] = append(w[text], s.Name)
 		}

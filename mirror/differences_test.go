@@ -129,8 +129,9 @@ func TestSettingsAreCopiedAsTheyAreInForce(t *testing.T) {
 			"*message.timestamp.difference.max.ms=60000", "max.message.bytes=78", "karst.backup=false"),
 		sourceTopic("b", 1, "retention.ms=soon", "max.compaction.lag.ms=5", "min.compaction.lag.ms=6"))
 	wantNotes(t, c.poll().Skipped, "message.format.version=0.10.0 is not copied: there is no such setting",
-		"tiering is local", "segment.bytes=100 is not copied", "retention.ms=soon", "min.compaction.lag.ms=6",
-		"topic a has flush.ms=9223372036854775807 here and 7", "min.insync.replicas=1 here and 3")
+		"tiering is local", "retention.ms=soon", "min.compaction.lag.ms=6",
+		"topic a has flush.ms=9223372036854775807 here and 7", "min.insync.replicas=1 here and 3",
+		"segment.bytes=1048576 here, the nearest")
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=5000", "cleanup.policy=compact", "flush.ms=",
 		"flush.messages=9", "min.insync.replicas=", "local.retention.ms=", "message.timestamp.after.max.ms=60000",
 		"message.timestamp.before.max.ms=60000", "max.message.bytes=", "karst.backup=")

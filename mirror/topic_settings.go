@@ -20,7 +20,8 @@ import (
 // this cluster's default retention of seven days would delete what the source keeps for ever. A new
 // value that would delete more records than the present one is applied only after
 // karst.mirror.delete.delay.ms, so that one mistake at the source does not empty the copy too. A
-// value that is not valid here is skipped and reported, and does not stop the copy.
+// number that is out of range here becomes the nearest one, and another invalid value is skipped.
+// Both are reported, and do not stop the copy.
 //
 // config.CarryOf says which settings travel. Each value is stored with its config.Setter, so that
 // the end of the copy and a return can tell what users have chosen. The maps of settings in this
@@ -245,7 +246,37 @@ func localValue(name, value string) (string, error) {
 	if !ok || o.Treatment == config.Hidden {
 		return "", errors.New("there is no such setting for topics in this cluster")
 	}
-	return o.Spelling(value)
+	return o.Spelling(nearestValue(o, value))
+}
+
+// unlimitedIfNegative are the limits that some sources turn off with -1, which Kafka does not allow.
+var unlimitedIfNegative = []string{
+	deleteRetentionMs, "max.compaction.lag.ms", "segment.ms", "segment.bytes", "flush.ms", "flush.messages",
+	MaxMessageBytes, timestampAfter, timestampBefore,
+}
+
+// nearestValue returns, for a whole number outside a setting's range, the nearest one that keeps as
+// much. It returns any other value as it is.
+func nearestValue(o config.Option, value string) string {
+	n, err := strconv.ParseInt(value, 10, 64) // beyond 64 bits, n is the nearest number
+	bounds := strings.Split(strings.Trim(o.Valid, "[]"), ",")
+	lowest, noRange := strconv.ParseInt(bounds[0], 10, 64)
+	if errors.Is(err, strconv.ErrSyntax) || noRange != nil || o.Type != config.TypeInt && o.Type != config.TypeLong {
+		return value
+	}
+	if _, err := o.Spelling(value); err == nil {
+		return value
+	}
+	highest := int64(math.MaxInt64)
+	if given, err := strconv.ParseInt(bounds[len(bounds)-1], 10, 64); err == nil {
+		highest = given
+	} else if o.Type == config.TypeInt {
+		highest = math.MaxInt32
+	}
+	if n < 0 && slices.Contains(unlimitedIfNegative, o.Name) {
+		n = highest
+	}
+	return strconv.FormatInt(min(max(n, lowest), highest), 10)
 }
 
 // dropConflicts removes from want the values that are valid on their own but conflict with the

@@ -49,3 +49,19 @@ func TestCompactionEndsAtOnceAndANewRetentionWaits(t *testing.T) {
 		c.wantSettings("a", "cleanup.policy=delete", "retention.ms=5")
 	}
 }
+
+func TestNumberOutOfRangeBecomesTheNearestWithOneNote(t *testing.T) {
+	for given, want := range map[string]string{
+		"*delete.retention.ms=-1":  "delete.retention.ms=9223372036854775807",
+		"segment.bytes=2000":       "segment.bytes=1048576",
+		"segment.bytes=5000000000": "segment.bytes=2147483647",
+		"retention.ms=-5":          "retention.ms=-1",
+		"min.compaction.lag.ms=-1": "min.compaction.lag.ms=0",
+	} {
+		c := newControlled(t, sourceTopic("a", 1, given), sourceTopic("b", 1, given))
+		for range 2 {
+			wantNotes(t, c.poll().Skipped, "topic a and 1 more have "+want)
+			c.wantSettings("b", want)
+		}
+	}
+}
