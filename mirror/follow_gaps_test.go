@@ -75,6 +75,7 @@ type keyed struct {
 	*following
 	rules     StartRules
 	retention time.Duration // the source's delete.retention.ms
+	compacts  bool          // the source does, even if the copy does not
 	stillOpen []OpenTxn     // what the source says about its producers
 }
 
@@ -123,7 +124,7 @@ func (c *keyed) sourceLog() SourceLog { return memSource{&c.source, c.stillOpen}
 func (c *keyed) copyTo(end int64) *Failure {
 	c.t.Helper()
 	for range 8 {
-		c.SetSourceCleanup(SourceCleanup{Compacts: c.local.compacted, DeleteRetention: c.retention})
+		c.SetSourceCleanup(SourceCleanup{Known: true, Compacts: c.local.compacted || c.compacts, DeleteRetention: c.retention})
 		q := c.Next(c.local.State())
 		var s Step
 		if q.Check {

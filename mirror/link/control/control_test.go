@@ -307,3 +307,19 @@ func TestRecoverGivesUpWhatTheSourceHasLost(t *testing.T) {
 		})
 	}
 }
+
+func TestWaitSeesATopicThatWasJustCreated(t *testing.T) {
+	r := newRigWith(t, map[string]string{"mirror.metadata.refresh.interval.ms": "3600000"}).mirror()
+	testkit.Eventually(t, "the mirror to catch up", func() bool { return len(mirror.Obstacles(r.status(), 0)) == 0 })
+	r.source.With(func(st *linktest.State) { st.AddTopic("new", 1).Partitions[0].Write("x") })
+	began := time.Now()
+	var m private.Mirror
+	testkit.Eventually(t, "it to catch up again", func() bool {
+		q := private.MirrorsRequest{WithinMs: time.Since(began).Milliseconds()}
+		m = r.service.Status(t.Context(), q).Mirrors[0]
+		return q.WithinMs > 0 && len(mirror.Obstacles(m, 0)) == 0
+	})
+	if m.Records != 4 {
+		t.Errorf("it has caught up with %+v", m.Topics)
+	}
+}

@@ -102,7 +102,7 @@ func TestCancelledFreezeRestoresTheSettingsOfTheSource(t *testing.T) {
 
 			r.change(private.ChangeMirrorRequest{Action: private.MirrorCancel})
 			r.awaitSourceSettings(c.settings)
-			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.status().Topics[0].Frozen })
+			testkit.Eventually(t, "the thaw to be recorded", func() bool { return !r.Target().Topics[0].Frozen })
 		})
 	}
 }

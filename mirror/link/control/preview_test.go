@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/internal/linktest"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -120,6 +121,22 @@ func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
 			}
 		})
 		r.wantNotes(r.preview(nil).Skipped, want)
+	}
+}
+
+func TestOnlyANewMirrorLeavesOutTheTopicsOfTheSourcesBrokers(t *testing.T) {
+	r := newRig(t)
+	r.source.With(func(st *linktest.State) { st.AddTopic("_confluent-metrics", 1) })
+	r.wantNotes(r.preview(nil).Skipped, "brokers write: _confluent-metrics;", "!_redpanda")
+	if plan := r.preview(map[string]string{mirror.TopicsExclude: "__.*"}); len(plan.Topics) != 2 {
+		t.Errorf("after the advice, the plan has %+v", plan.Topics)
+	}
+	m := r.mirror().Target()
+	now, _ := mirror.ParseSettings(m.Mirror.Settings)
+	earlier, _ := mirror.ParseSettings(nil)
+	if len(m.Topics) != 1 || now.Selects("_redpanda.audit_log") || !earlier.Selects("_confluent-metrics") ||
+		mirror.NarrowsAccess(m.Mirror.Settings) {
+		t.Errorf("the mirror has %v, with %v", mirror.Names(m.Topics), m.Mirror.Settings)
 	}
 }
 

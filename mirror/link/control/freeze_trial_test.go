@@ -1,0 +1,113 @@
+package control_test
+
+import (
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/internal/linktest"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+var withFreeze = private.ChangeMirrorRequest{Action: private.MirrorCutover, Freeze: true}
+
+// protect adds the topic u, whose settings never change. The source answers each change with *code.
+func (r *rig) protect(code *int16) {
+	var u *linktest.Topic
+	r.source.With(func(st *linktest.State) { u = st.AddTopic("u", 1) })
+	linktest.Script(r.source, func(_ int32, resp *kmsg.IncrementalAlterConfigsResponse) {
+		clear(u.Settings)
+		for i := range resp.Resources {
+			if resp.Resources[i].ResourceName == "u" {
+				resp.Resources[i].ErrorCode = *code
+			}
+		}
+	})
+}
+
+func TestPreviewDryRunAndCutoverMakeTheSameTrial(t *testing.T) {
+	t.Parallel()
+	for want, prepare := range map[string]func(*rig){
+		"lets no client alter settings; stop the producers": func(r *rig) {
+			r.source.With(func(st *linktest.State) {
+				delete(st.Versions, kmsg.IncrementalAlterConfigs)
+				delete(st.Versions, kmsg.AlterConfigs)
+			})
+		},
+		"POLICY_VIOLATION": func(r *rig) { r.protect(&kerr.PolicyViolation.Code) },
+		"protects the settings; first run `kctl mirror cutover m --freeze --topics t`": func(r *rig) {
+			r.protect(&kerr.TopicAuthorizationFailed.Code)
+		},
+	} {
+		t.Run(want, func(t *testing.T) {
+			r, q := newRig(t), withFreeze
+			prepare(r)
+			r.wantNotes(r.preview(nil).Skipped, want)
+			r.mirror()
+			for _, q.DryRun = range []bool{true, false} {
+				_, err := r.try(q)
+				r.wantRefusal(err, want)
+			}
+			for _, req := range linktest.Requests[*kmsg.IncrementalAlterConfigsRequest](r.source) {
+				if !req.ValidateOnly {
+					t.Errorf("the trial has changed %+v", req.Resources)
+				}
+			}
+		})
+	}
+}
+
+func TestFreezeThatFailsForOneTopicEndsTheCutoverAndIsLifted(t *testing.T) {
+	t.Parallel()
+	for want, later := range map[string]int16{"does not apply it": 0, "INVALID_CONFIG": kerr.InvalidConfig.Code} {
+		t.Run(want, func(t *testing.T) {
+			r, code, q := newRig(t), int16(0), withFreeze
+			r.protect(&code)
+			r.mirror().stop()
+			r.change(q)
+			r.source.With(func(*linktest.State) { code = later })
+			r.start()
+			r.awaitState(private.Mirroring)
+			r.wantNotes(r.status().Waiting, want, "--freeze --topics t`")
+			r.awaitSourceSettings(nil)
+			if topics := r.Target().Topics; topics[0].Frozen || topics[1].Frozen {
+				t.Errorf("the metadata has %+v and %+v", topics[0], topics[1])
+			}
+
+			q.Topics = []string{"t"}
+			r.change(q)
+			testkit.Eventually(t, "t to stop", func() bool { return r.status().Topics[0].State == private.Stopped })
+			r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+			r.awaitState(private.Stopped)
+			if topics := r.status().Topics; !topics[0].Frozen || topics[1].Frozen {
+				t.Errorf("after the advice, the status has %+v", topics)
+			}
+		})
+	}
+}
+
+func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
+	r := newRig(t).mirror()
+	r.change(withFreeze)
+	r.awaitState(private.Stopped)
+	r.stop()
+	await := func(what string, frozen, unknown bool) {
+		testkit.Eventually(t, what, func() bool {
+			got := r.service.Status(t.Context(), private.MirrorsRequest{Partitions: true}).Mirrors[0].Topics[0]
+			return got.Frozen == frozen && got.FreezeUnknown == unknown
+		})
+	}
+	await("the freeze", true, false)
+	r.source.SetDown(true)
+	await("an unknown freeze", true, true)
+	r.source.SetDown(false)
+	r.source.With(func(st *linktest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
+	await("no freeze", false, false)
+	testkit.Eventually(t, "a repeated cut-over to notice", func() bool {
+		r.change(withFreeze)
+		return !r.status().Topics[0].Frozen
+	})
+}
