@@ -144,6 +144,7 @@ var recordUses = []use{
 	{line: "schema release", sees: "!owner +true"},
 	{line: "schema adopt", sees: "owner +true"},
 	{line: "schema delete a", missing: missing("nope", "a --version 9"), sees: "!^a$"},
+	{line: "schema copy --from $REGISTRY", before: startOtherRegistry, sees: "^copied$"},
 	{line: "events --since 1h"},
 	{line: "check health --http-addr $HTTP"},
 	{line: "doctor --only leaderless", anyName: creates},
@@ -560,6 +561,13 @@ func startRecords(s *stage) {
 			s.wantNotFound(name + " " + c.missing)
 		}
 	}
+}
+
+func startOtherRegistry(s *stage) {
+	b := karsttest.Start(s.T, karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("karst.console", "true"))
+	newWitness(s.T, b.Bootstrap()[0]).says("schema register copied "+s.dir+"/order.avsc", 0)
+	s.set("REGISTRY", "http://"+b.Broker().HTTPAddr()+"/registry")
 }
 
 // openTransactions leaves one open in orders-0, and one that hangs in orders-1.

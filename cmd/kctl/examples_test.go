@@ -120,6 +120,7 @@ func (e *examples) startCluster() {
 		e.cluster.Stop()
 	}
 	e.cluster = karsttest.StartCluster(e.T, 3, quickGroups(karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
+		karsttest.Setting("karst.console", "true"),                              // opens /registry
 		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"),
 		karsttest.Setting("share.coordinator.state.topic.replication.factor", "2"),
@@ -311,6 +312,7 @@ func (e *examples) shell(script string, also []int) {
 	}
 	local := strings.NewReplacer(
 		"localhost:9092", target.addr, "127.0.0.1:9744", httpAddr, "k1:9644", e.https, " /", " ./",
+		"registry1:8081", httpAddr+"/registry",
 	).Replace(script)
 	cmd := exec.CommandContext(ctx, "bash", "-c", examplePrelude+local)
 	cmd.Dir, cmd.Stdin, cmd.WaitDelay = e.dir, strings.NewReader("key:value\n"), 10*time.Second

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -64,22 +65,30 @@ func New(c ops.Client) *Client {
 // AtURL returns a client that reaches any registry over HTTP. A user and a password in the URL are
 // sent as HTTP Basic authentication.
 func AtURL(base string, client *http.Client) *Client {
-	return Over(func(ctx context.Context, q private.SchemaCall) (a private.SchemaAnswer, err error) {
-		r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))
-		if err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" { // err would quote the password
-			return a, fault.Invalidf("the registry's address must be a URL such as http://localhost:8081")
-		}
-		r.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
-		r.Header.Set("Content-Type", "application/vnd.schemaregistry.v1+json")
-		resp, err := client.Do(r)
-		if err != nil {
-			return a, err
-		}
-		defer resp.Body.Close()
-		a.Status = resp.StatusCode
-		if a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1)); len(a.Body) > maxAnswerBytes {
-			err = fmt.Errorf("the registry's answer has more than %d bytes", maxAnswerBytes)
-		}
+	return Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+		a, _, err := exchange(ctx, client, base, nil, q)
 		return a, err
 	})
+}
+
+// exchange sends one call over HTTP with additional headers, and also returns those of the answer.
+func exchange(ctx context.Context, client *http.Client, base string, header http.Header, q private.SchemaCall,
+) (a private.SchemaAnswer, _ http.Header, _ error) {
+	r, err := http.NewRequestWithContext(ctx, q.Method, strings.TrimRight(base, "/")+q.URI, bytes.NewReader(q.Body))
+	if err != nil || r.URL.Scheme != "http" && r.URL.Scheme != "https" { // err would quote the password
+		return a, nil, fault.Invalidf("the registry's address must be a URL such as http://localhost:8081")
+	}
+	maps.Copy(r.Header, header)
+	r.Header.Set("Accept", "application/vnd.schemaregistry.v1+json, application/json")
+	r.Header.Set("Content-Type", "application/vnd.schemaregistry.v1+json")
+	resp, err := client.Do(r)
+	if err != nil {
+		return a, nil, err
+	}
+	defer resp.Body.Close()
+	a.Status = resp.StatusCode
+	if a.Body, err = io.ReadAll(io.LimitReader(resp.Body, maxAnswerBytes+1)); len(a.Body) > maxAnswerBytes {
+		err = fmt.Errorf("the registry's answer has more than %d bytes", maxAnswerBytes)
+	}
+	return a, resp.Header, err
 }

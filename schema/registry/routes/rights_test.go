@@ -188,4 +188,12 @@ func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r.register("t-value", body(`"int"`, `"id":9`), 1, 9)
 	r.may = func(n state.Need) bool { return n.Topic != "" }
 	r.want("POST /subjects/t-value/versions "+body(`"long"`, `"id":2147483647`), "E40301 cluster")
+
+	importOne := "POST /subjects/u-value/versions?import=true " + body(`"long"`, `"id":10`)
+	r.want(importOne, "E40301 cluster")
+	r.may = nil
+	r.want(`PUT /mode/u-value {"mode":"READONLY"}`, "…")
+	r.want(importOne, "E42205 READONLY")
+	r.want("DELETE /mode/u-value", "…")
+	r.want(importOne, `…"id":10,…`)
 }

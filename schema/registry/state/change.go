@@ -32,7 +32,10 @@ type Change struct {
 	Permanent bool   `json:"permanent,omitempty"` // of DeleteVersion and DeleteSubject
 	Config    Config `json:"config,omitzero"`     // the fields to set
 	Mode      Mode   `json:"mode,omitempty"`
-	Force     bool   `json:"force,omitempty"` // IMPORT mode despite live versions
+
+	// Force lets SetMode begin IMPORT mode despite live versions, and lets Register import one
+	// version in READWRITE mode. Both need the same permission.
+	Force bool `json:"force,omitempty"`
 
 	// Unset names the fields of Config, as in JSON, that SetConfig removes.
 	Unset []string `json:"unset,omitempty"`

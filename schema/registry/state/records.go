@@ -166,6 +166,9 @@ type noopValue struct {
 	HighestIDs map[string]int32 `json:"highestIds"`
 }
 
+// Record returns the record that gives a State this version, without any check.
+func (v Version) Record() Record { return v.record("") }
+
 func (v Version) record(principal string) Record {
 	k := key{Type: keySchema, Subject: v.Subject, Version: v.Version}
 	return Record{k.bytes(), JSON(schemaValue{v.Subject, v.Version, v.ID, v.Schema, v.Deleted}), principal}

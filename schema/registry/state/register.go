@@ -31,7 +31,7 @@ func (s *State) register(c Change) (Decision, error) {
 		return Decision{}, err
 	}
 	switch mode := s.mode(c.Subject); {
-	case mode == Import && c.ID > 0:
+	case c.ID > 0 && (mode == Import || mode == ReadWrite && c.Force):
 		return s.importVersion(c)
 	case mode == Import:
 		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' is in IMPORT mode, so a schema needs an id", c.Subject)

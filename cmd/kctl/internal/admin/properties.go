@@ -78,7 +78,7 @@ func isForOtherClients(name string) bool {
 		"security.providers", "ssl.protocol", "ssl.enabled", "ssl.provider", "ssl.cipher", "ssl.secure", "ssl.trustmanager",
 		"ssl.keymanager", "sasl.login", "sasl.kerberos", "sasl.client", "allow.auto", "check.crcs", "exclude.internal",
 		"client.dns", "socket.", "log_level", "debug", "api.version", "broker.", "transaction", "enable.metrics", "config.providers",
-		"sasl.oauthbearer.method",
+		"sasl.oauthbearer.method", "bearer.auth",
 	} {
 		if strings.HasPrefix(name, p) {
 			return true

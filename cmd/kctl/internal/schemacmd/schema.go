@@ -28,6 +28,7 @@ func Command(s *ui.Session) *cli.Command {
 			deleteCommand(s),
 			configCommand(s),
 			modeCommand(s),
+			copyCommand(s),
 			adoptCommand(s),
 			releaseCommand(s),
 		},

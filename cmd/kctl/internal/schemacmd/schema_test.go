@@ -20,6 +20,7 @@ func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
 		"schema delete s --version 0":                "a number from 1",
 		"schema config s --compatibility sideways":   "one of BACKWARD",
 		"schema config s --policy lenient --reset":   "not both",
+		"schema copy":                                "give --from URL",
 		"schema mode --set off":                      "one of READWRITE",
 		"schema list --registry registry.local:8081": "want a URL",
 	})

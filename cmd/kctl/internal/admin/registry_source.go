@@ -1,0 +1,173 @@
+package admin
+
+import (
+	"cmp"
+	"encoding/base64"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/providers"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/schemaops"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// The properties with which serializers reach a registry. Each may have the prefix.
+const (
+	registryPrefix = "schema.registry."
+	registryURL    = "url"
+	basicLogin     = "basic.auth.user.info"
+	basicSource    = "basic.auth.credentials.source"
+	bearerToken    = "bearer.auth.token"
+	bearerSource   = "bearer.auth.credentials.source"
+)
+
+// bearerHeaders are the properties that go with a token, and their headers.
+var bearerHeaders = map[string]string{
+	"bearer.auth.logical.cluster": "Target-Sr-Cluster", "bearer.auth.identity.pool.id": "Confluent-Identity-Pool-Id",
+}
+
+func isTLSProperty(name string) bool {
+	_, known := ClientProperties[name]
+	return known && strings.Contains(name, "ssl.")
+}
+
+// registryProperty returns a property's name without the prefix, and whether a registry's client
+// has that property.
+func registryProperty(written string) (name string, known bool) {
+	name = PropertyName(strings.TrimPrefix(strings.ToLower(strings.TrimSpace(written)), registryPrefix))
+	return name, isTLSProperty(name) || bearerHeaders[name] != "" ||
+		slices.Contains([]string{registryURL, basicLogin, basicSource, bearerToken, bearerSource}, name)
+}
+
+// RegistrySource returns the address and the login of another schema registry. In order of rising
+// precedence, they come from a client's file, from KEY=VALUE pairs and from a URL. No profile has a
+// say, so the brokers' login never reaches that registry.
+func RegistrySource(s *ui.Session, file string, pairs []string, address string) (from schemaops.Source, _ error) {
+	values, err := readRegistryFile(s, file)
+	if err != nil {
+		return from, err
+	}
+	p := NewProperties(s, values, nil, "")
+	p.file = maps.Clone(values)
+	for _, pair := range pairs {
+		key, value, ok := strings.Cut(pair, "=")
+		name, known := registryProperty(key)
+		if !ok || !known { // the text may be a password
+			return from, exit.Usagef("-c: want KEY=VALUE, with %s, %s or an ssl.* property", basicLogin, bearerToken)
+		}
+		if (name == basicLogin || ops.LooksSecret(name)) && !isReference(value) {
+			s.Warn("a password on the command line is visible to others on this machine; "+
+				"use %s=@FILE or %[1]s=env:NAME", name)
+		}
+		values[name] = value
+	}
+	if from.URL, err = parseRegistryURL(cmp.Or(address, values[registryURL])); err != nil {
+		return from, err
+	}
+	if from.Login, err = p.registryLogin(from.URL.User); err != nil {
+		return from, err
+	}
+	from.URL.User = nil
+	if from.URL.Scheme == "http" && slices.ContainsFunc(slices.Collect(maps.Keys(values)), isTLSProperty) {
+		return from, exit.Usagef("the ssl.* properties need a URL that begins with https://")
+	}
+	values[dial.Protocol] = "SSL"
+	from.TLS, err = p.TLSConfig()
+	return from, cmp.Or(RefuseEmpty(values), err)
+}
+
+// readRegistryFile returns the registry's properties in a client's file. If the file also names
+// brokers, the ssl.* properties without the prefix are theirs.
+func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
+	values := map[string]string{}
+	if file == "" {
+		return values, nil
+	}
+	text, err := s.ReadText(file)
+	if err != nil {
+		return nil, err
+	}
+	lines, err := ClientLines(string(text))
+	if err != nil {
+		return nil, ui.BadInput(file, err)
+	}
+	all := map[string]string{}
+	for _, l := range lines {
+		all[PropertyName(l.Name)] = strings.TrimRight(l.Value, " \t")
+	}
+	resolver := providers.Resolver{Settings: all, Getenv: s.Getenv, ReadFile: s.ReadText}
+	for _, written := range slices.Sorted(maps.Keys(all)) {
+		name, known := registryProperty(written)
+		_, overridden := all[registryPrefix+written]
+		if !known || overridden || isTLSProperty(written) && all[dial.Bootstrap] != "" {
+			continue
+		}
+		result, err := resolver.Resolve(all[written])
+		switch {
+		case err != nil:
+			return nil, ui.BadInput(file, fmt.Errorf("%s: %w", written, err))
+		case len(result.Secrets) > 0 && strings.TrimSpace(result.Value) == "":
+			return nil, exit.Usagef("%s: %s: the reference stands for an empty text", file, written)
+		case holdsMisplacedSecret(name, result.Value):
+			return nil, exit.Usagef("%s: %s seems to hold the secret of another property", file, written)
+		}
+		values[name] = result.Value
+	}
+	return values, nil
+}
+
+// parseRegistryURL takes the first of a list of URLs. No error quotes one, since it may hold a
+// password.
+func parseRegistryURL(list string) (*url.URL, error) {
+	first, _, _ := strings.Cut(strings.ReplaceAll(list, ", ", ","), ",http")
+	u, err := url.Parse(first)
+	switch {
+	case list == "":
+		return nil, exit.Usagef("the source has no address; give --from URL, or schema.registry.url in a file")
+	case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" ||
+		strings.ContainsAny(first, "?#") || strings.Contains(u.Path, "@"):
+		return nil, exit.Usagef("the source's address must be a URL such as https://registry1:8081")
+	case strings.Contains(u.Path, "/contexts/"):
+		return nil, exit.Usagef("give the source's URL without /contexts/NAME; all contexts are copied")
+	}
+	return u, nil
+}
+
+func (p *Properties) registryLogin(inURL *url.Userinfo) (http.Header, error) {
+	basic, basicErr := p.secret(basicLogin)
+	token, tokenErr := p.secret(bearerToken)
+	if err := cmp.Or(basicErr, tokenErr); err != nil {
+		return nil, err
+	}
+	if inURL != nil {
+		password, _ := inURL.Password()
+		basic = inURL.Username() + ":" + password
+	}
+	login := http.Header{}
+	switch source := cmp.Or(p.Values[bearerSource], p.Values[basicSource], "URL"); {
+	case basic != "" && token != "":
+		return nil, exit.Usagef("give the source a password or a token, not both")
+	case token != "":
+		login.Set("Authorization", "Bearer "+token)
+		for name, header := range bearerHeaders {
+			if value := p.Values[name]; value != "" {
+				login.Set(header, value)
+			}
+		}
+	case strings.Contains(basic, ":"):
+		login.Set("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(basic)))
+	case basic != "":
+		return nil, exit.Usagef("%s: want USER:PASSWORD", basicLogin)
+	case source != "URL":
+		return nil, exit.Usagef("the credentials source %.24s gives kctl no login; set %s or %s",
+			source, basicLogin, bearerToken)
+	}
+	return login, nil
+}

@@ -1,0 +1,137 @@
+package schemaops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Copied counts what a source has, and what its copy changes here.
+type Copied struct {
+	Subjects, Versions int // of the source, with the soft-deleted ones
+	Added, Deleted     int // versions
+	Settings           int // subjects and contexts whose settings change
+}
+
+// Copy plans to give Karst's registry the versions and settings of another one. The timeout is for
+// each call.
+//
+// A copy keeps no state: it writes the difference between the two registries, and is confirmed when
+// none is left. So it can be repeated at any time. It asks for an import in each registration, and
+// does not set IMPORT mode: that would refuse the producers here, and after a kill nobody would
+// know which mode to restore.
+func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, warn func(string),
+) (ops.Change, Copied, error) {
+	c = c.within(timeout)
+	source, err := from.read(ctx, timeout)
+	if err != nil {
+		return ops.Change{}, Copied{}, err
+	}
+	if len(source.subjects) == 0 {
+		warn("the source lists no subject; if it has some, check the URL and the permissions of the login")
+	}
+	p, err := c.compareWith(ctx, source, warn)
+	if err != nil {
+		return ops.Change{}, Copied{}, err
+	}
+	for _, warning := range slices.Sorted(maps.Keys(p.notes)) {
+		warn(warning + ": " + strings.Join(sortedSet(p.notes[warning]), ", "))
+	}
+	if len(p.writes) == 0 {
+		return ops.Change{}, p.Copied, nil
+	}
+	return ops.Change{
+		Losses: ops.Loses(sortedSet(p.replaced)...), Word: "copy", Ordered: true, Unbounded: true,
+		Apply: func(ctx context.Context) error { return c.writeAll(ctx, p.writes) },
+		Confirm: func(ctx context.Context) error {
+			left, err := c.compareWith(ctx, source, warn)
+			if err == nil && len(left.writes) > 0 {
+				err = &fault.Error{Text: "it differs in " + left.writes[0].what, Advice: copyAgain}
+			}
+			return fault.About("the copy was written, but is not confirmed", err)
+		},
+	}, p.Copied, c.checkWrites(ctx, p.writes)
+}
+
+const copyAgain = "run the command again; it writes only what is missing"
+
+// within returns a client whose calls each have a time limit.
+func (c *Client) within(timeout time.Duration) *Client {
+	return Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		return c.send(ctx, q)
+	})
+}
+
+// compareWith reads the registry, and plans the copy. It fails at a clash, and names them all.
+func (c *Client) compareWith(ctx context.Context, source *contents, warn func(string)) (*copyPlan, error) {
+	topic, err := c.Topic(ctx)
+	if err != nil {
+		return nil, err
+	}
+	here, err := c.readContents(ctx, source.subjects)
+	if err != nil {
+		return nil, err
+	}
+	if hidden := topic.Subjects - len(here.subjects); hidden > 0 {
+		return nil, &fault.Error{
+			Text: "cannot look for clashes in " + humanize.Count(hidden, "subject") + " here", Err: fault.ErrDenied,
+			Advice: "log in as a user with Describe on all topics",
+		}
+	}
+	p := planCopy(ctx, source, here)
+	if len(p.clashes) == 0 {
+		return p, nil
+	}
+	for _, clash := range p.clashes[1:] {
+		warn(clash)
+	}
+	return nil, &fault.Error{
+		Kind: fault.Conflict,
+		Text: fmt.Sprintf("the copy is refused for %s: %s", humanize.Count(len(p.clashes), "conflict"), p.clashes[0]),
+		Advice: "if no record needs a conflicting version, remove it here or at the source: " +
+			"`kctl schema delete`, and then again with --permanent",
+	}
+}
+
+// checkWrites returns the refusals that depend on the brokers, and not on the registry's contents.
+func (c *Client) checkWrites(ctx context.Context, writes []write) error {
+	// An import has no dry run. An adoption has one, and needs the same permission.
+	if _, err := c.Own(ctx, true, true); errors.Is(err, fault.ErrDenied) {
+		return err
+	}
+	var subjects []string
+	for _, w := range writes {
+		subjects = append(subjects, w.subject)
+	}
+	subjects = sortedSet(subjects)
+	return tasks.UntilError(readers, len(subjects), func(i int) error { return c.CheckWritable(ctx, subjects[i]) })
+}
+
+func (c *Client) writeAll(ctx context.Context, writes []write) error {
+	for i, w := range writes {
+		err, advice := w.send(ctx, c), copyAgain
+		if Code(err) == state.CodeNotPermitted && strings.HasSuffix(err.Error(), "only in IMPORT mode") {
+			advice = "a broker runs a release without this command; finish the upgrade, and run the command again"
+		}
+		if err != nil {
+			return &fault.Error{
+				Text: fmt.Sprintf("the copy has stopped after %d of %d changes, at %s", i, len(writes), w.what),
+				Err:  err, Advice: advice,
+			}
+		}
+	}
+	return nil
+}

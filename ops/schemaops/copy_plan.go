@@ -1,0 +1,187 @@
+package schemaops
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"net/http"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// write is one change that a copy makes.
+type write struct {
+	subject string // or context
+	what    string
+	send    func(context.Context, *Client) error
+}
+
+// copyPlan has the writes that give a registry the contents of another.
+type copyPlan struct {
+	Copied
+	source, here *contents
+	trial        *Client // has the versions that are here, and the writes so far
+
+	writes            []write
+	clashes, replaced []string
+	notes             map[string][]string // the names that each warning is about
+}
+
+func planCopy(ctx context.Context, source, here *contents) *copyPlan {
+	p := &copyPlan{
+		Copied: Copied{Subjects: len(source.subjects), Versions: len(source.versions)},
+		source: source, here: here, trial: Over(newScratch(here.versions).send), notes: map[string][]string{},
+	}
+	order := importOrder(source.versions)
+	for _, v := range order {
+		p.addVersion(ctx, v)
+	}
+	for _, v := range slices.Backward(order) { // a version cannot be deleted before its referrers
+		p.addDeletion(ctx, v)
+	}
+	for _, name := range slices.Sorted(maps.Keys(source.settings)) { // last: an alias diverts writes
+		p.addSettings(ctx, name)
+	}
+	for at, v := range here.versions {
+		if _, shared := source.settings[at.subject]; shared && !v.Deleted && source.versions[at].ID == 0 {
+			p.note("versions that the source does not have stay here", at.String())
+		}
+	}
+	return p
+}
+
+// importOrder puts each version after those that it references. Otherwise the highest ids come
+// first, so that a schema which is registered during an unfinished copy gets an id above them.
+func importOrder(versions map[place]state.Version) (order []state.Version) {
+	waiting := maps.Clone(versions)
+	var visit func(place)
+	visit = func(at place) {
+		v, ok := waiting[at]
+		if !ok {
+			return
+		}
+		delete(waiting, at)
+		for _, r := range v.QualifiedReferences() {
+			visit(place{r.Subject, r.Version})
+		}
+		order = append(order, v)
+	}
+	for _, v := range slices.SortedFunc(maps.Values(versions), func(a, b state.Version) int {
+		return cmp.Or(cmp.Compare(b.ID, a.ID), cmp.Compare(a.Subject, b.Subject), cmp.Compare(b.Version, a.Version))
+	}) {
+		visit(placeOf(v))
+	}
+	return order
+}
+
+func (p *copyPlan) note(warning, name string) { p.notes[warning] = append(p.notes[warning], name) }
+
+// try makes a write in the trial, and reports whether that has succeeded.
+func (p *copyPlan) try(ctx context.Context, w write) bool {
+	err := w.send(ctx, p.trial)
+	if err != nil {
+		p.clashes = append(p.clashes, fmt.Sprintf("%s: %v", w.what, err))
+	}
+	return err == nil
+}
+
+// add plans a write and counts it, unless the trial refuses it.
+func (p *copyPlan) add(ctx context.Context, count *int, w write) {
+	if p.try(ctx, w) {
+		p.writes = append(p.writes, w)
+		*count++
+	}
+}
+
+func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
+	at := placeOf(v)
+	w := write{v.Subject, at.String(), func(ctx context.Context, c *Client) error { return c.importVersion(ctx, v) }}
+	switch old, exists := p.here.versions[at]; {
+	case v.ID < 1 || v.Version < 1: // the registry would choose a number itself
+		p.clashes = append(p.clashes, fmt.Sprintf("%s has the id %d, but ids and versions begin at 1", at, v.ID))
+	case !exists:
+		p.add(ctx, &p.Added, w)
+	case old.Deleted && !v.Deleted:
+		p.replaced = append(p.replaced, at.String()+" is no longer deleted, as at the source")
+		p.add(ctx, &p.Added, w)
+	case old.ID != v.ID || !reflect.DeepEqual(old.Schema, v.Schema):
+		p.try(ctx, w) // it passes if the two only spell one schema differently
+	}
+	if got, err := p.trial.Version(ctx, v.Subject, v.Version, true); err == nil && v.GUID != "" && got.GUID != v.GUID {
+		p.note("records that name these schemas by GUID cannot be decoded, because the GUID differs here", at.String())
+	}
+	encrypts := func(r state.Rule) bool { return strings.HasPrefix(r.Type, "ENCRYPT") }
+	if rs := v.RuleSet; rs != nil && slices.ContainsFunc(slices.Concat(rs.Domain, rs.Encoding), encrypts) {
+		p.note("Karst has no key registry, so keep the source for clients of schemas with encryption rules",
+			strconv.Quote(v.Subject))
+	}
+}
+
+func (c *Client) importVersion(ctx context.Context, v state.Version) error {
+	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
+	uri := subjectPath(v.Subject) + "/versions" + flag("import", true)
+	_, err := call[json.RawMessage](ctx, c, http.MethodPost, uri, body)
+	return err
+}
+
+func (p *copyPlan) addDeletion(ctx context.Context, v state.Version) {
+	at := placeOf(v)
+	if old, exists := p.here.versions[at]; !exists || old.Deleted || !v.Deleted {
+		return
+	}
+	p.replaced = append(p.replaced, at.String()+" is soft-deleted, as at the source")
+	p.add(ctx, &p.Deleted, write{v.Subject, "deleting " + at.String(), func(ctx context.Context, c *Client) error {
+		_, err := c.Delete(ctx, v.Subject, v.Version, false)
+		return err
+	}})
+}
+
+func (p *copyPlan) addSettings(ctx context.Context, name string) {
+	want, have, label := p.source.settings[name], p.here.settings[name], strconv.Quote(name)
+	if name == "" {
+		label = "the registry"
+	}
+	if have.Alias != nil && slices.ContainsFunc(p.writes, func(w write) bool { return w.subject == name }) {
+		p.clashes = append(p.clashes, fmt.Sprintf("%s is an alias of %q here", label, *have.Alias))
+	}
+	for setting, value := range members(want.Foreign) {
+		if string(value) != "false" {
+			p.note("Karst does not apply the setting "+setting+", so it is not copied", label)
+		}
+	}
+	if isContext(name) && want.Level == "" {
+		p.note("the source shows no compatibility level, so set it with `kctl schema config`", label)
+	}
+	want.Foreign, have.Foreign = state.Foreign{}, state.Foreign{}
+	update := members(want)
+	for setting, old := range members(have) {
+		if update[setting] == nil && !isContext(name) {
+			update[setting] = json.RawMessage("null") // removes it
+		}
+		switch value := update[setting]; {
+		case value == nil || slices.Equal(value, old):
+			delete(update, setting)
+		case !isContext(name) || len(p.here.versions) > 0:
+			p.replaced = append(p.replaced, fmt.Sprintf("%s of %s changes from %s to %s, as at the source",
+				setting, label, old, value))
+		}
+	}
+	if len(update) > 0 {
+		p.add(ctx, &p.Settings, write{name, "the settings of " + label, func(ctx context.Context, c *Client) error {
+			_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", name), state.JSON(update))
+			return err
+		}})
+	}
+}
+
+// members returns the settings that are set, by their names in the API.
+func members[T state.Config | state.Foreign](settings T) (set map[string]json.RawMessage) {
+	_ = json.Unmarshal(state.JSON(settings), &set) // the text is made here
+	return set
+}

@@ -1,0 +1,100 @@
+package schemaops
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// Source is a registry that is copied. It is only read.
+type Source struct {
+	URL   *url.URL // without a user and a password
+	Login http.Header
+	TLS   *tls.Config
+}
+
+// read returns all that the source has. The timeout is for one call with its repetitions.
+func (s Source) read(ctx context.Context, timeout time.Duration) (*contents, error) {
+	client := &http.Client{CheckRedirect: s.checkRedirect, Transport: &http.Transport{
+		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readers,
+	}}
+	defer client.CloseIdleConnections()
+	found, err := Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+		return s.send(ctx, client, q)
+	}).within(timeout).readContents(ctx, nil)
+	if err != nil {
+		return nil, &fault.Error{Text: "cannot read the registry at " + s.URL.Host, Err: err, Advice: sourceAdvice(err)}
+	}
+	return found, nil
+}
+
+// checkRedirect keeps the login, which may be a client certificate, from all other servers. Go's
+// own rule would send it on to another port, to a subdomain, and from https to http.
+func (s Source) checkRedirect(next *http.Request, earlier []*http.Request) error {
+	if next.URL.Scheme != s.URL.Scheme || next.URL.Host != s.URL.Host || len(earlier) > 5 {
+		return http.ErrUseLastResponse
+	}
+	return nil
+}
+
+// send repeats a call while the source is busy or drops the connection.
+func (s Source) send(ctx context.Context, client *http.Client, q private.SchemaCall) (private.SchemaAnswer, error) {
+	backoff := tick.Backoff{First: 50 * time.Millisecond, Max: 5 * time.Second}
+	for n := 0; ; n++ {
+		a, header, err := exchange(ctx, client, s.URL.String(), s.Login, q)
+		if err == nil && a.Status/100 != 2 { // the source's own message may quote the login
+			a.Body = state.JSON(state.Error{
+				Code:    Code(refusalError(a)),
+				Message: fmt.Sprintf("it answers %d %s to %s", a.Status, http.StatusText(a.Status), q.URI),
+			})
+		}
+		dropped := errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)
+		if !dropped && !isBusy(a.Status) || !tick.Sleep(ctx.Done(), max(backoff.Pause(n), retryAfter(header))) {
+			return a, err
+		}
+	}
+}
+
+func isBusy(status int) bool {
+	return status == http.StatusTooManyRequests || status/100 == 5 && status != http.StatusNotImplemented
+}
+
+func retryAfter(h http.Header) time.Duration {
+	if at, err := http.ParseTime(h.Get("Retry-After")); err == nil {
+		return time.Until(at)
+	}
+	seconds, _ := strconv.ParseInt(h.Get("Retry-After"), 10, 32) // 0 without the header
+	return time.Duration(seconds) * time.Second
+}
+
+// statusOf returns the HTTP status of a registry's refusal, or 0.
+func statusOf(err error) int { return (&state.Error{Code: Code(err)}).Status() }
+
+func sourceAdvice(err error) string {
+	switch status := statusOf(err); {
+	case errors.Is(err, context.Canceled):
+		return ""
+	case errors.Is(err, fault.ErrDenied):
+		return "give a login that may read all subjects and their settings: " +
+			"-c basic.auth.user.info=@FILE or -c bearer.auth.token=@FILE"
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return "check the host's name, and name the authority that signed its certificate: -c ssl.ca.location=FILE"
+	case status/100 == 3:
+		return "a redirect to another server is not followed; if you trust that server, give its URL"
+	case isBusy(status), errors.Is(err, context.DeadlineExceeded):
+		return "run the command again, with a longer --timeout"
+	}
+	return "check the URL and that the registry runs, and run the command again"
+}

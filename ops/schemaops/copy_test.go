@@ -1,0 +1,308 @@
+package schemaops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema"
+	"github.com/karstlog/karst/schema/registry/state"
+)
+
+// move is a source behind HTTP, and a destination whose writes are counted.
+type move struct {
+	*testing.T
+	source, here scratch
+	// front sees each request to the source first, and reports whether it has answered.
+	front func(http.ResponseWriter, *http.Request) bool
+	// Each write from number failAt on fails. The one at loseAt only seems to succeed.
+	writes, failAt, loseAt int
+	said                   string
+}
+
+func fixed(subject string, version, id int32, references ...place) state.Version {
+	v := state.Version{Subject: subject, Version: version, ID: id}
+	v.Text = fmt.Sprintf(`{"type":"fixed","name":"F%d","size":%[1]d}`, id)
+	for _, r := range references {
+		v.References = append(v.References, schema.Reference{Name: r.subject, Subject: r.subject, Version: r.version})
+	}
+	return v
+}
+
+func softDeleted(v state.Version) state.Version {
+	v.Deleted = true
+	return v
+}
+
+func (s scratch) put(versions ...state.Version) {
+	for _, v := range versions {
+		s.view.State.Apply(v.Record())
+	}
+}
+
+// set stores a CONFIG or a MODE record.
+func (s scratch) set(keyType, subject, value string) {
+	key := fmt.Appendf(nil, `{"keytype":%q,"subject":%q}`, keyType, subject)
+	s.view.State.Apply(state.Record{Key: key, Value: []byte(value)})
+}
+
+func newMove(t *testing.T) *move {
+	m := &move{T: t, source: newScratch(nil), here: newScratch(nil)}
+	contract := fixed("contract", 1, 30)
+	contract.Metadata = &state.Metadata{Properties: map[string]string{"owner": "ann"}}
+	contract.RuleSet = &state.RuleSet{Domain: []state.Rule{{Name: "pii", Type: "ENCRYPT"}}}
+	m.source.put(contract, fixed("orders", 2, 7), softDeleted(fixed("orders", 3, 8)), fixed("orders", 7, 9),
+		fixed("orders", 8, 10), softDeleted(fixed("gone", 1, 11)), fixed("a/b c%2F?#+é", 1, 7), fixed("..", 1, 7),
+		fixed("low", 1, 1, place{"high", 1}), fixed("high", 1, 100001, place{"orders", 2}), fixed("renamed", 1, 12),
+		fixed(":.test:orders", 1, 3), fixed(":.test:refunds", 1, 7, place{"orders", 1}))
+	m.source.set("CONFIG", "", `{"compatibilityLevel":"FULL"}`)
+	m.source.set("CONFIG", ":.__GLOBAL:", `{"compatibilityLevel":"FORWARD"}`)
+	m.source.set("CONFIG", "orders", `{"compatibilityLevel":"NONE","normalize":true}`)
+	m.source.set("CONFIG", "renamed", `{"alias":"orders"}`)
+	m.source.set("CONFIG", "contract", `{"defaultRuleSet":{},"validateFields":false}`)
+	return m
+}
+
+func (m *move) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if r.Method != http.MethodGet || r.Header.Get("Authorization") != "Bearer canary" {
+		m.Errorf("the source got %s %s with %v", r.Method, r.URL, r.Header)
+	}
+	if m.front != nil && m.front(w, r) {
+		return
+	}
+	a, _ := m.source.send(r.Context(), private.SchemaCall{Method: r.Method, URI: r.URL.RequestURI()})
+	w.WriteHeader(a.Status)
+	asOthers := strings.NewReplacer(`,"deleted":true`, "", `"schemaType":"AVRO",`, "")
+	_, _ = asOthers.WriteString(w, string(a.Body))
+}
+
+func (m *move) send(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
+	if strings.HasPrefix(q.URI, private.RegistryTopicPath) {
+		topic := private.RegistryTopic{Subjects: m.here.view.State.Counts().Subjects}
+		return private.SchemaAnswer{Status: http.StatusOK, Body: state.JSON(topic)}, nil
+	}
+	if q.Method != http.MethodGet {
+		m.writes++
+		if m.failAt > 0 && m.writes >= m.failAt {
+			return private.SchemaAnswer{}, errors.New("killed")
+		}
+		if m.writes == m.loseAt {
+			return private.SchemaAnswer{Status: http.StatusOK, Body: []byte("{}")}, nil
+		}
+	}
+	return m.here.send(ctx, q)
+}
+
+// run copies, and wants a status, and some texts among the warnings, the losses and the error.
+func (m *move) run(want string, texts ...string) (Copied, error) {
+	m.Helper()
+	server := httptest.NewServer(m)
+	defer server.Close()
+	from := Source{
+		URL:   &url.URL{Scheme: "http", Host: server.Listener.Addr().String()},
+		Login: http.Header{"Authorization": {"Bearer canary"}},
+	}
+	m.writes, m.said = 0, ""
+	say := func(text string) { m.said += text + "\n" }
+	ch, copied, err := Over(m.send).Copy(m.Context(), from, time.Minute, say)
+	status := ops.Failed
+	if err == nil {
+		show := func(losses []string) { say(strings.Join(losses, "\n")) }
+		status, err = ops.Runner{DryRun: want == ops.Planned, Agreed: true, Show: show}.Run(m.Context(), ch)
+	}
+	say(fmt.Sprint(err))
+	if status != want || strings.Contains(m.said, "canary") {
+		m.Fatalf("%s, want %s and no secret:\n%s", status, want, m.said)
+	}
+	for _, text := range texts {
+		if !strings.Contains(m.said, text) {
+			m.Errorf("%q is not in:\n%s", text, m.said)
+		}
+	}
+	if status != ops.Done && m.failAt+m.loseAt == 0 && m.writes > 0 {
+		m.Errorf("%s after %d writes", status, m.writes)
+	}
+	return copied, err
+}
+
+func (m *move) wantEqual() {
+	m.Helper()
+	all := state.Filter{Prefix: state.AllContexts, Deleted: true}
+	if d := cmp.Diff(m.source.view.Schemas(all), m.here.view.Schemas(all)); d != "" {
+		m.Error(d)
+	}
+	for _, subject := range append(m.source.view.Subjects(all), "") {
+		want, _ := m.source.view.Config(subject, true)
+		got, _ := m.here.view.Config(subject, true)
+		want.Foreign = state.Foreign{}
+		if mode, _ := m.here.view.Mode(subject, true); !cmp.Equal(want, got) || mode != state.ReadWrite {
+			m.Errorf("%q has %s in the mode %s, want %s", subject, state.JSON(got), mode, state.JSON(want))
+		}
+	}
+}
+
+func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
+	m := newMove(t)
+	for _, status := range []string{ops.Planned, ops.Done} {
+		got, _ := m.run(status, `defaultRuleSet, so it is not copied: "contract"`, `encryption rules: "contract"`)
+		if got != (Copied{Subjects: 10, Versions: 13, Added: 13, Settings: 4}) || strings.Count(m.said, "\n") != 3 {
+			t.Errorf("%+v\n%s", got, m.said)
+		}
+	}
+	m.wantEqual()
+	m.run(ops.Unchanged)
+
+	m.source.put(fixed("orders", 9, 40), softDeleted(fixed("low", 1, 1, place{"high", 1})),
+		softDeleted(fixed("high", 1, 100001, place{"orders", 2})), fixed("gone", 1, 11))
+	m.source.set("CONFIG", "orders", `{"compatibilityLevel":"FORWARD"}`)
+	m.run(ops.Done, `1 of "high" is soft-deleted`, `"gone" is no longer deleted`, `from "NONE" to "FORWARD"`)
+	m.wantEqual()
+
+	m.here.put(fixed("orders", 10, 100002))
+	m.run(ops.Unchanged, `stay here: version 10 of "orders"`)
+}
+
+func TestACopyGoesOnAfterAnyWrite(t *testing.T) {
+	const writes = 17
+	for n := 1; n <= writes; n++ {
+		m := newMove(t)
+		m.failAt = n
+		m.run(ops.Failed, fmt.Sprintf("after %d of %d", n-1, writes))
+		if n > 2 && m.here.view.State.HighestID("") != 100001 {
+			t.Errorf("after %d writes, a new schema could take an id of the source", n-1)
+		}
+		m.failAt = 0
+		m.run(ops.Done)
+		m.wantEqual()
+	}
+}
+
+func TestACopyIsReadBack(t *testing.T) {
+	m := newMove(t)
+	m.loseAt = 3
+	m.run(ops.Unconfirmed, `differs in version 1 of "contract"`)
+}
+
+func TestAClashIsRefusedBeforeTheFirstWrite(t *testing.T) {
+	other := func(v state.Version) state.Version {
+		v.Text = `"string"`
+		return v
+	}
+	for want, arrange := range map[string]func(*move){
+		"Id 1 already belongs":    func(m *move) { m.here.put(other(fixed("local", 1, 1))) },
+		"Id 8 already belongs":    func(m *move) { m.here.put(softDeleted(other(fixed("local", 1, 8)))) },
+		"Id 9 already belongs":    func(m *move) { m.here.put(other(fixed("orders", 7, 9))) },
+		"Id 10 already belongs":   func(m *move) { m.source.put(other(fixed("twin", 1, 10))) },
+		"the schema with id 55":   func(m *move) { m.here.put(fixed("orders", 7, 55)) },
+		`reference "nowhere"`:     func(m *move) { m.source.put(fixed("x", 1, 2, place{"nowhere", 1})) },
+		`reference "x"`:           func(m *move) { m.source.put(fixed("x", 1, 2, place{"x", 1})) },
+		"has the id 0":            func(m *move) { m.source.put(fixed("x", 1, 0)) },
+		"control characters":      func(m *move) { m.source.put(fixed("x\n", 1, 2)) },
+		`level "SIDEWAYS"`:        func(m *move) { m.source.set("CONFIG", "low", `{"compatibilityLevel":"SIDEWAYS"}`) },
+		`"low" is an alias`:       func(m *move) { m.here.set("CONFIG", "low", `{"alias":"x"}`) },
+		"low is in the mode READ": func(m *move) { m.here.set("MODE", "low", `{"mode":"READONLY"}`) },
+		"clashes in 1 subject": func(m *move) {
+			m.here.put(other(fixed("secret", 1, 1)))
+			m.here.view.May = func(n state.Need) bool { return n.Topic != "secret" }
+		},
+	} {
+		m := newMove(t)
+		arrange(m)
+		m.run(ops.Failed, want)
+	}
+}
+
+func TestACopyReadsOtherRegistries(t *testing.T) {
+	setQuery := func(r *http.Request, name, value string) bool {
+		query := r.URL.Query()
+		query.Set(name, value)
+		r.URL.RawQuery = query.Encode()
+		return false
+	}
+	var asked sync.Map
+	first := func(r *http.Request, path string) bool {
+		if r.URL.Path != path {
+			return false
+		}
+		_, again := asked.LoadOrStore(path, true)
+		return !again
+	}
+	for name, front := range map[string]func(http.ResponseWriter, *http.Request) bool{
+		"pages":    func(_ http.ResponseWriter, r *http.Request) bool { return setQuery(r, "limit", "2") },
+		"no pages": func(_ http.ResponseWriter, r *http.Request) bool { return setQuery(r, "offset", "0") },
+		"literal prefix": func(_ http.ResponseWriter, r *http.Request) bool {
+			return r.FormValue("subjectPrefix") == state.AllContexts && setQuery(r, "subjectPrefix", "none")
+		},
+		"contexts on demand": func(_ http.ResponseWriter, r *http.Request) bool {
+			return setQuery(r, "subjectPrefix", r.FormValue("subjectPrefix"))
+		},
+		"busy": func(w http.ResponseWriter, r *http.Request) bool {
+			switch {
+			case first(r, "/config/orders"):
+				w.WriteHeader(http.StatusTooManyRequests)
+			case first(r, "/subjects"):
+				w.WriteHeader(http.StatusServiceUnavailable)
+			case first(r, "/subjects/low/versions/1"):
+				w.Header().Set("Content-Length", "100")
+			case first(r, "/config"):
+				http.Redirect(w, r, r.RequestURI, http.StatusTemporaryRedirect)
+			default:
+				return false
+			}
+			return true
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			m := newMove(t)
+			m.front = front
+			m.run(ops.Done)
+			m.wantEqual()
+		})
+	}
+	if got := retryAfter(http.Header{"Retry-After": {"7"}}); got != 7*time.Second {
+		t.Errorf("a pause of %v", got)
+	}
+}
+
+func TestARefusedReadEndsTheCopy(t *testing.T) {
+	for _, path := range []string{"/subjects", "/config/low", "/subjects/gone/versions", "/subjects/gone/versions/1"} {
+		m := newMove(t)
+		m.front = func(w http.ResponseWriter, r *http.Request) bool {
+			if r.URL.Path == path {
+				http.Error(w, `{"error_code":40301,"message":"not with canary"}`, http.StatusForbidden)
+			}
+			return r.URL.Path == path
+		}
+		if _, err := m.run(ops.Failed, "403 Forbidden to "+path); !errors.Is(err, fault.ErrDenied) {
+			t.Error(err)
+		}
+	}
+}
+
+func TestTheLoginIsNotSentToAnotherServer(t *testing.T) {
+	other := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { t.Error(r.Header) }))
+	defer other.Close()
+	m := newMove(t)
+	m.front = func(w http.ResponseWriter, r *http.Request) bool {
+		http.Redirect(w, r, other.URL+"/canary", http.StatusFound)
+		return true
+	}
+	m.run(ops.Failed, "302 Found")
+}
+
+func TestAnEmptySourceIsNamed(t *testing.T) {
+	m := &move{T: t, source: newScratch(nil), here: newScratch(nil)}
+	m.run(ops.Unchanged, "lists no subject")
+}
