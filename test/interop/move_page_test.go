@@ -44,6 +44,7 @@ func TestMovePage(t *testing.T) {
 	var imported *proc.Broker
 	for _, m := range regexp.MustCompile("(?s)```sh\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		switch block := m[1]; {
+		case strings.Contains(block, "schema copy"): // it is for a Kafka without _schemas
 		case strings.Contains(block, "mirror back"):
 			p.sh(`echo d | kctl produce orders; test "$(kctl consume orders -g billing -n 1 -o value)" = c`)
 			p.sh(block)

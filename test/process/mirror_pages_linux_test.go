@@ -47,7 +47,7 @@ func (s *site) holds(host, want string) {
 }
 
 // TestMirrorPages follows the mirror's part of docs/migration.md, and then docs/standby.md. The
-// machine k2 is kafka1, where Karst stands in for Kafka, and k4 is standby1.
+// machine k2 is kafka1, where Karst stands in for Kafka, and k4 is standby1 and an empty registry.
 func TestMirrorPages(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, siteOptions{})
@@ -60,13 +60,14 @@ func TestMirrorPages(t *testing.T) {
 			strings.Repeat("k", 32),
 		"k2": "listeners=PLAINTEXT://kafka1:9092,SASL_SSL://kafka1:9094 sasl.enabled.mechanisms=SCRAM-SHA-512 " +
 			"ssl.keystore.location=/etc/karst/listener.pem",
-		"k4": "listeners=PLAINTEXT://standby1:9092",
+		"k4": "listeners=PLAINTEXT://standby1:9092 karst.registry.addr=standby1:8081",
 	} {
 		s.sh(on(host, "printf '%s\\n' offsets.topic.num.partitions=1 group.initial.rebalance.delay.ms=0 "+
 			"mirror.metadata.refresh.interval.ms=200 "+settings+" >>/etc/karst/server.properties; "+
 			"systemctl start karst"))
 	}
 	s.sh(`export MIRROR_PASSWORD=secret
+		echo schema.registry.url=http://standby1:8081 >registry.properties
 		echo secret | kctl user create mirror --password-file - -b kafka1:9092
 		kctl topic create orders -p 1 -b kafka1:9092
 		printf '%s\n' a b c | kctl produce orders -b kafka1:9092
