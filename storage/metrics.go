@@ -136,6 +136,10 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { return float64(len(dir.strays.list())) }),
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
+		gauge("sync_overdue_seconds",
+			"How much longer a record in the log directory has been unsynced than `flush.ms` or "+
+				"`karst.flush.interval.ms` allows; 0 while the disk keeps up.",
+			func(dir *directory) float64 { return dir.syncOverdue().Seconds() }),
 		gauge("journal_bytes", "Bytes in use in the log directory's journal; 0 if there is no journal.",
 			func(dir *directory) float64 { return float64(dir.journal.size()) }),
 		gauge("slowest_write_seconds", "Age of the oldest write or sync in flight in the log directory.",

@@ -13,14 +13,20 @@ import (
 const backlogBytes = 256 << 10
 
 // replicationLoad counts the bytes that no topic's counter has.
-type replicationLoad struct{ fetched, backlog atomic.Int64 }
+type replicationLoad struct{ fetched, backlog, copied atomic.Int64 }
 
 // countBacklog notes that n bytes have gone to a follower, which may be this broker.
 func (p *Partition) countBacklog(follower metadata.BrokerID, n int) {
 	if n >= backlogBytes && !slices.Contains(p.role.Load().meta.ISR, follower) {
 		p.env.load.backlog.Add(int64(n))
+		if follower == p.env.self {
+			p.env.load.copied.Add(int64(n))
+		}
 	}
 }
+
+// CopiedBacklog returns the bytes with which this broker's own replicas have caught up.
+func CopiedBacklog(s *Set) int64 { return s.env.load.copied.Load() }
 
 // Load returns the bytes that this broker has handled. The sums fall when a topic is deleted.
 func Load(s *Set) impair.Load {

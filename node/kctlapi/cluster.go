@@ -209,6 +209,10 @@ func (h *Handlers) DescribeNode() private.Node {
 		out.Dirs = append(out.Dirs, dir)
 	}
 	h.growth.observe(time.Now(), out.Dirs)
+	h.syncs.observe(syncReading{
+		at: time.Now(), overdue: h.o.Dirs.SyncsOverdue(),
+		written: replica.Load(h.o.Set).Written, copied: replica.CopiedBacklog(h.o.Set),
+	}, out.Dirs)
 	return out
 }
 

@@ -63,6 +63,7 @@ type Handlers struct {
 	StoreWorkers  *private.Workers // nil without a store
 	o             Options
 	growth        diskGrowth
+	syncs         syncDelays
 }
 
 // New returns the handlers. It starts no goroutine: the caller runs the workers.

@@ -106,6 +106,7 @@ func Checks() []Check {
 		{"crl-outdated", "listeners whose revocation lists are broken or past their next update", 0, crlOutdated, nil},
 		{"listener-unusable", "an advertised host is empty, a wildcard or no host name", Topics, unusableListeners, nil},
 		{"disk-filling", "a log directory is nearly full, and when it will be", Disks, disksFilling, diskPause},
+		{"sync-overdue", "disks that sync records later than the settings promise", 0, syncsOverdue, nil},
 		{"disk-size-unknown", "a file system does not report its size", 0, diskSizeUnknown, nil},
 		{recordsLostID, "losses of records that nobody has dismissed", Logs, recordsLost, nil},
 		{"stray-logs", "logs that are set aside and still take space", Logs, strayLogs, nil},

@@ -27,7 +27,7 @@ func sound() *Snapshot {
 			ID: id, Applied: 9, SupportedLevel: 5, ClusterLevel: 5, Background: &private.Background{},
 			Impairments:  &private.Impairments{},
 			Refusals:     &private.Refusals{},
-			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib}},
+			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &private.SyncDelay{}}},
 			Certificates: []private.Certificate{{Listener: "SSL", Expires: s.Taken.Add(time.Hour)}},
 		}
 	}
@@ -168,6 +168,10 @@ var faults = []example{
 	{"disk-filling", "warning broker 2 /d: 92%", true, usable(8 * gib)},
 	{"disk-filling", "critical broker 2 /d", true, usable(4 * gib)},
 	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
+	{"sync-overdue", "info broker 2 /d: the disk is behind the writes", false, syncsLate(18, 299, false)},
+	{"sync-overdue", "nothing; it ends soon after the copy", false, syncsLate(81, 50, true)},
+	{"sync-overdue", "warning broker 2 /d: the disk has not kept up for 5m", false, syncsLate(2, 300, false)},
+	{"sync-overdue", "give the disk more throughput", false, syncsLate(20, 300, true)},
 	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
 	{"disk-filling", "/a: 97% of 100 GiB used; the same goes for /b;", true, onBroker2(func(n *private.Node) {
 		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},

@@ -220,6 +220,18 @@ type Directory struct {
 	Lacks int64 `json:"lacks_bytes,omitempty"`
 	// Device is the same for a broker's directories on one file system. Earlier releases send none.
 	Device string `json:"device,omitempty"`
+	// Syncs is nil if the broker's release does not report them.
+	Syncs *SyncDelay `json:"syncs,omitempty"`
+}
+
+// SyncDelay says how far a log directory is behind with its syncs. It is zero while it keeps up.
+type SyncDelay struct {
+	// OverdueMs is how much longer a record has been unsynced than its topic's settings allow.
+	OverdueMs int64 `json:"overdue_ms,omitempty"`
+	// ForMs is how long syncs have been late. With AfterCopy, it counts from when the broker last
+	// copied a backlog.
+	ForMs     int64 `json:"for_ms,omitempty"`
+	AfterCopy bool  `json:"after_copy,omitempty"`
 }
 
 // DrainRequest moves the leaderships of a broker away, and keeps them away until it starts again;

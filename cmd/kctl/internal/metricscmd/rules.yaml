@@ -91,11 +91,14 @@ groups:
         expr: increase(karst_storage_sync_errors_total[10m]) > 0 or increase(karst_quorum_store_failures_total[10m]) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} failed to sync a partition or the metadata log"}
+      # A burst ends sooner. Brokers of earlier releases report only the age, whatever their settings.
       - alert: KarstSyncOverdue
-        expr: karst_storage_unsynced_age_seconds > 300
-        for: 5m
+        expr: >-
+          karst_storage_sync_overdue_seconds > 30
+          or (karst_storage_unsynced_age_seconds > 300 unless karst_storage_sync_overdue_seconds)
+        for: 10m
         labels: {severity: warning}
-        annotations: {summary: "{{ $labels.instance }} holds old unsynced writes; compare karst.flush.interval.ms"}
+        annotations: {summary: "A disk of {{ $labels.instance }} is {{ $value | humanizeDuration }} behind with its syncs; run kctl doctor"}
       - alert: KarstReplicaDamaged
         expr: karst_storage_damaged_logs > 0 or karst_partitions_differing > 0 or karst_partitions_ahead_of_leader > 0
         for: 5m

@@ -1,0 +1,41 @@
+package health
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func syncsLate(overdueSeconds, forSeconds int64, afterCopy bool) fault {
+	delay := &private.SyncDelay{OverdueMs: 1000 * overdueSeconds, ForMs: 1000 * forSeconds, AfterCopy: afterCopy}
+	return onBroker2(func(n *private.Node) { n.Dirs[0].Syncs = delay })
+}
+
+func TestLateSyncsAreNotToldIfSlightOrExplained(t *testing.T) {
+	fail := onBroker2(func(n *private.Node) { n.Background.Failing = []private.FailingPart{{Part: "syncs"}} })
+	for name, causes := range map[string][]fault{
+		"slight":  {syncsLate(4, 60, false)},
+		"stalled": {syncsLate(600, 600, false), dirFault(private.DirStalled)},
+		"failing": {syncsLate(600, 600, false), fail},
+	} {
+		s := sound()
+		for _, cause := range causes {
+			cause(s)
+		}
+		if found := syncsOverdue(s); len(found) > 0 {
+			t.Errorf("%s: %+v", name, found)
+		}
+	}
+}
+
+func TestSyncsOfAnOlderBrokerAreUnknown(t *testing.T) {
+	s := sound()
+	s.Nodes[2].Dirs[0].Syncs = nil
+	found := Examine(s, Checks())
+	if !slices.ContainsFunc(found, func(f Finding) bool {
+		return f.ID == NotChecked && f.Severity == Info && f.Subject == "syncs of broker 2"
+	}) || len(Reasons(s.Cluster)) > 0 {
+		t.Errorf("%+v", found)
+	}
+}
