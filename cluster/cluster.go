@@ -67,6 +67,8 @@ type Options struct {
 	// of records that this broker has handled. Either may be nil.
 	TimeSync func() time.Duration
 	Load     func() impair.Load
+	// SyncOverdue reports whether a disk is behind with the syncs of its logs. It may be nil.
+	SyncOverdue func() bool
 	// Others returns the other brokers' defaults, and WrongClocks is agree.State.WrongClocks. Both
 	// may be nil.
 	Others      agree.Source

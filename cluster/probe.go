@@ -37,8 +37,7 @@ func (m *Member) runProbes(ctx context.Context) {
 		}
 		late, others := time.Since(began)-pause, m.probedBrokers()
 		if m.o.Load != nil && len(others) > 0 && n%int(time.Second/impair.Interval) == 0 {
-			total := m.o.Load()
-			m.observe(func(o *impair.Observer, now time.Time) { o.Count(total, now) })
+			m.countLoad()
 		}
 		m.observe(func(o *impair.Observer, now time.Time) {
 			for _, p := range o.Tick(now, late, others) {
@@ -46,6 +45,13 @@ func (m *Member) runProbes(ctx context.Context) {
 			}
 		})
 	}
+}
+
+func (m *Member) countLoad() {
+	var writesMuch bool
+	m.observe(func(o *impair.Observer, _ time.Time) { writesMuch = o.WritesMuch() })
+	total, overdue := m.o.Load(), writesMuch && m.o.SyncOverdue != nil && m.o.SyncOverdue()
+	m.observe(func(o *impair.Observer, now time.Time) { o.Count(total, overdue, now) })
 }
 
 func (m *Member) probe(ctx context.Context, p impair.Probe) {

@@ -42,9 +42,9 @@ func (n *Node) openMembership() error {
 		LogEnd:     func(topic uuid.UUID, p int32) (controller.LogEnd, bool) { return n.set.LogEnd(topic, p) },
 		MarkBehind: func(topic uuid.UUID, p int32) error { return n.set.MarkBehind(topic, p) },
 		Others:     n.agreement.Defaults, WrongClocks: n.agreement.WrongClocks,
-		TimeSync: n.timeSync,
-		Load:     func() impair.Load { return replica.Load(n.set) },
-		Applied:  func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
+		TimeSync: n.timeSync, SyncOverdue: n.syncOverdue,
+		Load:    func() impair.Load { return replica.Load(n.set) },
+		Applied: func(ctx context.Context, index uint64) error { return n.set.WaitApplied(ctx, index) },
 	}
 	if n.member != nil {
 		o.Peers = n.member.Link()
@@ -52,6 +52,15 @@ func (n *Node) openMembership() error {
 	var err error
 	n.cluster, err = cluster.New(o)
 	return err
+}
+
+func (n *Node) syncOverdue() bool {
+	for _, overdue := range n.dirs.SyncsOverdue() {
+		if overdue > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 func (n *Node) logCompletenessProof() metadata.Proof {

@@ -47,13 +47,6 @@ type PeerReport struct {
 	RoundTrip time.Duration // the shortest of the last few; 0: unknown
 }
 
-// Load counts the bytes of records that a broker handles.
-type Load struct {
-	Written int64 // to its logs
-	Moved   int64 // to and from clients and brokers
-	Backlog int64 // the part of Moved with which a replica catches up
-}
-
 // Observer decides when a broker probes the others, and sums up what it measures. It is not safe
 // for concurrent use. The zero value is ready.
 //
@@ -67,8 +60,7 @@ type Observer struct {
 	late        time.Duration
 	sync        time.Duration
 	syncBegan   time.Time // zero unless a sync is being timed
-	total, load Load
-	counted     time.Time // when total was
+	load        meter
 	applied     uint64
 	behindSince time.Time
 	followedAt  time.Time // of Follows
@@ -206,17 +198,12 @@ func (o *Observer) Synced(took time.Duration) (pause time.Duration) {
 	return 5 * time.Second
 }
 
-// Count records the bytes handled since the process began. Call it about once a second.
-func (o *Observer) Count(total Load, now time.Time) {
-	if seconds := since(o.counted, now).Seconds(); seconds > 0 {
-		average := func(rate, bytes int64) int64 { return (3*rate + int64(float64(max(0, bytes))/seconds)) / 4 }
-		o.load = Load{
-			Written: average(o.load.Written, total.Written-o.total.Written),
-			Moved:   average(o.load.Moved, total.Moved-o.total.Moved),
-			Backlog: average(o.load.Backlog, total.Backlog-o.total.Backlog),
-		}
+// syncTime returns how long the last timed sync took, or the running one if that is late.
+func (o *Observer) syncTime() time.Duration {
+	if running := since(o.syncBegan, o.last); running > overdue {
+		return max(o.sync, running)
 	}
-	o.total, o.counted = total, now
+	return o.sync
 }
 
 // Follows records how much of the metadata log this broker and the controller have applied. It
@@ -232,10 +219,7 @@ func (o *Observer) Follows(applied, controller uint64, now time.Time) bool {
 
 // Report returns what was measured up to the last Tick. The caller adds Report.Disks.
 func (o *Observer) Report() Report {
-	r := Report{Behind: o.followedAt.Sub(o.behindSince), Sync: o.sync, Late: o.late, Load: o.load}
-	if running := since(o.syncBegan, o.last); running > overdue {
-		r.Sync = max(r.Sync, running)
-	}
+	r := Report{Behind: o.followedAt.Sub(o.behindSince), Sync: o.syncTime(), Late: o.late, Load: o.load.rates()}
 	for _, id := range slices.Sorted(maps.Keys(o.peers)) {
 		p := o.peers[id]
 		r.Peers = append(r.Peers, PeerReport{

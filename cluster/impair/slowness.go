@@ -147,9 +147,13 @@ func (c comparison) outlier(what string, figure func(*seen) time.Duration, load 
 		humanize.Duration(max(usual, time.Millisecond)))
 }
 
+// slowDisk spares a disk that carries a backlog, however busy the others are. It also spares one
+// whose broker was impaired for another cause, since that broker has to catch up afterwards.
 func (c comparison) slowDisk() string {
+	was, _ := c.before.Broker(c.it.ID)
+	c.impaired = was.Cause == SlowDisk
 	c.others = those(c.others, func(id metadata.BrokerID) bool { return c.brokers[id].Sync > 0 })
-	if len(c.others) == 0 {
+	if len(c.others) == 0 || !c.impaired && c.it.Load.Backlog >= busyFloor {
 		return ""
 	}
 	return c.outlier("its syncs take", func(s *seen) time.Duration { return s.Sync }, written)

@@ -1,0 +1,66 @@
+package impair
+
+import "time"
+
+// Load counts the bytes of records that a broker handles.
+type Load struct {
+	Written int64 // to its logs
+	Moved   int64 // to and from clients and brokers
+	Backlog int64 // the part of Moved with which a replica catches up
+}
+
+// The averages of a meter span at least shortSpan counts, and at most longSpan.
+const shortSpan, longSpan = 4, 300
+
+// meter turns counts of bytes into rates.
+//
+// The page cache takes a burst or a backlog much faster than the disk, which is then busy long
+// after the last write. So while the disk is behind, a second average spreads the bytes over all
+// that time. It falls towards the rate at which the disk really writes: a sound disk stays busy
+// until it has finished, and one that crawls drops below busyFloor and loses its excuse.
+type meter struct {
+	total          Load
+	counted        time.Time // when total was
+	recent, spread Load
+	behindFor      int64 // counts
+}
+
+func (m *meter) count(total Load, diskBehind bool, now time.Time) {
+	m.behindFor++
+	if !diskBehind {
+		m.behindFor = 0
+	}
+	if seconds := since(m.counted, now).Seconds(); seconds > 0 {
+		average := func(rates Load, span int64) Load {
+			next := func(rate, bytes int64) int64 {
+				return ((span-1)*rate + int64(float64(max(0, bytes))/seconds)) / span
+			}
+			return Load{
+				Written: next(rates.Written, total.Written-m.total.Written),
+				Moved:   next(rates.Moved, total.Moved-m.total.Moved),
+				Backlog: next(rates.Backlog, total.Backlog-m.total.Backlog),
+			}
+		}
+		m.recent, m.spread = average(m.recent, shortSpan), average(m.spread, min(shortSpan+m.behindFor, longSpan))
+	}
+	m.total, m.counted = total, now
+}
+
+func (m *meter) rates() Load {
+	l := m.recent
+	l.Written = max(l.Written, m.spread.Written)
+	if m.spread.Backlog >= busyFloor { // less would excuse only the network, which has finished
+		l.Backlog = max(l.Backlog, m.spread.Backlog)
+	}
+	return l
+}
+
+// Count records the bytes handled since the process began, and whether a log's sync is overdue.
+// Call it about once a second.
+func (o *Observer) Count(total Load, syncOverdue bool, now time.Time) {
+	o.load.count(total, syncOverdue || o.syncTime() >= slowFloor, now)
+}
+
+// WritesMuch reports whether the broker's writes could excuse its disk. If not, the caller of Count
+// need not search the logs for an overdue sync.
+func (o *Observer) WritesMuch() bool { return o.load.rates().Written >= busyFloor }
