@@ -13,6 +13,7 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 need kcat kcat
 need ip iproute2
 need nft nftables
+need mkfs.xfs xfsprogs
 export KAFKA_JARS=$BUILD/kafka MIRROR_MAKER_JARS=$BUILD/mirrormaker
 need_jars "$KAFKA_JARS" kafka/pom.xml
 need_jars "$MIRROR_MAKER_JARS" mirrormaker/pom.xml

@@ -68,7 +68,8 @@ type comparison struct {
 	names [3]string
 }
 
-func TestBesideKafkaAndARelease(t *testing.T) {
+// newComparison has the sides that the flags choose.
+func newComparison(t *testing.T) comparison {
 	c := comparison{[3]targetKind{karstFromDisk(t, proc.Binary(t)), targetKafka{}}, [3]string{"Karst", "Kafka"}}
 	if !*benchKafka {
 		c.kinds[sideRival], *pagePath = nil, ""
@@ -82,7 +83,11 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 		c.kinds[sideEarlier] = karstFromDisk(t, *benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")
 	}
-	machine := machineText(t)
+	return c
+}
+
+func TestBesideKafkaAndARelease(t *testing.T) {
+	c, machine := newComparison(t), machineText(t)
 	t.Logf("machine:\n%s", machine)
 	publish(t, "machine", machine)
 	n := newPair(t)

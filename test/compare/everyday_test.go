@@ -4,6 +4,7 @@ package compare
 
 import (
 	"bytes"
+	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -14,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/security/certs/certstest"
 )
@@ -131,23 +133,31 @@ func (e everyday) singleRecords(t *testing.T, c target, topic string) sample {
 func (e everyday) compact(t *testing.T, c target, topic string) sample {
 	e.fill(t, c, topic, "lz4", "")
 	e.fill(t, c, topic, "lz4", "")
-	size := func() (sum int64) {
-		segments, _ := filepath.Glob(filepath.Join(c.dirs[0], topic+"-0", "*.log")) // the pattern is valid
-		for _, path := range segments {
-			if file, err := os.Stat(path); err == nil { // the cleaner may have removed it
-				sum += file.Size()
-			}
-		}
-		return sum
-	}
-	full, client := size(), c.connect(t)
+	full, client := c.logBytes(topic), c.connect(t)
 	defer client.Close()
 	return c.cpuFor(t, func() {
-		altered, err := kadm.NewClient(client).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
-			{Name: "cleanup.policy", Value: new("compact")}, {Name: "min.cleanable.dirty.ratio", Value: new("0.01")},
-		}, topic)
-		must(t, err)
-		must(t, altered[0].Err)
-		await(t, "the topic is compacted", func() bool { return size() < full/3 })
+		must(t, beginCompaction(t.Context(), client, topic))
+		await(t, "the topic is compacted", func() bool { return c.logBytes(topic) < full/3 })
 	})
+}
+
+// logBytes returns the size of partition 0 on the first broker.
+func (c target) logBytes(topic string) (sum int64) {
+	segments, _ := filepath.Glob(filepath.Join(c.dirs[0], topic+"-0", "*.log")) // the pattern is valid
+	for _, path := range segments {
+		if file, err := os.Stat(path); err == nil { // the cleaner may have removed it
+			sum += file.Size()
+		}
+	}
+	return sum
+}
+
+func beginCompaction(ctx context.Context, c *kgo.Client, topic string) error {
+	altered, err := kadm.NewClient(c).AlterTopicConfigs(ctx, []kadm.AlterConfig{
+		{Name: "cleanup.policy", Value: new("compact")}, {Name: "min.cleanable.dirty.ratio", Value: new("0.01")},
+	}, topic)
+	if err != nil {
+		return err
+	}
+	return altered[0].Err
 }

@@ -9,7 +9,9 @@ import (
 )
 
 // besideKafka are the blocks whose ratios compare Karst with Kafka.
-var besideKafka = []string{"everyday", "slow", "slow-three", "workloads", "minute", "replicated", "distance", "start"}
+var besideKafka = []string{
+	"everyday", "slow", "slow-three", "volume", "workloads", "minute", "replicated", "distance", "start",
+}
 
 // headline is the README's table: the range of the everyday work, the worst of all rows, the start,
 // and the stalls after failures.

@@ -24,7 +24,12 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
+func TestMain(m *testing.M) {
+	if dir := os.Getenv(volumeVariable); dir != "" {
+		os.Exit(serveVolume(dir))
+	}
+	os.Exit(proc.Main(m))
+}
 
 func must(t testing.TB, err error) {
 	t.Helper()

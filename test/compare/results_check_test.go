@@ -96,6 +96,10 @@ func TestHeadlineHasTheRangeTheWorstRowAndTheStalls(t *testing.T) {
 	if got := headline(page); !strings.HasSuffix(got, want) {
 		t.Error(got)
 	}
+	page += block("volume", one("rented", "p50", 5, 1))
+	if got := headline(page); !strings.Contains(got, "**worst of all:** rented") {
+		t.Error(got)
+	}
 }
 
 const manualPage, readme = "../../docs/performance.md", "../../README.md"

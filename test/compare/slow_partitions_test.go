@@ -110,10 +110,10 @@ func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sam
 	sentBefore := sent
 	for range 1 + c.rounds {
 		began, cpuBefore := time.Now(), c.cpuSeconds(t)
-		writesBefore, bytesBefore := diskWrites(t)
+		writesBefore, bytesBefore, _ := diskCounts(t, os.TempDir())
 		sendUntil(func(after time.Duration) bool { return after >= *slowTime })
 		seconds, cpu := time.Since(began).Seconds(), c.cpuSeconds(t)
-		writes, written := diskWrites(t)
+		writes, written, _ := diskCounts(t, os.TempDir())
 		rounds = append(rounds, sample{
 			"CPU": (cpu - cpuBefore) / seconds, "writes to the disk": (writes - writesBefore) / seconds,
 			"bytes to the disk": (written - bytesBefore) / seconds / 1e6,

@@ -41,9 +41,13 @@ type site struct {
 	zones    bool // each broker has a rack of its own, and a write needs two replicas
 	tls      bool // between the brokers, and for the clients in this process
 	inMemory bool
+	volumes  *volumes // if set, each broker gets one
 }
 
 func (s site) dir(t *testing.T) string {
+	if s.volumes != nil {
+		return s.volumes.add(t)
+	}
 	if s.inMemory {
 		return proc.DirInMemory(t)
 	}
@@ -282,16 +286,17 @@ func (c target) cpuSeconds(t *testing.T) (sum float64) {
 	return sum
 }
 
-// diskWrites returns the writes and bytes so far of the block device that holds TMPDIR.
-func diskWrites(t *testing.T) (writes, bytes float64) {
+// diskCounts returns the writes, the bytes written and the bytes read so far of the block device
+// that holds a path.
+func diskCounts(t *testing.T, path string) (writes, written, read float64) {
 	var dir unix.Stat_t
-	must(t, unix.Stat(os.TempDir(), &dir))
+	must(t, unix.Stat(path, &dir))
 	stat, err := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(dir.Dev), unix.Minor(dir.Dev)))
 	if err != nil {
-		t.Fatal("TMPDIR must be on a block device: ", err)
+		t.Fatal(path, " must be on a block device: ", err)
 	}
-	var other, sectors float64
-	_, err = fmt.Sscan(string(stat), &other, &other, &other, &other, &writes, &other, &sectors)
+	var other float64
+	_, err = fmt.Sscan(string(stat), &other, &other, &read, &other, &writes, &other, &written)
 	must(t, err)
-	return writes, sectors * 512
+	return writes, written * 512, read * 512
 }

@@ -1,0 +1,120 @@
+//go:build compare && linux
+
+package compare
+
+import (
+	"flag"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/test/internal/perfpage"
+)
+
+var (
+	volumeTime    = flag.Duration("volume-time", 10*time.Second, "the length of a case on a rented volume")
+	volumeKind    = flag.String("volume-model", "cloud", "cloud (125 MB/s, 3,000 requests/s) or small (60 MB/s, 500)")
+	volumeFormat  = flag.String("volume-fs", "ext4", "ext4 or xfs")
+	volumeBrokers = flag.Int("volume-brokers", 1, "1 or 3, each with a volume and a replica of everything")
+	volumeChoice  = flag.String("volume-cases", "idle,half,burst,spread,replay", "the cases to run")
+)
+
+// volumeCase is a load beside which clients are timed.
+type volumeCase struct {
+	name             string
+	share            float64 // of the volume's bytes a second, which a producer writes
+	size, partitions int     // of its records, and of their topic
+	cold             bool    // a replay and a compaction run too
+	timesIdle        float64 // the goal for the median transaction; 0: none
+	gauges           []gauge
+}
+
+const (
+	txnMedian, txnTail         = "transaction p50", "transaction p99"
+	diskFigure, replayedFigure = "bytes to the disk", "replayed MB/s"
+	takenFigure                = "acknowledged MB/s"
+)
+
+func volumeCases(m volumeModel) map[string]volumeCase {
+	ms := func(name string, atMost float64) gauge { return gauge{name: name, unit: "ms", oursAtMost: atMost} }
+	rate := func(share float64) string { return quantity(share*m.bytes/1e6, "MB/s") }
+	return map[string]volumeCase{
+		"idle": {name: "no other load", partitions: 1, gauges: []gauge{ms(txnMedian, 0)}},
+		"half": {
+			name: rate(0.5) + " of writes", share: 0.5, size: 100_000, partitions: 12, timesIdle: 1.5,
+			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 50), ms("small write p99", 0)},
+		},
+		"burst": {
+			name: "a burst of " + rate(1.5), share: 1.5, size: 100_000, partitions: 12, timesIdle: 3,
+			gauges: []gauge{
+				ms(txnMedian, 0), ms(txnTail, 150), {name: "new topic p50", unit: "ms", goal: 1}, {name: takenFigure},
+			},
+		},
+		"spread": {
+			name: rate(0.1) + " over 300 partitions", share: 0.1, size: 10_000, partitions: 300,
+			gauges: []gauge{{name: diskFigure, unit: "MB/s", goal: 1.4}},
+		},
+		"replay": {
+			name: "a replay and compaction beside " + rate(0.1), share: 0.1, size: 100_000, partitions: 12, cold: true,
+			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 0), ms("delivery p99", 0), {name: replayedFigure}},
+		},
+	}
+}
+
+func TestOnARentedVolume(t *testing.T) {
+	model, known := volumeModels[*volumeKind]
+	if !known || volumeFormats[*volumeFormat].mkfs == "" || *volumeBrokers != 1 && *volumeBrokers != 3 ||
+		*volumeTime < time.Second {
+		t.Fatal("-volume-model is cloud or small, -volume-fs ext4 or xfs, -volume-brokers 1 or 3, " +
+			"and -volume-time at least 1s")
+	}
+	var all []workload
+	cases := map[string]volumeCase{} // by the name of the workload
+	for key := range strings.SplitSeq(*volumeChoice, ",") {
+		v, ok := volumeCases(model)[key]
+		if !ok {
+			t.Fatalf("-volume-cases: %q is none of %s", key, flag.Lookup("volume-cases").DefValue)
+		}
+		name := "rented volume: " + v.name
+		all, cases[name] = append(all, workload{name: name, gauges: v.gauges}), v
+	}
+
+	c, n, loads := newComparison(t), newPair(t), map[int]*volumeLoad{}
+	for side, kind := range c.kinds {
+		if kind != nil {
+			s := site{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}}
+			loads[side] = newVolumeLoad(t, kind.cluster(t, s, *volumeBrokers), model)
+		}
+	}
+	if *benchKafka && *benchWarm {
+		loads[sideRival].warmUp(t)
+	}
+	results := c.inRounds(t, *benchRounds, all, func(w workload, side int) sample {
+		return loads[side].run(t, cases[w.name])
+	})
+	aimByIdle(results, cases)
+	c.judge(t, results)
+	if !slices.ContainsFunc([]string{"volume-model", "volume-fs", "volume-brokers", "volume-cases"}, isChanged) {
+		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
+		publish(t, "volume", fmt.Sprintf("%s\nRounds: %d, with %.0f s for each case, on %s.\n",
+			table, *benchRounds, volumeTime.Seconds(), time.Now().UTC().Format(time.DateOnly)))
+		summarize(t)
+	}
+}
+
+func isChanged(name string) bool {
+	f := flag.Lookup(name)
+	return f.Value.String() != f.DefValue
+}
+
+// aimByIdle sets the goals that are multiples of a transaction on the idle volume, if that has run.
+func aimByIdle(results []result, cases map[string]volumeCase) {
+	idle := slices.IndexFunc(results, func(r result) bool { return cases[r.workload].share == 0 })
+	for i, r := range results {
+		if idle >= 0 && r.name == txnMedian {
+			results[i].oursAtMost = cases[r.workload].timesIdle * median(results[idle].ours)
+		}
+	}
+}
