@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/group/share"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/extras"
 	"github.com/karstlog/karst/protocol/batch"
@@ -54,6 +55,11 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 			return errors.New(text)
 		} else if result.GetReason() != "" {
 			notes = append(notes, text)
+		}
+		if g := (*a.groups)[i]; g.Finished > 0 && result.GetOutcome() == wire.PbGroupCopied_DONE {
+			notes = append(notes, fmt.Sprintf("The share group %q will run about %s again, because it gets only its "+
+				"start offsets. If that does harm, move them with `kctl group reset` before its workers start.",
+				g.ID, humanize.Count(g.Finished, "finished job")))
 		}
 	}
 	if src := a.source.Load(); src != nil {
@@ -106,7 +112,7 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 	if !ok {
 		topic, _ = s.Last().Image.TopicByID(restored.Source)
 	}
-	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]map[group.TopicPartition]mirror.Position{}}
+	found := groupOffsets{name: restored.Name, byGroup: map[groupKey]*extras.RestoredGroup{}}
 	for _, name := range []string{metadata.OffsetsTopic, metadata.ShareStateTopic} {
 		read := found.readCommitted
 		if name == metadata.ShareStateTopic {
@@ -125,8 +131,8 @@ func (s *backupReader) readGroupOffsets(ctx context.Context, restored metadata.R
 		}
 	}
 	var groups []extras.RestoredGroup
-	for k, positions := range found.byGroup {
-		groups = append(groups, extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: positions})
+	for _, g := range found.byGroup {
+		groups = append(groups, *g)
 	}
 	slices.SortFunc(groups, func(a, b extras.RestoredGroup) int { return cmp.Compare(a.ID, b.ID) })
 	return groups, found.losses, nil
@@ -160,7 +166,7 @@ type groupKey struct {
 type groupOffsets struct {
 	name    string // the name under which the topic is restored
 	mu      sync.Mutex
-	byGroup map[groupKey]map[group.TopicPartition]mirror.Position
+	byGroup map[groupKey]*extras.RestoredGroup
 	losses  []offsetsLoss
 }
 
@@ -172,13 +178,14 @@ func (o *groupOffsets) addLosses(topic string, partition int32, gaps []plan.Clos
 	}
 }
 
-func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position) {
+func (o *groupOffsets) add(k groupKey, partition int32, p mirror.Position, finished int64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if o.byGroup[k] == nil {
-		o.byGroup[k] = map[group.TopicPartition]mirror.Position{}
+		o.byGroup[k] = &extras.RestoredGroup{ID: k.id, Share: k.share, Offsets: map[group.TopicPartition]mirror.Position{}}
 	}
-	o.byGroup[k][group.TopicPartition{Topic: o.name, Partition: partition}] = p
+	o.byGroup[k].Finished += finished
+	o.byGroup[k].Offsets[group.TopicPartition{Topic: o.name, Partition: partition}] = p
 }
 
 func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
@@ -186,7 +193,7 @@ func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Bat
 	for id, committed := range groups {
 		for _, c := range committed {
 			o.add(groupKey{id: id}, c.Partition,
-				mirror.Position{Offset: c.Offset.Offset, LeaderEpoch: c.LeaderEpoch, Metadata: c.Metadata})
+				mirror.Position{Offset: c.Offset.Offset, LeaderEpoch: c.LeaderEpoch, Metadata: c.Metadata}, 0)
 		}
 	}
 	return err
@@ -195,7 +202,7 @@ func (o *groupOffsets) readCommitted(t *metadata.Topic, scan func(func(batch.Bat
 // maxStateBytes limits the decompressed size of one batch of share group states.
 const maxStateBytes = 128 << 20
 
-// readShareGroups reads the start offsets of share groups. It ignores acknowledgements above a
+// readShareGroups reads the start offsets of share groups. It only counts acknowledgements above a
 // start offset, so those records are delivered again.
 func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.Batch) error) error) error {
 	states, reader := map[share.Key]*share.State{}, batch.NewReader(maxStateBytes)
@@ -216,8 +223,19 @@ func (o *groupOffsets) readShareGroups(t *metadata.Topic, scan func(func(batch.B
 	})
 	for k, state := range states {
 		if state.Start != share.NoStart {
-			o.add(groupKey{k.Group, true}, k.Partition, mirror.Position{Offset: state.Start, LeaderEpoch: -1})
+			start := mirror.Position{Offset: state.Start, LeaderEpoch: -1}
+			o.add(groupKey{k.Group, true}, k.Partition, start, finishedAboveStart(state))
 		}
 	}
 	return err
+}
+
+// finishedAboveStart counts the batches, because a state that Kafka has written may lack the sum.
+func finishedAboveStart(s *share.State) (n int64) {
+	for _, b := range s.Batches {
+		if b.Status == share.Acknowledged || b.Status == share.Archived {
+			n += max(0, b.Last+1-max(b.First, s.Start))
+		}
+	}
+	return n
 }

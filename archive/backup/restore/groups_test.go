@@ -82,6 +82,29 @@ func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
 	})
 }
 
+func TestFinishedJobsThatRunAgainAreCounted(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		old := r.oldCluster()
+		p := old.topic("t", 1)[0]
+		p.write(9)
+		record := share.StateRecord{
+			Key: share.Key{Group: "queue", TopicPartition: share.TopicPartition{Topic: p.id.Topic}},
+			State: &share.State{Start: 2, Complete: -1, Batches: []share.Batch{
+				{First: 2, Last: 2, Deliveries: 1},
+				{First: 3, Last: 6, Status: share.Acknowledged, Deliveries: 1},
+				{First: 7, Last: 7, Status: share.Archived, Deliveries: 1},
+			}},
+		}
+		old.topic(metadata.ShareStateTopic, 1)[0].append(0, record.EncodeKey(), record.EncodeValue())
+		old.backUp()
+		r.commitGroups = func([]extras.RestoredGroup) []*wire.PbGroupCopied {
+			return []*wire.PbGroupCopied{{Outcome: wire.PbGroupCopied_DONE}}
+		}
+		r.start(topicT)
+		wantNote(t, r.settle(private.RestoreDone).Notes, `"queue" will run about 5 finished jobs again`)
+	})
+}
+
 func TestTopicStaysClosedUntilTheCoordinatorHasAnswered(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.backUpGroup()

@@ -22,6 +22,8 @@ type RestoredGroup struct {
 	ID      string
 	Share   bool
 	Offsets map[group.TopicPartition]mirror.Position
+	// Finished counts the offsets above a share group's start offsets that it had finished.
+	Finished int64
 }
 
 // CommitRestored commits the offsets of a backup, capped at the ends of the logs. It skips groups
