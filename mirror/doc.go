@@ -20,7 +20,7 @@
 //     ordered that, or a plan has counted the record and the user has agreed (discard.go).
 //   - Each cluster remembers what it has copied from which other cluster (origins.go). The state of
 //     two sites alone cannot tell what was never copied from what was removed.
-//   - A mirror has caught up if Obstacles lists nothing.
+//   - A mirror has caught up if Obstacles lists nothing. Missing lists what its clients lack then.
 //
 // The rest of the design has these reasons:
 //

@@ -2,7 +2,6 @@ package mirror
 
 import (
 	"fmt"
-	"slices"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -58,26 +57,4 @@ func NotResumed(im *metadata.Image, m *metadata.Mirror, atSource map[string]bool
 		}
 	}
 	return notes
-}
-
-// LeftOut returns a note if the mirror leaves out the source's schemas. others are the source's
-// topics that the mirror neither has nor selects.
-func LeftOut(v controller.View, others []SourceTopic) []private.MirrorNote {
-	own := schemasTopic(v)
-	i := slices.IndexFunc(others, func(s SourceTopic) bool { return s.Name == own || s.Name == usualSchemasTopic })
-	if i < 0 {
-		return nil
-	}
-	n := private.MirrorNote{Kind: private.NoteWarning, Topic: others[i].Name}
-	n.Text = "the mirror leaves out the source's schemas in the topic " + n.Topic
-	switch local, exists := v.Image.Topic(own); {
-	case !exists:
-		n.Text += ", so only the source's registry can decode the copied records that have a schema"
-	case local.ID == others[i].ID || metadata.CopyOf(local) != nil && others[i].ID.IsZero():
-		return nil // another mirror copies the schemas, or has done so
-	default:
-		n.Kind, n.Topic = private.NoteOtherSchemas, own
-		n.Text += ", and this cluster has schemas of its own, so it decodes a copied record by the wrong schema"
-	}
-	return []private.MirrorNote{n}
 }

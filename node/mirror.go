@@ -15,7 +15,9 @@ import (
 	"github.com/karstlog/karst/mirror/link/fetcher"
 	"github.com/karstlog/karst/mirror/link/gauges"
 	"github.com/karstlog/karst/node/peerapi"
+	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/schema/registry/validation"
 )
 
 // mirrors holds a broker's components for mirroring.
@@ -42,6 +44,7 @@ func (n *Node) newMirrors(budget *memory.Budget) mirrors {
 		Self: n.id, Config: n.o.Config.Mirror, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers,
 		Extras: m.extras, Progress: m.fetchers.Progress, Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
 		Logger: n.log, Failures: n.failures, Truncate: n.truncateArchive, RenewEnds: m.fetchers.RenewEnds,
+		Schemas: n.schemaUses,
 	})
 	n.registry.MustRegister(gauges.Collector(func(ctx context.Context) []private.Mirror {
 		if n.phase.Load() != nil || !n.quorum.IsLeader() {
@@ -57,6 +60,13 @@ func (n *Node) truncateArchive(ctx context.Context, im *metadata.Image, t mirror
 		return metadata.Pointer{}, fmt.Errorf("broker %d has no karst.store", n.id)
 	}
 	return stored.Truncate(ctx, n.archive.store, im, t.PartitionID, archive.Range{Start: t.Start, End: t.End})
+}
+
+func (n *Node) schemaUses(ctx context.Context) (control.SchemaUses, error) {
+	state, err := n.schemas.Newest(ctx)
+	return func(topic string, records []batch.Record) []mirror.SchemaUse {
+		return validation.Uses(state, topic, records)
+	}, err
 }
 
 func (m mirrors) start(parts *stages) {

@@ -18,8 +18,7 @@ func (n *Node) newMirrorExtras() *extras.Service {
 		View:    n.cluster.View,
 		Groups:  n.groups, Share: n.share.Admin, Retention: c.Groups.Retention,
 		EnsureTopic: func() { broker.EnsureGroupTopic(n.cluster, c.Groups) },
-		Audit:       n.audit, Authorizer: c.Authorization.Enabled, HasUser: n.logins.HasUser,
-		SuperUsers: c.Authorization.SuperUsers,
+		Audit:       n.audit, Authorization: c.Authorization, HasUser: n.logins.HasUser,
 	}
 	if n.member != nil {
 		o.Link = n.member.Link()

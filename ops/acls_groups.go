@@ -42,9 +42,7 @@ func (c Client) WarnOfIdleACLs(ctx context.Context, bindings []acl.Binding) {
 	}
 	c.WarnOfSlips(principals...)
 	c.warnOfIdleNames(bindings)
-	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool {
-		return !b.ForGroup() && !strings.HasPrefix(b.Principal, "User:")
-	})
+	unknown := slices.IndexFunc(bindings, func(b acl.Binding) bool { return !b.HasKnownPrincipal() })
 	forGroups := slices.ContainsFunc(bindings, acl.Binding.ForGroup)
 	if unknown < 0 && !forGroups {
 		return
@@ -69,7 +67,7 @@ func (c Client) warnOfIdleNames(bindings []acl.Binding) {
 			said[b.Name] = true
 			c.Warn("the * in %s:%s:%s is no wildcard, so the Deny matches only names with that character; "+
 				"for a prefix, leave it out and use the pattern type PREFIXED", b.Type, b.Pattern, b.Name)
-		case b.Type == acl.Topic && strings.Trim(b.Name, ".") != "" && metadata.CheckTopicName(b.Name) != nil:
+		case metadata.ACL(b).NamesNoTopic():
 			said[b.Name] = true
 			c.Warn("no topic can have the name %q, so its Deny protects none", b.Name)
 		}

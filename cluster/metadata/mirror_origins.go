@@ -49,7 +49,7 @@ type CutoverDeletions int8
 // The ways in which a cut-over treats pending deletions.
 const (
 	DeleteAll         CutoverDeletions = iota
-	DeleteUnlessEmpty                  // the cut-over waits rather than empty a partition
+	DeleteUnlessEmpty                  // the cut-over waits rather than empty a partition or repeat finished jobs
 	DeleteNothing
 )
 

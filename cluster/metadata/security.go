@@ -205,3 +205,9 @@ func (s *Security) records() (all []Record) {
 	}
 	return all
 }
+
+// NamesNoTopic reports whether the ACL is for topics, and no topic can have its name or prefix.
+func (a ACL) NamesNoTopic() bool {
+	isWildcard := a.Name == acl.Wildcard && a.Pattern == acl.Literal
+	return a.Type == acl.Topic && !isWildcard && a.Name != "." && a.Name != ".." && CheckTopicName(a.Name) != nil
+}

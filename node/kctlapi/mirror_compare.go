@@ -2,6 +2,7 @@ package kctlapi
 
 import (
 	"context"
+	"slices"
 
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/protocol"
@@ -27,5 +28,28 @@ func (h *Handlers) compareMirror(ctx context.Context, c *protocol.Call, q privat
 	if err == nil {
 		found, err = h.o.Mirrors.Compare(ctx, q)
 	}
-	return private.Comparison{Failure: broker.PrivateFailure(err), Findings: found}
+	var missing []private.Missing
+	if err == nil && q.Missing {
+		missing, err = h.o.Mirrors.Missing(ctx, q.Name, q.Patterns)
+		missing = hideMissing(missing, who)
+	}
+	return private.Comparison{Failure: broker.PrivateFailure(err), Findings: found, Missing: missing}
+}
+
+// hideMissing empties the entries with names that the caller's ACLs hide. It never returns nil.
+func hideMissing(all []private.Missing, who caller) []private.Missing {
+	hides := func(t acl.ResourceType, names []string) bool {
+		return slices.ContainsFunc(names, func(name string) bool { return !who.Sees(t, name) })
+	}
+	shown := []private.Missing{}
+	for _, m := range all {
+		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) {
+			m = private.Missing{
+				Kind: m.Kind, Unknown: m.Unknown, Waits: m.Waits,
+				Text: "something about a topic or group that you may not describe", Advice: "ask as a user who may",
+			}
+		}
+		shown = append(shown, m)
+	}
+	return shown
 }

@@ -113,6 +113,7 @@ const (
 	NoteTokenURL     = "token-url"     // the mirror's token endpoint is not among the allowed URLs
 	NoteDeniedGroups = "denied-groups" // in MissingRights: offsets are not copied, which holds up a cut-over
 	NoteUnfreezable  = "unfreezable"   // in Waiting: the cut-over was given up, and Text says what to do
+	NoteJobs         = "jobs"          // a share group would run finished jobs again
 	NoteWarning      = "warning"       // anything else that can do harm
 )
 
@@ -219,6 +220,7 @@ type MirrorPlan struct {
 	SourceID string         `json:"source_cluster_id"`
 	Topics   []PlannedTopic `json:"topics"`
 	MirrorExtras
+	Missing []Missing `json:"missing,omitempty"`
 }
 
 // PlannedTopic is a topic that the filters select. -1 is "unknown".
@@ -260,6 +262,8 @@ type ChangeMirrorRequest struct {
 	Freeze    bool              `json:"freeze,omitempty"`     // of MirrorCutover
 	TimeoutMs int64             `json:"timeout_ms,omitempty"` // of MirrorCutover; 0: five minutes
 	Deletions DeletionsChoice   `json:"deletions,omitempty"`  // of MirrorCutover
+	// RepeatJobs lets a cut-over go on although finished jobs will run again. DeleteAll implies it.
+	RepeatJobs bool `json:"repeat_jobs,omitempty"`
 }
 
 // DeletionsChoice says what a cut-over does with the source's deletions that are still pending
@@ -285,6 +289,8 @@ type MirrorChanged struct {
 	// not refused. Keeps confirms DeleteNothing: the deletions are dropped.
 	Deletions []MirrorDeletion `json:"deletions,omitempty"`
 	Keeps     bool             `json:"keeps,omitempty"`
+	// Missing is what clients would miss after a cut-over at the time of the request.
+	Missing []Missing `json:"missing,omitempty"`
 }
 
 // MirrorDeletion is a deletion that a cut-over takes over from the source. It is a changed setting

@@ -25,6 +25,10 @@ type CompareRequest struct {
 	Readers []string `json:"readers,omitempty"`
 	// Origins is what the source has copied from this cluster, or nil if the source does not tell.
 	Origins *Origins `json:"origins,omitempty"`
+	// Missing asks what the clients of the topics that match Patterns, or of all topics, will miss.
+	// The broker reads the source for that.
+	Missing  bool     `json:"missing,omitempty"`
+	Patterns []string `json:"patterns,omitempty"`
 }
 
 // SourceSettings are the settings that are in force for a topic at the source.
@@ -53,6 +57,7 @@ type SourceGroupSettings struct {
 type Comparison struct {
 	Failure
 	Findings []MirrorFinding `json:"findings"`
+	Missing  []Missing       `json:"missing"` // nil if it was not asked for, or the broker is too old
 }
 
 // MirrorFinding is one thing in which a copy and its source are not known to be equal.

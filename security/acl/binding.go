@@ -87,6 +87,11 @@ func network(host string) netip.Prefix {
 // ForGroup reports whether the binding's principal is a group of users.
 func (b Binding) ForGroup() bool { return strings.HasPrefix(b.Principal, GroupPrefix) }
 
+// HasKnownPrincipal reports whether the principal is of a type that a login can have.
+func (b Binding) HasKnownPrincipal() bool {
+	return b.ForGroup() || strings.HasPrefix(b.Principal, "User:")
+}
+
 // Covers reports whether the binding's pattern includes a resource name.
 func (b Binding) Covers(name string) bool {
 	if b.Pattern == Prefixed {

@@ -141,7 +141,8 @@ func (c permissionCase) move(t *testing.T, k *realKafka, karst string) {
 	retryUntilDone(t, "the preview names what is missing, and nothing else", func(context.Context) error {
 		out, err := mirror("create", "--mirror-config", c.file(k), "--dry-run")
 		missing := slices.DeleteFunc(lines(out), func(line string) bool {
-			return !strings.HasPrefix(line, "missing-right:")
+			return !strings.HasPrefix(line, "missing-right:") &&
+				(!strings.HasPrefix(line, "missing:") || !strings.Contains(line, "grant Describe"))
 		})
 		named := slices.ContainsFunc(missing, func(line string) bool { return strings.Contains(line, c.preview) })
 		if c.preview != "" && !named || c.preview == "" && len(missing) > 0 || c.moves && err != nil {

@@ -233,7 +233,7 @@ func (w *world) verify() error {
 	for _, r := range decode[[]row](w, a) {
 		t := w.topics[r.Topic]
 		excused := t != nil && !t.policy().compact && t.hasCompacted()
-		if r.Result != "equal" && r.Result != "empty" && !excused {
+		if r.Result != "equal" && r.Result != "empty" && r.Result != "missing" && !excused {
 			return fmt.Errorf("`kctl mirror verify` keeps finding %+v", r)
 		}
 	}

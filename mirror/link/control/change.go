@@ -172,6 +172,14 @@ func (s *Service) failover(ctx context.Context, q private.ChangeMirrorRequest, w
 		if t.Whole && gathered.Findings != nil {
 			a.Answer.Notes = append(a.Answer.Notes, gathered.Findings.Extras.SkippedOfKind(private.NoteUncopied)...)
 		}
+		if q.DryRun && gathered.Findings != nil { // afterwards the status has them
+			extras := gathered.Findings.Extras
+			for _, n := range append(extras.SkippedOfKind(private.NoteJobs), extras.MissingRights...) {
+				if n.Topic == "" || slices.Contains(a.Answer.Topics, n.Topic) {
+					a.Answer.Notes = append(a.Answer.Notes, n)
+				}
+			}
+		}
 		return a, nil
 	})
 }

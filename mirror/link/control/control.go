@@ -40,6 +40,8 @@ type Options struct {
 	Progress func(mirror string) []mirror.Progress
 	// RenewEnds is fetcher.Set.RenewEnds.
 	RenewEnds func(mirror string, since time.Time) bool
+	// Schemas reads this cluster's registry. If it is nil, no records are sampled.
+	Schemas func(context.Context) (SchemaUses, error)
 	// Truncate writes a shorter archive into the object store.
 	Truncate func(context.Context, *metadata.Image, mirror.Truncation) (metadata.Pointer, error)
 	Wall     func() time.Time
@@ -53,6 +55,7 @@ type Options struct {
 type Service struct {
 	o           Options
 	truncations truncations
+	observing   sync.Mutex // held by Missing; nobody waits for it
 	mu          struct {
 		sync.Mutex
 		pollers map[string]*poller // by the mirror's name; only Run changes the map

@@ -202,6 +202,7 @@ func (s *Service) addSizesAndPermissions(ctx context.Context, source *source, m 
 	var checks sync.WaitGroup
 	checks.Go(func() { warnings = s.previewWarnings(ctx, source, m, found) })
 	checks.Go(func() { toFreeze, unfreezable = source.previewFreeze(ctx, m, found.topics) })
+	checks.Go(func() { plan.Missing = mirror.Missing(s.observe(ctx, source, m, found, nil)) })
 	starts := source.offsets(ctx, found.topics, earliest, readUncommitted)
 	ends := source.offsets(ctx, found.topics, latest, readUncommitted)
 	var sizes map[mirror.PartitionName]int64

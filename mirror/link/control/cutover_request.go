@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -21,6 +22,16 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		return private.MirrorChanged{}, badRequest("the timeout of a cut-over must be between 0 and 30 days")
 	}
 	var seen sourceNow
+	var observed mirror.Observed
+	var missing []private.Missing
+	var observing sync.WaitGroup
+	defer observing.Wait()
+	if m.State.Fetches() {
+		observing.Go(func() {
+			observed = s.observeMirror(ctx, m, q.Topics)
+			missing = mirror.Missing(observed)
+		})
+	}
 	if m.State != metadata.MirrorPaused {
 		var err error
 		if seen, err = s.prepareCutover(ctx, q, m); err != nil {
@@ -34,21 +45,23 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		gathered, _ := s.gatherBrokerReports(ctx, s.o.Quorum.Image(), m, false)
 		progress = gathered.Progress
 	}
+	observing.Wait()
 	deadline := time.Now().Add(cmp.Or(time.Duration(q.TimeoutMs)*time.Millisecond, defaultCutoverTimeout))
 	var target mirror.Target
 	var deletions []private.MirrorDeletion
 	answer, err := s.decideAndPropose(ctx, q, func(t mirror.Target) (mirror.Action, error) {
 		target, deletions = t, t.Deletions(progress, seen.polled)
 		stored, unconfirmed := t.CheckDeletions(q.Deletions, deletions)
+		stored, repeatsJobs := s.guardJobs(q, observed, stored)
 		a, err := t.Cutover(deadline, q.Freeze, stored)
 		shortfalls, keepsLess := t.Shortfalls(q.Deletions, progress)
 		if q.DryRun {
 			unconfirmed = cmp.Or(unconfirmed, keepsLess)
 		} else {
-			err = cmp.Or(err, keepsLess) // kctl's question about the deletions does not cover it
+			err = cmp.Or(err, keepsLess, repeatsJobs) // kctl's question about the deletions does not cover them
 		}
 		a.Answer.Notes = slices.Concat(a.Answer.Notes, seen.notes, shortfalls, t.StartNotes(progress),
-			originsNotes(t.Image, sourceListing{}, stored == metadata.DeleteNothing))
+			originsNotes(t.Image, sourceListing{}, stored != metadata.DeleteAll))
 		switch {
 		case err != nil:
 			deletions = nil
@@ -60,6 +73,7 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		return a, err
 	})
 	answer.Deletions, answer.Keeps = deletions, q.Deletions == private.DeleteNothing
+	answer.Missing = missing
 	if err == nil && q.DryRun {
 		answer.Notes = append(answer.Notes, s.cutoverBlockers(ctx, target)...)
 	}

@@ -206,7 +206,7 @@ func (p *poller) poll(ctx context.Context, m *metadata.Mirror) error {
 		pause := p.pace.pauseAfter(time.Since(began))
 		p.due, p.earliest = time.Now().Add(max(p.s.o.Config.Refresh, pause)), time.Now().Add(pause)
 		hidden, _ := p.source.aclWarnings(ctx, m, l) // the copy of the ACLs reports why they cannot be read
-		leftOut := mirror.LeftOut(p.s.o.Cluster.View(), l.others)
+		leftOut := mirror.Observed{View: p.s.o.Cluster.View(), Others: l.others}.SchemaNotes()
 		atSource := make(map[string]bool, len(l.topics))
 		for _, t := range l.topics {
 			atSource[t.Name] = true

@@ -32,9 +32,6 @@ func (s *source) deniedTopics(ctx context.Context, names []string) ([]string, er
 	}), err
 }
 
-// unescaped returns a pattern without the backslashes that a topic's name needs in it.
-var unescaped = strings.NewReplacer(`\.`, ".", `\-`, "-").Replace
-
 // unlistedTopics asks for the topics that the listing lacks, although the mirror copies them or
 // topics.include names them one by one. It leaves out only those that are confirmed absent. An
 // unknown one has a Problem, so that nothing takes it for deleted.
@@ -42,9 +39,10 @@ func (s *source) unlistedTopics(ctx context.Context, m *metadata.Mirror, l sourc
 ) (topics []mirror.SourceTopic, _ error) {
 	var asked []string
 	for _, p := range mirror.SplitPatterns(m.Settings[mirror.TopicsInclude]) {
-		if _, listed := l.topic(unescaped(p)); !listed && metadata.CheckTopicName(unescaped(p)) == nil &&
+		name := mirror.Unescaped(p)
+		if _, listed := l.topic(name); !listed && metadata.CheckTopicName(name) == nil &&
 			len(mirror.Unmatched([]string{p}, topicNames(l.topics))) > 0 { // a dot may mean any character
-			asked = append(asked, unescaped(p))
+			asked = append(asked, name)
 		}
 	}
 	for mt := range m.Topics() {
@@ -89,7 +87,7 @@ func (s *source) hiddenTopicWarnings(ctx context.Context, include string) (notes
 
 // fixedPrefix returns the text with which a pattern begins. isPattern is false for a plain name.
 func fixedPrefix(p string) (prefix string, isPattern bool) {
-	prefix = unescaped(p)
+	prefix = mirror.Unescaped(p)
 	end := strings.IndexAny(prefix, `\*+?|([{^$`)
 	if end < 0 {
 		return prefix, false

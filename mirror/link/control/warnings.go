@@ -54,7 +54,7 @@ func (s *Service) filterWarnings(ctx context.Context, source *source, m *metadat
 ) []private.MirrorNote {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	notes := mirror.LeftOut(s.o.Cluster.View(), found.others)
+	notes := mirror.Observed{View: s.o.Cluster.View(), Others: found.others}.SchemaNotes()
 	for _, kind := range []struct {
 		setting, what string
 		names         func(context.Context) ([]string, error)

@@ -87,7 +87,7 @@ func (c *Copier) applyACLsAndQuotas(ctx context.Context, r sourceSecurity) error
 
 func (s *Service) planAccess(r sourceSecurity, scope mirror.AccessScope, m *metadata.Mirror, im *metadata.Image,
 ) mirror.AccessPlan {
-	scope.Groups, scope.SuperUsers = r.groups, s.o.SuperUsers
+	scope.Groups, scope.SuperUsers = r.groups, s.SuperUsers()
 	return mirror.PlanAccess(r.SourceAccess, scope, m, im.Security())
 }
 
@@ -98,7 +98,9 @@ func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values m
 	r := s.readSourceSecurity(ctx, source, values)
 	r.groups = groups
 	id, err := remote.ClusterID(ctx, source)
-	r.noteError("cluster id", "", err)
+	if err != nil {
+		r.err = cmp.Or(r.err, fmt.Errorf("read the source's cluster id: %w", err))
+	}
 	m := &metadata.Mirror{MirrorHead: metadata.MirrorHead{SourceID: id, Settings: values}}
 	im := s.o.Image()
 	scope := mirror.PlannedScope(im, m.SourceID, topics)
@@ -144,9 +146,8 @@ func (s *Service) aclAndQuotaReport(r sourceSecurity, plan mirror.AccessPlan) pr
 		ACLs: plan.ACLs, Quotas: plan.Quotas, UsersToCreate: slices.DeleteFunc(plan.Users, s.o.HasUser),
 		MissingRights: r.missing,
 	}
-	if plan.ACLs > 0 && !s.o.Authorizer {
-		e.Skipped = append(e.Skipped, notef("The source's ACLs are stored but not enforced, because this cluster "+
-			"has no authorizer; set authorizer.class.name before clients move."))
+	if plan.ACLs > 0 && !s.o.Authorization.Enabled {
+		e.Skipped = append(e.Skipped, mirror.UnenforcedACLs().Note(""))
 	}
 	for _, text := range slices.Concat(r.skipped, plan.Skipped) {
 		e.Skipped = append(e.Skipped, notef("%s", text))
@@ -188,19 +189,19 @@ func readRules(ctx context.Context, source *kgo.Client, settings map[string]stri
 	if errors.Is(r.Quotas.Err(), kerr.UnsupportedVersion) {
 		r.skipped = append(r.skipped, "Quotas are not copied, because the source cannot list them.")
 	}
-	r.noteError("ACLs", "Describe", r.ACLs.Err())
-	r.noteError("quotas", "DescribeConfigs", r.Quotas.Err())
+	r.noteError("ACLs", r.ACLs.Err(), mirror.UnreadACLs().Note(""))
+	r.noteError("quotas", r.Quotas.Err(), notef("The source's quotas cannot be read: grant DescribeConfigs on the "+
+		"cluster there. Without it, quotas are not copied."))
 	return r
 }
 
-// noteError stores why something is unknown, if it is. operation is the permission on the cluster
-// that it needs. A feature that the source lacks or has disabled is no error.
-func (r *sourceSecurity) noteError(what, operation string, err error) {
+// noteError stores why something is unknown, if it is. denied is the note about a missing
+// permission. A feature that the source lacks or has disabled is no error.
+func (r *sourceSecurity) noteError(what string, err error, denied private.MirrorNote) {
 	switch {
 	case err == nil, errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		r.missing = append(r.missing, notef("The source's %s cannot be read: grant %s on the cluster there. "+
-			"Without it, %[1]s are not copied.", what, operation))
+		r.missing = append(r.missing, denied)
 	case r.err == nil:
 		r.err = fmt.Errorf("read the source's %s: %w", what, err)
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
 	shareadmin "github.com/karstlog/karst/group/share/admin"
 	"github.com/karstlog/karst/internal/tasks"
@@ -51,10 +52,9 @@ type Options struct {
 	EnsureTopic func()        // starts creating __consumer_offsets
 	Retention   time.Duration // offsets.retention.minutes
 
-	Audit      *audit.Logger          // nil if there is no audit log
-	Authorizer bool                   // whether this cluster enforces ACLs
-	HasUser    func(name string) bool // whether a listener's settings define a user
-	SuperUsers []string               // super.users
+	Audit         *audit.Logger // nil if there is no audit log
+	Authorization config.Authorization
+	HasUser       func(name string) bool // whether a listener's settings define a user
 }
 
 // Service is one broker's share of the work: on the controller it makes a Copier for each mirror,
@@ -65,7 +65,7 @@ type Service struct{ o Options }
 func New(o Options) *Service { return &Service{o} }
 
 // SuperUsers returns the principals in super.users.
-func (s *Service) SuperUsers() []string { return s.o.SuperUsers }
+func (s *Service) SuperUsers() []string { return s.o.Authorization.SuperUsers }
 
 // Copier copies the group offsets, ACLs and quotas of one mirror. Its methods are safe for
 // concurrent use.

@@ -186,6 +186,29 @@ func TestUserWhoMayDescribeNoGroupHoldsUpTheCutover(t *testing.T) {
 	}
 }
 
+func TestUserWhoSeesSomeGroupsHoldsUpTheCutover(t *testing.T) {
+	for name, c := range map[string]struct {
+		include   string
+		onCluster int16
+		waits     []string
+	}{
+		"some":           {".*", kerr.ClusterAuthorizationFailed.Code, []string{"--groups"}},
+		"named":          {"g", kerr.ClusterAuthorizationFailed.Code, nil},
+		"all are listed": {".*", 0, nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, map[string]string{mirror.GroupsInclude: c.include})
+			r.setGroup("g", linktest.Group{Offsets: at(2)})
+			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeGroupsResponse) {
+				resp.Groups[0].ErrorCode = kerr.GroupAuthorizationFailed.Code
+			})
+			linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeACLsResponse) { resp.ErrorCode = c.onCluster })
+			r.wantOffset("g", 2)
+			r.wantFinish(c.waits...)
+		})
+	}
+}
+
 func TestKnownGroupIsCopiedWhileNoBrokerListsIt(t *testing.T) {
 	r := newRig(t, nil)
 	r.setGroup("g", linktest.Group{Offsets: at(2)})

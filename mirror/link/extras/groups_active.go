@@ -6,13 +6,16 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 // Active returns a note for each group that a cut-over of some topics must wait for. These are the
-// groups that have members at the source and read one of the topics or have offsets in one, and the
-// groups that cannot be read. Groups that the mirror's filters exclude do not count.
+// groups that have members at the source and read one of the topics or have offsets in one, those
+// that cannot be read, and those that would run finished jobs again. Groups that the mirror's
+// filters exclude do not count.
 func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string) ([]private.MirrorNote, error) {
 	m, settings, err := c.mirror()
 	if m == nil {
@@ -24,7 +27,7 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 		return nil, r.Err
 	}
 	var waiting []private.MirrorNote
-	if r.AllHidden() {
+	if r.Hidden {
 		waiting = append(waiting, hiddenGroupsNote(r))
 	}
 	var open []*remote.Group
@@ -44,7 +47,21 @@ func (c *Copier) Active(ctx context.Context, source *kgo.Client, topics []string
 			waiting = append(waiting, n)
 		}
 	}
-	return capNotes(waiting), nil
+	return capNotes(append(waiting, unacceptedJobs(m, r)...)), nil
+}
+
+// unacceptedJobs returns notes about the finished jobs that a cut-over without the user's consent
+// would run again.
+func unacceptedJobs(m *metadata.Mirror, r remote.Groups) (notes []private.MirrorNote) {
+	for _, g := range r.All {
+		for _, jobs := range mirror.RepeatedJobs(g.ID, g.Finished) {
+			mt, ok := m.Topic(jobs.Topics[0])
+			if ok && jobs.Waits && mt.State == metadata.MirrorStopping && mt.Deletions == metadata.DeleteUnlessEmpty {
+				notes = append(notes, noteOf(jobs, private.NoteJobs))
+			}
+		}
+	}
+	return notes
 }
 
 // consumesAnyOf returns a note, and true, if the group has members and uses one of the topics.

@@ -1,6 +1,10 @@
 package extras
 
 import (
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -25,6 +29,9 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 			e.Skipped = append(e.Skipped, unreadNote(g))
 		case len(g.Offsets) > 0:
 			e.Groups++
+			for _, m := range mirror.RepeatedJobs(g.ID, g.Finished) {
+				e.Skipped = append(e.Skipped, noteOf(m, private.NoteJobs))
+			}
 		}
 	}
 	return e
@@ -32,18 +39,23 @@ func groupsReport(r remote.Groups) (e private.MirrorExtras) {
 
 func unreadNote(g *remote.Group) private.MirrorNote {
 	if g.Denied() {
-		n := groupNotef(g.ID, "is not copied: grant Describe on it at the source, or add it to groups.exclude")
-		n.Kind = private.NoteDeniedGroups
-		return n
+		return noteOf(mirror.DeniedGroup(g.ID), private.NoteDeniedGroups)
 	}
 	return groupNotef(g.ID, "could not be read at the source: %s", g.Err)
 }
 
+// hiddenGroupsNote keeps a mirror from catching up only if it copies no offsets at all. A standby
+// whose user sees just its own groups does its job.
 func hiddenGroupsNote(r remote.Groups) private.MirrorNote {
-	n := notef("Groups that the mirror's user may not describe are not copied: grant Describe on the group * " +
-		"at the source, name the groups in groups.include, or set groups.exclude=.* to copy none.")
-	if r.AllHidden() {
-		n.Kind = private.NoteDeniedGroups
+	if slices.ContainsFunc(r.All, (*remote.Group).Exists) {
+		return mirror.HiddenGroups().Note("")
 	}
+	return mirror.HiddenGroups().Note(private.NoteDeniedGroups)
+}
+
+// noteOf returns an entry about a group as a note that brokers can send to each other.
+func noteOf(m private.Missing, kind string) private.MirrorNote {
+	n := m.Note(kind)
+	n.Group = strings.ToValidUTF8(n.Group, "?")
 	return n
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
 )
 
 // Fetch responses count against the broker's memory budget. A fetch that waits at the source must
@@ -24,8 +25,6 @@ import (
 const (
 	smallFetchBytes = 256 << 10
 	largeFetchBytes = 4 << 20
-	// lastNamedFetch is the last version of Fetch that has topic names instead of ids (KIP-516).
-	lastNamedFetch = 12
 
 	// probeAfter is how long a compacted partition may receive no records, although it lags behind
 	// the source, before it is fetched in a request of its own.
@@ -163,18 +162,12 @@ func fetchRequest(entries []*entry, maxBytes int32) *kmsg.FetchRequest {
 	return req
 }
 
-// fetchByTopicName caps the version of a fetch so that it names topics and does not use their ids.
-// That is for a source whose brokers support topic ids while its topics have none.
-type fetchByTopicName struct{ *kmsg.FetchRequest }
-
-func (fetchByTopicName) MaxVersion() int16 { return lastNamedFetch }
-
 // send sends a fetch, and returns the response and the size of its records in bytes. It charges
 // those bytes to the rate limit.
 func (s *session) send(ctx context.Context, req *kmsg.FetchRequest) (*kmsg.FetchResponse, int, error) {
 	var sent kmsg.Request = req
 	if s.sessionKey.byName {
-		sent = fetchByTopicName{req}
+		sent = remote.FetchByName{FetchRequest: req}
 	}
 	answer, err := s.broker().Request(ctx, sent)
 	resp, _ := answer.(*kmsg.FetchResponse)
@@ -217,13 +210,13 @@ func (s *session) handleFetchResponse(ctx context.Context, resp *kmsg.FetchRespo
 // eachFetched calls do for the partitions of a response that the session still has.
 func (s *session) eachFetched(resp *kmsg.FetchResponse, do func(*entry, *kmsg.FetchResponseTopicPartition)) {
 	for _, t := range resp.Topics {
-		if resp.Version > lastNamedFetch {
+		if resp.Version > remote.LastNamedFetch {
 			t.Topic = s.names[t.TopicID]
 		}
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
 			e := s.entries[key{t.Topic, p.Partition}]
-			if e != nil && e.listed && (resp.Version <= lastNamedFetch || e.id == t.TopicID) {
+			if e != nil && e.listed && (resp.Version <= remote.LastNamedFetch || e.id == t.TopicID) {
 				do(e, p)
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // probeGroup is the id of a group that does not exist. A user who may describe it is taken to have
@@ -25,11 +26,12 @@ const probeGroup = "karst-mirror-probe"
 
 // Group is one group at the source.
 type Group struct {
-	ID      string
-	Broker  int32                                        // the broker that listed the group
-	Offsets map[group.TopicPartition]mirror.SourceOffset // in the topics that were asked for
-	Topics  map[string]bool                              // all topics in which it has offsets
-	Err     error                                        // why the offsets could not be read
+	ID       string
+	Broker   int32                                        // the broker that listed the group
+	Offsets  map[group.TopicPartition]mirror.SourceOffset // in the topics that were asked for
+	Topics   map[string]bool                              // all topics in which it has offsets
+	Err      error                                        // why the offsets could not be read
+	Finished map[string]int64                             // see mirror.ObservedGroup
 
 	kind   string // "classic", "consumer", "share" or "streams"
 	state  string // "" if the source did not report a state
@@ -106,7 +108,8 @@ type Groups struct {
 	Unmatched []string // the patterns of groups.include that select no group
 	Err       error    // if not nil, some groups may be missing
 
-	offers Offered
+	offers    Offered
+	listsIdle bool // the source has listed a group without members, selected or not
 }
 
 // Group returns the group with an id. If it was not read, its offsets are unknown.
@@ -118,9 +121,26 @@ func (r Groups) Group(id string) *Group {
 	return r.All[i]
 }
 
-// AllHidden reports whether the user sees no group, and so may miss all offsets. If it sees some
-// groups, those are taken to be the ones to copy.
-func (r Groups) AllHidden() bool { return r.Hidden && !slices.ContainsFunc(r.All, (*Group).Exists) }
+// Observed returns the result of a query as mirror.Missing needs it.
+//
+// Some services list only the groups that have members. A listed group without members disproves
+// that, and an unlisted one with offsets proves it. With neither, a source is trusted if it has
+// DescribeAcls, as every Apache Kafka does.
+func (q GroupQuery) Observed(r Groups) mirror.ObservedGroups {
+	o, doubted := mirror.ObservedGroups{Err: r.Err, Hidden: r.Hidden}, !r.offers.Has(kmsg.DescribeACLs)
+	for _, g := range r.All {
+		if !g.Denied() {
+			o.Err = cmp.Or(o.Err, g.Err)
+		}
+		if g.Exists() || g.Denied() {
+			topics := slices.DeleteFunc(slices.Sorted(maps.Keys(g.Topics)), func(t string) bool { return !q.Topics[t] })
+			o.All = append(o.All, mirror.ObservedGroup{ID: g.ID, Denied: g.Denied(), Topics: topics, Finished: g.Finished})
+		}
+		doubted = doubted || g.Exists() && !g.listed
+	}
+	o.OnlyRunning = doubted && !r.listsIdle && !q.NamesAll() && q.exclude != ".*"
+	return o
+}
 
 // Readers returns the ids of the groups that have offsets in the query's topics.
 func (r Groups) Readers() []string {
@@ -147,6 +167,7 @@ func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
 		listed[id] = cmp.Or(listed[id], NewGroup(id, false))
 	}
 	for _, id := range slices.Sorted(maps.Keys(listed)) {
+		r.listsIdle = r.listsIdle || listed[id].IsIdle()
 		if q.filter.Match(id) {
 			r.All = append(r.All, listed[id])
 		}
@@ -161,6 +182,10 @@ func (q GroupQuery) Read(ctx context.Context, source *kgo.Client) (r Groups) {
 	r.Unmatched = mirror.Unmatched(patterns, idsOf(found))
 	if probes := q.probes(); len(probes) > 0 {
 		r.Hidden, r.Err = deniesAny(ctx, source, probes)
+	}
+	if r.Hidden && slices.ContainsFunc(r.All, func(g *Group) bool { return g.listed }) {
+		// Describe on the cluster, which a list of ACLs needs, makes Kafka list all groups.
+		r.Hidden = !aclsNamed(ctx, source, new(acl.ClusterName)).IsPresent()
 	}
 	return r
 }

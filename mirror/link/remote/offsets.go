@@ -134,30 +134,48 @@ func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 //
 // A stored start offset trails what the group has acknowledged, also after a clean stop. The lag is
 // exact, so with a lag of 0 the group goes on at the end of the log. That end must be read before
-// the lag, or it could include records that were written in between.
+// the lag, or it could include records that were written in between. With another lag, what
+// lies between the start and that end and is no lag is finished.
 func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, groups []*Group) {
 	admin := kadm.NewClient(source)
 	for _, g := range groups {
-		offsets, finished := g.describeShareOffsets(ctx, admin), map[string]bool{}
+		offsets, read := g.describeShareOffsets(ctx, admin), map[string]bool{}
 		for _, o := range offsets {
-			if q.Topics[o.Topic] && o.Lag == 0 {
-				finished[o.Topic] = true
+			if q.Topics[o.Topic] && o.StartOffset >= 0 {
+				read[o.Topic] = true
 			}
 		}
 		var ends kadm.ListedOffsets
-		if len(finished) > 0 && g.Err == nil {
+		if len(read) > 0 && g.Err == nil {
 			var err error
-			ends, err = admin.ListCommittedOffsets(ctx, slices.Collect(maps.Keys(finished))...)
+			ends, err = admin.ListCommittedOffsets(ctx, slices.Collect(maps.Keys(read))...)
 			g.fail(cmp.Or(firstShardError(err), ends.Error()))
 			offsets = g.describeShareOffsets(ctx, admin)
 		}
+		g.Finished = map[string]int64{}
 		for _, o := range offsets {
 			start := o.StartOffset
-			if end, ok := ends.Lookup(o.Topic, o.Partition); ok && o.Lag == 0 && start >= 0 {
-				start = max(start, end.Offset)
+			if end, ok := ends.Lookup(o.Topic, o.Partition); ok && start >= 0 {
+				if o.Lag == 0 {
+					start = max(start, end.Offset)
+				}
+				g.addFinished(o.Topic, end.Offset-start, o.Lag)
 			}
 			q.addOffset(g, o.Topic, o.Partition, mirror.Position{Offset: start, LeaderEpoch: -1}, o.Err)
 		}
+	}
+}
+
+// addFinished counts a partition that has some offsets above the group's start. Kafka before 4.2
+// gives a lag of -1. A count is more use than an unknown, so it wins.
+func (g *Group) addFinished(topic string, above, lag int64) {
+	switch sum := g.Finished[topic]; {
+	case lag >= 0 && above > lag:
+		g.Finished[topic] = max(0, sum) + above - lag
+	case lag < 0 && above > 0:
+		g.Finished[topic] = cmp.Or(sum, -1)
+	default:
+		g.Finished[topic] = sum
 	}
 }
 

@@ -1,9 +1,11 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -42,6 +44,25 @@ func aclsNamed(ctx context.Context, source *kgo.Client, name *string) Rules {
 		}
 	}
 	return factOf(acls, resp.ErrorCode)
+}
+
+// Authorization reads mirror.ObservedAccess.Settings from one of the source's brokers. It returns
+// none if the source refuses them.
+func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[string]string, error) {
+	resp, err := (&kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
+		ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: strconv.Itoa(int(broker)),
+		ConfigNames: []string{mirror.AuthorizerSetting, mirror.AllowIfNoACLSetting},
+	}}}).RequestWith(ctx, source)
+	if err != nil {
+		return nil, fmt.Errorf("read the settings of the source's authorizer: %w", err)
+	}
+	shown := map[string]string{}
+	for _, r := range resp.Resources {
+		for _, c := range r.Configs {
+			shown[c.Name] = *cmp.Or(c.Value, new(""))
+		}
+	}
+	return shown, nil
 }
 
 // Quotas reads the source's quotas. skipped has a sentence for each entity that Karst cannot have.

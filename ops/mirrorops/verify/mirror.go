@@ -34,13 +34,14 @@ const (
 	GroupSettings Subject = "group-settings"
 	ACLs          Subject = "acls"
 	Quotas        Subject = "quotas"
+	LeftBehind    Subject = "missing"
 )
 
 // Text names the subject in a sentence.
 func (s Subject) Text() string {
 	return map[Subject]string{
 		Records: "records", TopicSettings: "settings of topics", GroupOffsets: "offsets of groups",
-		GroupSettings: "settings of groups", ACLs: "ACLs", Quotas: "quotas",
+		GroupSettings: "settings of groups", ACLs: "ACLs", Quotas: "quotas", LeftBehind: "what clients will miss here",
 	}[s]
 }
 
@@ -53,6 +54,7 @@ type Job struct {
 	Mirror   private.Mirror // with the topics that are to be compared
 	Settings mirror.Settings
 	Selects  func(topic string) bool // the topics of the source that must have a copy
+	Patterns []string                // those with which the user has chosen topics, if any
 }
 
 // finding is a private.MirrorFinding with its identity from one look to the next.
@@ -91,7 +93,7 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 	for _, s := range subjects {
 		rows = append(rows, rowsOf(s, found[s])...)
 	}
-	return rows, ctx.Err()
+	return append(rows, j.missingRows(ctx)...), ctx.Err()
 }
 
 // Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed

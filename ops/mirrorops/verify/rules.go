@@ -25,8 +25,15 @@ var errOldBrokers error = &fault.Error{
 
 // compareAtBroker returns a local broker's findings about a part of the source.
 func (j Job) compareAtBroker(ctx context.Context, q private.CompareRequest) (found []finding, _ error) {
+	answer, err := j.askBroker(ctx, q)
+	for _, f := range answer.Findings {
+		found = append(found, finding{f, f.Topic + " " + f.Text})
+	}
+	return found, err
+}
+
+func (j Job) askBroker(ctx context.Context, q private.CompareRequest) (answer private.Comparison, _ error) {
 	q.Name = j.Mirror.Name
-	var answer private.Comparison
 	err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
 		b, err := j.Local.BrokerWith(ctx, private.CompareMirrorKey, errOldBrokers)
 		if err != nil {
@@ -37,10 +44,7 @@ func (j Job) compareAtBroker(ctx context.Context, q private.CompareRequest) (fou
 		}
 		return fault.Kafka(answer.Code, &answer.Reason)
 	})
-	for _, f := range answer.Findings {
-		found = append(found, finding{f, f.Topic + " " + f.Text})
-	}
-	return found, fault.About("the copy", err)
+	return answer, fault.About("the copy", err)
 }
 
 func (j Job) lookAtTopicSettings(ctx context.Context) ([]finding, error) {

@@ -26,7 +26,8 @@ type Row struct {
 	ops.TopicPartition
 	Subject Subject
 	Result
-	check *Check
+	Missing []private.Missing // the one entry of a row with that verdict
+	check   *Check
 }
 
 // compareTopics compares all partitions of some topics. For up to wait, it lets the copy catch up

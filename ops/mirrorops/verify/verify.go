@@ -29,6 +29,7 @@ const (
 	Incomplete Verdict = "incomplete" // no difference so far, but a part could not be compared
 	Different  Verdict = "different"
 	Unknown    Verdict = "unknown" // the login or the brokers allow no comparison; never for records
+	Missing    Verdict = "missing" // no mirror copies it, and clients will miss it
 )
 
 // Pair is a partition in the source cluster together with its copy.

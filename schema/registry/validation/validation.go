@@ -153,12 +153,7 @@ func (c *Check) Check(key, value []byte, headers []batch.Header) error {
 }
 
 func (c *Check) check(s *keyOrValue, data []byte, headers []batch.Header) error {
-	var header []byte
-	for _, h := range headers {
-		if string(h.Key) == s.header {
-			header = h.Value
-		}
-	}
+	header := lastHeader(headers, s.header)
 	f, err := schema.Split(header, data)
 	if err == nil {
 		err = c.checkFrame(s, f)

@@ -58,7 +58,10 @@ func (ch change) run(s *ui.Session, c *cli.Context, planned ops.Change) (status 
 }
 
 // topicChange is what a command did to one topic.
-type topicChange struct{ topic, action, status string }
+type topicChange struct {
+	topic, action, status string
+	missing               []private.Missing // of a cut-over
+}
 
 func topicChangeColumns() []output.Column[topicChange] {
 	return []output.Column[topicChange]{
@@ -70,7 +73,7 @@ func topicChangeColumns() []output.Column[topicChange] {
 
 func (ch change) rows(topics []string, status string) (rows []topicChange) {
 	for _, t := range topics {
-		rows = append(rows, topicChange{t, string(ch.q.Action), status})
+		rows = append(rows, topicChange{topic: t, action: string(ch.q.Action), status: status})
 	}
 	return rows
 }

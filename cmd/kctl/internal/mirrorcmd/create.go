@@ -128,6 +128,7 @@ func planColumns() []output.Column[plan] {
 				"topic, group and text",
 			Value: func(p plan) any { return output.NotNil(mirrorops.Omissions(p.MirrorExtras)) },
 		},
+		missingColumn(func(p plan) []private.Missing { return p.Missing }),
 	}
 }
 
@@ -183,11 +184,17 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 			return err
 		}
 	}
-	if err := printNotes(s, mirrorops.Omissions(p.MirrorExtras), printer.Format == "wide"); err != nil {
+	if err := printNotes(s, otherOmissions(p.MirrorExtras, p.Missing), printer.Format == "wide"); err != nil {
 		return err
+	}
+	for _, line := range missingLines(p.Missing) {
+		fmt.Fprintln(s.Out, line)
 	}
 	switch p.status {
 	case "planned":
+		if slices.ContainsFunc(p.Missing, func(m private.Missing) bool { return strings.HasPrefix(m.Command, "kctl mirror") }) {
+			fmt.Fprintln(s.Out, "`kctl mirror create` takes the same -c settings as `kctl mirror alter`")
+		}
 		fmt.Fprintf(s.Out, "mirror %s would copy %s; nothing was changed\n", p.name, p.total())
 	case "done":
 		fmt.Fprintf(s.Out, "mirror %s copies %s\nfollow it with: kctl mirror status %[1]s --watch\n",

@@ -25,6 +25,7 @@ import (
 const cutoverTimeout = 5 * time.Minute
 
 func cutoverCommand(s *ui.Session) *cli.Command {
+	columns := append(topicChangeColumns(), missingColumn(func(r topicChange) []private.Missing { return r.missing }))
 	return cmdline.Asks.Command(&cli.Command{
 		Name: "cutover", Usage: "finish the copy and open the topics for writes; it loses nothing, or refuses",
 		ArgsUsage: "NAME",
@@ -33,7 +34,8 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 			"there, and everything is copied. After --timeout (here 5m by default) it names what is still active "+
 			"and exits with 7, and the mirror goes on. Ctrl-C does not stop the cut-over: run the command again, or "+
 			"give --cancel. Deletions at the source that are still pending here are applied. Those beyond the "+
-			"topic's retention are listed, and a terminal asks about them; emptying a partition needs --yes.",
+			"topic's retention are listed, and a terminal asks about them; emptying a partition needs --yes. It also "+
+			"lists what clients will miss here, and without --yes waits while finished jobs would run again.",
 			"kctl mirror cutover old --dry-run",
 			"kctl mirror cutover old --freeze",
 			"kctl mirror cutover old --topics clicks --timeout 1m"),
@@ -46,7 +48,7 @@ func cutoverCommand(s *ui.Session) *cli.Command {
 				Name: "keep-records", Usage: "drop the source's pending deletions; it needs and uses cluster level 4",
 			},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicChangeColumns(), cutover),
+		Action: output.Listing(s, columns, cutover),
 	})
 }
 
@@ -88,6 +90,7 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 	case s.InTTY:
 		ch.q.Deletions = private.DeleteAfterAsking
 	}
+	ch.q.RepeatJobs = c.Bool("yes")
 	warnOfMissedRecords(s, c, ch)
 	var ended mirrorops.Ended
 	status, err := ch.run(s, c, ch.cutOver(s, c, &ended))
@@ -95,11 +98,14 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 		lines := append(deletionLines(ended.Deletions, false), "with --keep-records, the cut-over deletes nothing")
 		ch.q.Deletions = private.DeleteAll
 		again := ch.cutOver(s, c, &ended)
-		again.Losses = ops.Loses(lines...)
+		again.Losses = ops.Loses(append(lines, missingLines(ended.Missing)...)...)
 		status, err = ch.run(s, c, again)
 	}
 	if errors.Is(err, ops.ErrNotAgreed) {
 		return nil, err
+	}
+	if status == ops.Done {
+		ended.Missing = stillMissing(ended, ch.q.RepeatJobs || ch.q.Deletions == private.DeleteAll)
 	}
 	ch.reportEnd(s, ended, status, err)
 	verb := "pending"
@@ -116,14 +122,14 @@ func confirmAndCutOver(s *ui.Session, c *cli.Context, ch change) ([]topicChange,
 	case err != nil:
 		return nil, err
 	case status == ops.Done:
-		return ch.rows(ended.Open, status), ch.checkFrozen(s, ended)
+		return withMissing(ch.rows(ended.Open, status), ended.Missing), ch.checkFrozen(s, ended)
 	case status == ops.Planned:
-		err = ch.reportReadiness(s, c)
+		err = ch.reportReadiness(s, c, ended.Missing)
 	}
 	if len(ended.Topics) == 0 {
 		s.Say("no topic changes its state")
 	}
-	return ch.rows(ended.Topics, status), err
+	return withMissing(ch.rows(ended.Topics, status), ended.Missing), err
 }
 
 // cutOver returns the cut-over as a change. Its dry run is the same with and without a terminal.
@@ -175,13 +181,15 @@ func (ch change) checkFrozen(s *ui.Session, ended mirrorops.Ended) (err error) {
 	return err
 }
 
-// reportReadiness shows how far the copy is, and what clients would miss afterwards.
-func (ch change) reportReadiness(s *ui.Session, c *cli.Context) error {
+// reportReadiness shows how far the copy is, and what it leaves out besides missing.
+func (ch change) reportReadiness(s *ui.Session, c *cli.Context, missing []private.Missing) error {
 	ctx, cancel := context.WithTimeout(c.Context, ch.Timeout)
 	defer cancel()
 	m, err := ch.Status(ctx, ch.q.Name, false)
 	if err == nil {
-		warnOfOmissions(s, m)
+		// The list has a newer count of the jobs.
+		m.Skipped = slices.DeleteFunc(m.Skipped, func(n private.MirrorNote) bool { return n.Kind == private.NoteJobs })
+		warnOfOmissions(s, m, missing)
 		s.Say("mirror %s: %s; whether clients still use the source is checked only by the cut-over itself",
 			m.Name, mirrorProgress(m).line())
 	}
@@ -201,8 +209,8 @@ func warnOfMissedRecords(s *ui.Session, c *cli.Context, ch change) {
 	}
 }
 
-func warnOfOmissions(s *ui.Session, m private.Mirror) {
-	for _, line := range noteLines(mirrorops.Omissions(m.MirrorExtras), false) {
+func warnOfOmissions(s *ui.Session, m private.Mirror, missing []private.Missing) {
+	for _, line := range noteLines(otherOmissions(m.MirrorExtras, missing), false) {
 		s.Warn("%s", line[1])
 	}
 }
@@ -223,12 +231,17 @@ func (ch change) ending(s *ui.Session, ended *mirrorops.Ended) ops.Change {
 
 // reportEnd prints the notes of an ending, and the address that clients must use afterwards.
 func (ch change) reportEnd(s *ui.Session, ended mirrorops.Ended, status string, err error) {
-	reportNotes(s, ended.Notes)
+	reportNotes(s, slices.DeleteFunc(slices.Clone(ended.Notes), func(n private.MirrorNote) bool {
+		return isListed(ended.Missing, n.Text)
+	}))
+	for _, line := range missingLines(ended.Missing) {
+		s.Warn("%s", line)
+	}
 	switch {
 	case errors.Is(err, context.Canceled) && !errors.Is(err, ops.ErrNotAgreed):
 		s.Say("the brokers go on with it; `kctl mirror status %s` shows the outcome", humanize.ShellWord(ch.q.Name))
 	case status == ops.Done:
-		warnOfOmissions(s, ended.Mirror)
+		warnOfOmissions(s, ended.Mirror, ended.Missing)
 		s.Say("open for writes: %s; start the clients with bootstrap.servers=%s", units.Count(len(ended.Open), "topic"),
 			ended.Mirror.Address)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/mirrorops/verify"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func verifyCommand(s *ui.Session) *cli.Command {
@@ -24,7 +25,8 @@ func verifyCommand(s *ui.Session) *cli.Command {
 		Description: cmdline.Describe("Compares offset, timestamp, key, value and headers of all that the source holds "+
 			"at the start, the outcomes of transactions, and the last value of each key in compacted topics. It also "+
 			"compares the settings of topics, the offsets and settings of groups, ACLs and quotas; these get a row if "+
-			"there is something to say. Both sides may be in use. It exits with 10 if something differs, and with 7 if "+
+			"there is something to say, as does each thing that clients will miss here. "+
+			"Both sides may be in use. It exits with 10 if something differs, and with 7 if "+
 			"a part could not be compared. It needs Read and DescribeConfigs on the topics of both sides, and reports as "+
 			"unknown what else the login may not read. Brokers never show secrets, so give the source's login again.",
 			"kctl mirror verify old",
@@ -62,7 +64,7 @@ func verifyColumns() []output.Column[verify.Row] {
 		},
 		{
 			Key: "result", Doc: "equal; empty: nothing to compare; incomplete: a part was not compared; different; " +
-				"unknown: the login or the brokers allow no comparison",
+				"unknown: the login or the brokers allow no comparison; missing: clients will miss it here",
 			Value: func(r verify.Row) any { return string(r.Verdict) },
 		},
 		number("from", "the first offset that was compared", false, func(r verify.Row) int64 { return r.From }),
@@ -81,9 +83,11 @@ func verifyColumns() []output.Column[verify.Row] {
 			Text:  func(r verify.Row) string { return strings.Join(r.Notes, "; ") },
 		},
 		{
-			Key: "subject", Wide: true, Doc: "records, topic-settings, group-offsets, group-settings, acls or quotas",
+			Key: "subject", Wide: true,
+			Doc:   "records, topic-settings, group-offsets, group-settings, acls, quotas or missing",
 			Value: func(r verify.Row) any { return string(r.Subject) },
 		},
+		missingColumn(func(r verify.Row) []private.Missing { return r.Missing }),
 	}
 }
 
@@ -97,7 +101,9 @@ func verifyMirror(s *ui.Session, c *cli.Context, b *bothSides) ([]verify.Row, er
 		return nil, err
 	}
 	defer closeSource()
-	rows, err := b.comparison().Run(c.Context, wait)
+	job := b.comparison()
+	job.Patterns, _ = topicPatterns(c) // open has checked them
+	rows, err := job.Run(c.Context, wait)
 	if err != nil {
 		return nil, err
 	}
@@ -124,6 +130,9 @@ func tallyOf(rows []verify.Row) tally {
 	}
 	counted := map[verify.Subject]bool{verify.Records: true}
 	for _, verdict := range []verify.Verdict{verify.Different, verify.Incomplete, verify.Unknown, verify.Equal} {
+		if verdict == verify.Equal && slices.ContainsFunc(rows, missesOffsets) {
+			counted[verify.GroupOffsets] = true
+		}
 		for _, r := range rows {
 			if r.Verdict == verdict && !counted[r.Subject] {
 				counted[r.Subject], t.subjects[verdict] = true, append(t.subjects[verdict], r.Subject)
@@ -131,6 +140,13 @@ func tallyOf(rows []verify.Row) tally {
 		}
 	}
 	return t
+}
+
+// missesOffsets reports whether a row forbids calling the offsets of groups equal.
+func missesOffsets(r verify.Row) bool {
+	return slices.ContainsFunc(r.Missing, func(m private.Missing) bool {
+		return m.Kind == private.MissingGroups || m.Kind == private.MissingJobs
+	})
 }
 
 // named lists the subjects with a verdict, after the text about its partitions if there are any.
@@ -150,6 +166,9 @@ func summarizeVerification(s *ui.Session, name string, rows []verify.Row) error 
 	t := tallyOf(rows)
 	if unknown := t.named(verify.Unknown, ""); unknown != "" {
 		s.Warn("not compared, or not completely: %s", unknown)
+	}
+	if slices.ContainsFunc(rows, func(r verify.Row) bool { return r.Verdict == verify.Missing }) {
+		s.Warn("only what a mirror copies is compared; clients will miss what the rows with the result missing name")
 	}
 	advice := humanize.Command("`kctl mirror status %s`", name) + " shows lag and failures"
 	different := t.named(verify.Different, units.Count(t.partitions[verify.Different], "partition"))

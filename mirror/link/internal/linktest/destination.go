@@ -115,7 +115,7 @@ func (d *Destination) build(dirs *storage.Dirs, static map[string]string) {
 	})
 	d.Extras = extras.New(extras.Options{
 		ID: BrokerID, Image: d.Quorum.Image, Propose: propose, Wall: time.Now, Replicas: d.Replicas, Groups: d.Groups,
-		EnsureTopic: func() {}, Retention: d.Config.Groups.Retention, Authorizer: true,
+		EnsureTopic: func() {}, Retention: d.Config.Groups.Retention, Authorization: config.Authorization{Enabled: true},
 		HasUser: func(string) bool { return false }, View: d.Cluster.View,
 	})
 }

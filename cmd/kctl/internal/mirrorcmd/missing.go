@@ -1,0 +1,57 @@
+package mirrorcmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops/mirrorops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// missingColumn is the key with what clients will miss here. Tables have lines instead.
+func missingColumn[T any](of func(T) []private.Missing) output.Column[T] {
+	return output.Column[T]{
+		Key: "missing", Head: "-", Value: func(row T) any { return output.NotNil(of(row)) },
+		Doc: "what clients will miss here, each thing in one row: kind (groups, jobs, permissions, acls, schemas, " +
+			"topics or answer), topics, groups, count, text, advice, command, unknown and waits",
+	}
+}
+
+func missingLines(missing []private.Missing) (lines []string) {
+	for _, m := range missing {
+		lines = append(lines, "missing: "+ui.Printable(m.String()))
+	}
+	return lines
+}
+
+// isListed reports whether a note repeats an entry of the list.
+func isListed(missing []private.Missing, note string) bool {
+	return slices.ContainsFunc(missing, func(m private.Missing) bool { return strings.HasPrefix(note, m.Text) })
+}
+
+// otherOmissions returns the notes about what a mirror does not copy, except those in the list.
+func otherOmissions(x private.MirrorExtras, missing []private.Missing) []mirrorops.Note {
+	return slices.DeleteFunc(mirrorops.Omissions(x), func(n mirrorops.Note) bool { return isListed(missing, n.Text) })
+}
+
+// withMissing gives each entry to the row of its first topic, or else to the first row.
+func withMissing(rows []topicChange, missing []private.Missing) []topicChange {
+	if len(rows) == 0 {
+		return nil
+	}
+	for _, m := range missing {
+		i := max(0, slices.IndexFunc(rows, func(r topicChange) bool { return slices.Contains(m.Topics, r.topic) }))
+		rows[i].missing = append(rows[i].missing, m)
+	}
+	return rows
+}
+
+// stillMissing returns the list of a cut-over's request without what the cut-over has waited for.
+// accepted says that it has not waited for finished jobs.
+func stillMissing(ended mirrorops.Ended, accepted bool) []private.Missing {
+	return slices.DeleteFunc(ended.Missing, func(m private.Missing) bool {
+		return m.Waits && (m.Kind != private.MissingJobs || !accepted)
+	})
+}

@@ -1,0 +1,122 @@
+package control
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// This file gathers the facts for mirror.Missing. A broker does that for `kctl mirror verify` too,
+// because what stays behind depends on the mirror's login, and not on that of kctl.
+
+// SchemaUses tells which schemas some successive records of a topic name.
+type SchemaUses func(topic string, records []batch.Record) []mirror.SchemaUse
+
+// Missing lists what the clients of a mirror's topics will miss here. patterns select the topics,
+// and none select all. It serves one call at a time, so that a silent source ties up one worker.
+func (s *Service) Missing(ctx context.Context, name string, patterns []string) ([]private.Missing, error) {
+	t, err := mirror.TargetOf(s.o.Quorum.Image(), name, patterns)
+	if err != nil {
+		return nil, err
+	}
+	if !s.observing.TryLock() {
+		return nil, private.ErrBusy
+	}
+	defer s.observing.Unlock()
+	return mirror.Missing(s.observeMirror(ctx, t.Mirror, patterns)), nil
+}
+
+func (s *Service) observeMirror(ctx context.Context, m *metadata.Mirror, patterns []string) mirror.Observed {
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
+	defer cancel()
+	source, found, err := s.describeSource(ctx, m, false)
+	if err != nil {
+		return mirror.Observed{Err: err}
+	}
+	defer source.client.Close()
+	return s.observe(ctx, source, m, found, patterns)
+}
+
+func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirror, found sourceListing,
+	patterns []string,
+) mirror.Observed {
+	named, _ := mirror.NewFilter(patterns...) // the request is refused for an invalid one
+	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool { return !named.Match(t.Name) })
+	o := mirror.Observed{
+		View: s.o.Cluster.View(), Mirror: m, Topics: topicNames(topics), Whole: len(patterns) == 0, Others: found.others,
+	}
+	var sampling sync.WaitGroup
+	if s.o.Schemas != nil && !mirror.CopiesSchemas(o.View, found.topics) {
+		sampling.Go(func() { o.Schemas, o.SchemasErr = s.sampleSchemas(ctx, source, topics) })
+	}
+	s.o.Extras.Observe(ctx, source.client, found.broker, &o)
+	sampling.Wait()
+	return o
+}
+
+// sampleSchemas reads the newest and the oldest records of each topic's longest partition. The
+// error says why a topic is not in the result.
+func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mirror.SourceTopic,
+) (map[string][]mirror.SchemaUse, error) {
+	usesOf, err := s.o.Schemas(ctx)
+	if err != nil {
+		return nil, err
+	}
+	starts := source.offsets(ctx, topics, earliest, readUncommitted)
+	ends := source.offsets(ctx, topics, latest, readUncommitted)
+	uses := map[string][]mirror.SchemaUse{}
+	newest, oldest := map[mirror.PartitionName]int64{}, map[mirror.PartitionName]int64{}
+	for _, t := range topics {
+		longest := mirror.PartitionName{Topic: t.Name}
+		length := func(at mirror.PartitionName) int64 { return ends[at] - starts[at] }
+		for at := longest; int(at.Partition) < len(t.Epochs); at.Partition++ {
+			if length(at) > length(longest) {
+				longest = at
+			}
+		}
+		switch _, known := sumOverPartitions(ends, t); {
+		case length(longest) > remote.SampleRecords:
+			newest[longest], oldest[longest] = ends[longest]-remote.SampleRecords, starts[longest]
+		case length(longest) > 0:
+			newest[longest] = starts[longest]
+		case known:
+			uses[t.Name] = nil
+		}
+	}
+	add := func(topic string, records []batch.Record) {
+		uses[topic] = append(uses[topic], usesOf(topic, records)...)
+	}
+	err = cmp.Or(remote.Sample(ctx, source.client, newest, add), remote.Sample(ctx, source.client, oldest, add))
+	if len(uses) == len(topics) {
+		return uses, nil
+	}
+	return uses, cmp.Or(err, errors.New("the source has sent no records"))
+}
+
+// guardJobs keeps a cut-over from running finished jobs again without the user's consent. The
+// workers may still run, so only the controller's last look counts. It waits for jobs under
+// metadata.DeleteUnlessEmpty, which is how the lack of consent is stored. If that value cannot be
+// stored, the jobs that are seen now refuse the request.
+func (s *Service) guardJobs(q private.ChangeMirrorRequest, o mirror.Observed, stored metadata.CutoverDeletions,
+) (metadata.CutoverDeletions, error) {
+	switch {
+	case q.RepeatJobs || q.Deletions == private.DeleteAll || !o.Groups.HasJobs():
+		return stored, nil
+	case stored != metadata.DeleteNothing && s.originsLevelError(o.View.Image) == nil:
+		return metadata.DeleteUnlessEmpty, nil
+	}
+	for _, m := range mirror.Missing(o) {
+		if m.Kind == private.MissingJobs && m.Waits && !q.DryRun {
+			return stored, refused("%s", m)
+		}
+	}
+	return stored, nil
+}

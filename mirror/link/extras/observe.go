@@ -1,0 +1,74 @@
+package extras
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
+)
+
+// Observe fills in the groups and the permissions of o, for mirror.Missing. broker is one of the
+// source's. It writes nothing.
+func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32, o *mirror.Observed) {
+	m, im := o.Mirror, o.View.Image
+	settings, _ := mirror.ParseSettings(m.Settings) // the settings have been validated
+	q := remote.NewGroupQuery(m.Settings, settings, setOf(o.Topics))
+	scope := mirror.PlannedScope(im, m.SourceID, o.Topics)
+	var listErr error
+	if now, exists := metadata.MirrorsOf(im).Get(m.Name); exists {
+		m, scope = now, mirror.ScopeOf(im, now)
+		var local localGroups
+		local, listErr = s.Copier(m.Name).listLocal(ctx, m.Version)
+		for id, g := range local {
+			if len(g.Topics) > 0 { // the source may have ceased to list it
+				q.Known[id] = remote.NewGroup(id, g.Share)
+			}
+		}
+	}
+	groups := q.Read(ctx, source)
+	if !m.State.Ended() {
+		o.Groups = q.Observed(groups)
+		o.Groups.Err = cmp.Or(o.Groups.Err, listErr)
+	}
+	r := s.readSourceSecurity(ctx, source, m.Settings)
+	mirrored := setOf(scope.Topics)
+	for _, g := range groups.All {
+		if g.Reads(mirrored) {
+			r.groups = append(r.groups, g.ID)
+		}
+	}
+	plan := s.planAccess(r, scope, m, im)
+	a := &mirror.ObservedAccess{
+		Answer: aclAnswer(m, r.ACLs.Err()), Source: mirror.ACLsAmong(r.ACLs.Value()), Config: s.o.Authorization,
+		Here: im.Security().ACLs, Copied: mirror.ACLsAmong(m.Made), NoLogin: slices.DeleteFunc(plan.Users, s.o.HasUser),
+	}
+	if !m.State.Ended() {
+		a.Here = a.Here.Without(mirror.ACLsAmong(plan.Change.Delete)...).With(mirror.ACLsAmong(plan.Change.Put)...)
+		a.Copied = mirror.ACLsAmong(plan.Made)
+	}
+	if a.Answer == mirror.ACLsListed {
+		a.Settings, a.Err = remote.Authorization(ctx, source, broker)
+	}
+	a.Err, o.Access = cmp.Or(r.err, a.Err), a
+}
+
+func aclAnswer(m *metadata.Mirror, err error) mirror.ACLAnswer {
+	switch {
+	case m.Settings[mirror.ACLsExclude] == ".*":
+		return mirror.ACLsExcluded
+	case errors.Is(err, kerr.SecurityDisabled):
+		return mirror.ACLsDisabled
+	case errors.Is(err, kerr.UnsupportedVersion):
+		return mirror.ACLsUnsupported
+	case errors.Is(err, kerr.ClusterAuthorizationFailed):
+		return mirror.ACLsDenied
+	}
+	return mirror.ACLsListed
+}

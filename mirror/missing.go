@@ -1,0 +1,135 @@
+package mirror
+
+import (
+	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A copy can equal all that the source shows, and its clients can still fail here: the source may
+// keep permissions and schemas outside the cluster, and leave groups out of its lists. So the
+// preview, `kctl mirror verify` and the cut-over observe both clusters in one way, and print one
+// list. People stop reading a list that is never empty, so every entry needs evidence, and ends
+// when its advice is followed. Only what cannot be made up for afterwards holds up a cut-over:
+// offsets, and finished jobs. The status repeats those entries that cost no further request.
+
+const (
+	maxMissing = 100 // entries of one kind
+	maxNamed   = 5   // names in one text
+)
+
+// Observed is what was seen of both clusters. A part that nobody has looked at is the zero value.
+type Observed struct {
+	View   controller.View
+	Mirror *metadata.Mirror // a planned one has only its name and its settings
+	Err    error            // why the source could not be asked at all
+
+	Topics []string      // those that are asked about, sorted
+	Whole  bool          // they are all of the mirror's
+	Others []SourceTopic // the source's topics that the mirror neither has nor selects
+
+	Groups ObservedGroups
+	Access *ObservedAccess
+	// Schemas has, by topic, the schemas that a sample of its records names. SchemasErr says why
+	// topics are lacking in it. Both are nil if the registry here serves the source's own topic.
+	Schemas    map[string][]SchemaUse
+	SchemasErr error
+}
+
+// Missing lists what the source's clients will miss here, first what holds up a cut-over.
+func Missing(o Observed) (all []private.Missing) {
+	if o.Err != nil {
+		return []private.Missing{unchecked(private.MissingAnswer, "what clients will miss here", o.Err)}
+	}
+	for _, some := range [][]private.Missing{
+		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(), o.droppedTopics(),
+	} {
+		if more := len(some) - maxMissing; more > 0 {
+			some = append(some[:maxMissing], private.Missing{
+				Kind: some[0].Kind, Text: fmt.Sprintf("there are %d more like these", more), Advice: "mend those first",
+			})
+		}
+		all = append(all, some...)
+	}
+	return all
+}
+
+func unchecked(kind private.MissingKind, what string, err error) private.Missing {
+	return private.Missing{
+		Kind: kind, Unknown: true, Text: fmt.Sprintf("it is unknown %s (%v)", what, err),
+		Advice: "try again, if need be for fewer --topics",
+	}
+}
+
+// droppedByDefault is the default exclusion that is meant for the brokers' own topics. Kafka Connect
+// and other applications use such names too.
+const droppedByDefault = "__.*"
+
+// tieringTopic has the state of Apache Kafka's tiered storage, which no client reads.
+const tieringTopic = "__remote_log_metadata"
+
+// droppedTopics names the topics that only droppedByDefault leaves out.
+func (o Observed) droppedTopics() []private.Missing {
+	if !o.Whole || o.Mirror.State.Ended() {
+		return nil
+	}
+	excluded := SplitPatterns(Excluding(o.Mirror.Settings, ""))
+	excluded = slices.DeleteFunc(excluded, func(p string) bool { return p == droppedByDefault })
+	excluded = append(excluded, tieringTopic)
+	wider, _ := ParseSettings(map[string]string{ // the patterns were validated before they were stored
+		TopicsInclude: o.Mirror.Settings[TopicsInclude], TopicsExclude: strings.Join(excluded, ","),
+	})
+	var names []string
+	for _, t := range o.Others {
+		if wider.Selects(t.Name) {
+			names = append(names, t.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil
+	}
+	return []private.Missing{{
+		Kind: private.MissingTopics, Topics: names,
+		Text:    "only the default exclusion " + droppedByDefault + " leaves out " + named("topic", names),
+		Advice:  "add the names that no client needs to " + TopicsExclude + ", and copy the rest",
+		Command: o.alterFilter(TopicsExclude, excluded),
+	}}
+}
+
+// alterFilter returns the command that sets a filter of topics or groups. A mirror's first such
+// filter would also narrow the ACLs that it copies, which the command prevents.
+func (o Observed) alterFilter(setting string, patterns []string) string {
+	flags := humanize.ShellWord(setting + "=" + cmp.Or(strings.Join(patterns, ","), NoName))
+	if !hasFilter(o.Mirror.Settings) && o.Mirror.Settings[ACLsInclude] == "" {
+		flags += " -c " + humanize.ShellWord(ACLsInclude+"=.*")
+	}
+	return humanize.Command("kctl mirror alter %s -c %s", o.Mirror.Name, flags)
+}
+
+// spelled returns patterns for exactly these names, which SplitPatterns leaves as they are.
+func spelled(names []string) (patterns []string) {
+	escape := strings.NewReplacer(",", `\x2c`, " ", `\x20`, `\*`, `\x2a`, `\+`, `\x2b`, `\{`, `\x7b`)
+	for _, name := range names {
+		patterns = append(patterns, escape.Replace(regexp.QuoteMeta(name)))
+	}
+	return patterns
+}
+
+// named returns a phrase such as "the topics a, b".
+func named(noun string, names []string) string {
+	if len(names) > 1 {
+		noun += "s"
+	}
+	text := "the " + noun + " " + strings.Join(names[:min(len(names), maxNamed)], ", ")
+	if more := len(names) - maxNamed; more > 0 {
+		text += fmt.Sprintf(" and %d more", more)
+	}
+	return text
+}

@@ -1,0 +1,126 @@
+package mirror
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ObservedGroups is what the source has shown of the groups that a mirror selects.
+type ObservedGroups struct {
+	All []ObservedGroup // sorted by id
+	Err error           // why some could not be read
+	// Hidden says that the source's ACLs may keep selected groups out of its list.
+	Hidden bool
+	// OnlyRunning says that the source may list only groups with members, and that groups.include
+	// does not make up for that.
+	OnlyRunning bool
+}
+
+// ObservedGroup is a group that exists at the source.
+type ObservedGroup struct {
+	ID     string
+	Denied bool     // the mirror's user may not describe it
+	Topics []string // those of the observed topics in which it has offsets
+	// Finished has, for each of a share group's Topics, the offsets above its start offsets that it
+	// has finished, or -1 if the source does not tell. No request can read which ones they are.
+	Finished map[string]int64
+}
+
+// HasJobs reports whether a share group reads one of the topics.
+func (o ObservedGroups) HasJobs() bool {
+	return slices.ContainsFunc(o.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
+}
+
+// DeniedGroup is the entry about a group that the mirror's user may not describe.
+func DeniedGroup(id string) private.Missing {
+	return private.Missing{
+		Kind: private.MissingGroups, Groups: []string{id}, Waits: true, Text: fmt.Sprintf("group %.200q is not copied", id),
+		Advice: "grant Describe on it at the source, or add it to " + GroupsExclude,
+	}
+}
+
+// HiddenGroups is the entry about the groups that the source may hide.
+func HiddenGroups() private.Missing {
+	return private.Missing{
+		Kind: private.MissingGroups, Unknown: true, Waits: true,
+		Text:   "groups that the mirror's user may not describe are not copied, and a cut-over waits for them",
+		Advice: "grant Describe on the group * at the source, or name all groups that move in " + GroupsInclude + " (--groups)",
+	}
+}
+
+func (o Observed) missingGroups() (all []private.Missing) {
+	var seen []string
+	read := map[string]bool{}
+	for _, g := range o.Groups.All {
+		if g.Denied {
+			all = append(all, DeniedGroup(g.ID))
+		}
+		seen = append(seen, g.ID)
+		for _, topic := range g.Topics {
+			read[topic] = true
+		}
+	}
+	var m private.Missing
+	switch {
+	case o.Groups.Err != nil:
+		return append(all, unchecked(private.MissingGroups, "which groups and finished jobs stay behind", o.Groups.Err))
+	case o.Groups.Hidden:
+		m = HiddenGroups()
+	case o.Groups.OnlyRunning:
+		m = private.Missing{
+			Kind: private.MissingGroups, Unknown: true,
+			Topics: slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return read[topic] }),
+			Text:   "the source lists no group without members, so the offsets of stopped groups may stay behind",
+			Advice: "name all groups in " + GroupsInclude + " (--groups), adding the stopped ones to those that are known",
+		}
+		if len(m.Topics) > 0 {
+			m.Text += ", and no known group reads " + named("topic", m.Topics)
+		}
+	default:
+		return all
+	}
+	seen = append(seen, SpelledNames(o.Mirror.Settings[GroupsInclude])...)
+	m.Groups = slices.Compact(slices.Sorted(slices.Values(seen)))
+	m.Command = o.alterFilter(GroupsInclude, spelled(m.Groups))
+	return slices.Insert(all, 0, m)
+}
+
+func (o Observed) repeatedJobs() (all []private.Missing) {
+	for _, g := range o.Groups.All {
+		all = append(all, RepeatedJobs(g.ID, g.Finished)...)
+	}
+	return slices.DeleteFunc(all, func(m private.Missing) bool {
+		mt, known := o.Mirror.Topic(m.Topics[0])
+		return known && mt.State.Ended()
+	})
+}
+
+// RepeatedJobs returns the entries about one share group, one for each topic. finished is
+// ObservedGroup.Finished.
+func RepeatedJobs(id string, finished map[string]int64) (all []private.Missing) {
+	for _, topic := range slices.Sorted(maps.Keys(finished)) {
+		m := private.Missing{
+			Kind: private.MissingJobs, Topics: []string{topic}, Groups: []string{id},
+			Advice: "let its workers finish the remaining jobs at the source",
+		}
+		switch n := finished[topic]; {
+		case n == 0:
+			continue
+		case n < 0:
+			m.Unknown = true
+			m.Text = fmt.Sprintf("the source does not tell how many finished jobs of topic %s share group %.200q "+
+				"would run again here", topic, id)
+		default:
+			m.Count, m.Waits = n, true
+			m.Text = fmt.Sprintf("share group %.200q would run about %s of topic %s again here",
+				id, humanize.Count(n, "finished job"), topic)
+			m.Advice += ", or give the cut-over --yes"
+		}
+		all = append(all, m)
+	}
+	return all
+}

@@ -1,0 +1,128 @@
+package mirror
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// A record names its schema only by an id. A registry that lacks the id gives it to the next new
+// schema, and the record is then decoded by a wrong one, often without any error.
+
+// SchemaUse is a schema id in a topic's records, with what this cluster's registry knows of it.
+type SchemaUse struct {
+	ID      string // a number or a GUID
+	Known   bool
+	Decodes bool // the schema here matches one of the records
+	// Owners are the topics whose subjects have the id. There are none if one of the subjects is
+	// this topic's, or is not named after a topic.
+	Owners []string
+}
+
+// CopiesSchemas reports whether the registry here serves one of the source's topics.
+func CopiesSchemas(v controller.View, selected []SourceTopic) bool {
+	_, ok := FindTopic(selected, schemasTopic(v))
+	return ok
+}
+
+func (o Observed) missingSchemas() (all []private.Missing) {
+	var unread []string
+	used := false
+	for _, topic := range o.Topics {
+		uses, sampled := o.Schemas[topic]
+		if !sampled {
+			unread = append(unread, topic)
+		}
+		used, all = used || len(uses) > 0, append(all, o.missingSchemasOf(topic, uses)...)
+	}
+	if o.SchemasErr != nil && len(unread) > 0 {
+		m := unchecked(private.MissingSchemas, "which schemas are used in "+named("topic", unread), o.SchemasErr)
+		m.Topics = unread
+		all = append(all, m)
+	}
+	if m, kind := o.leftOutSchemas(); kind != "" && (len(all) > 0 || !used) { // else they were copied in another way
+		all = slices.Insert(all, 0, m)
+	}
+	return all
+}
+
+func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []private.Missing) {
+	var absent, other, foreign []string
+	for _, u := range uses {
+		switch {
+		case !u.Known:
+			absent = append(absent, u.ID)
+		case !u.Decodes:
+			other = append(other, u.ID)
+		case len(u.Owners) > 0 && !slices.ContainsFunc(u.Owners, o.mayLendSchemas):
+			foreign = append(foreign, u.ID)
+		}
+	}
+	add := func(ids []string, unknown bool, fault, first string) {
+		if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) == 0 {
+			return
+		}
+		all = append(all, private.Missing{
+			Kind: private.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
+			Text:    fmt.Sprintf("records of topic %s have %s, which the registry here %s", topic, named("schema id", ids), fault),
+			Advice:  "unless the clients keep the source's registry, " + first + "copy that registry",
+			Command: "kctl schema copy --from URL",
+		})
+	}
+	const makeRoom = "delete the clashing schemas here permanently, and "
+	add(absent, false, "lacks", "")
+	add(other, false, "has given to a schema that does not decode them", makeRoom)
+	add(foreign, true, "has given to the schema of an unrelated topic", makeRoom)
+	return all
+}
+
+// mayLendSchemas reports whether records with a topic's schemas can have come into other topics at
+// the source, as dead letters do.
+func (o Observed) mayLendSchemas(topic string) bool {
+	if uses, sampled := o.Schemas[topic]; sampled {
+		return slices.ContainsFunc(uses, func(u SchemaUse) bool { return u.Decodes && len(u.Owners) == 0 })
+	}
+	_, mirrored := o.Mirror.Topic(topic)
+	_, other := FindTopic(o.Others, topic)
+	return mirrored || other
+}
+
+// leftOutSchemas returns the entry about a registry's topic that the mirror does not select, and
+// the kind of its note. The kind is empty if there is no such entry.
+func (o Observed) leftOutSchemas() (m private.Missing, kind string) {
+	own := schemasTopic(o.View)
+	i := slices.IndexFunc(o.Others, func(s SourceTopic) bool { return s.Name == own || s.Name == usualSchemasTopic })
+	if i < 0 {
+		return m, ""
+	}
+	theirs := o.Others[i]
+	m = private.Missing{
+		Kind: private.MissingSchemas, Topics: []string{theirs.Name},
+		Text:   "the mirror leaves out the source's schemas in the topic " + theirs.Name,
+		Advice: "unless the clients keep the source's registry, ",
+	}
+	switch local, exists := o.View.Image.Topic(own); {
+	case !exists:
+		kind = private.NoteWarning
+		m.Text += ", so only the source's registry can decode the copied records that have a schema"
+	case local.ID == theirs.ID || metadata.CopyOf(local) != nil && theirs.ID.IsZero():
+		return m, "" // another mirror copies the schemas, or has done so
+	default:
+		kind, m.Topics = private.NoteOtherSchemas, []string{own}
+		m.Text += ", and this cluster has schemas of its own, so it can decode a copied record by the wrong schema"
+		m.Advice += "give up the schemas here, and "
+	}
+	m.Advice += "let the mirror's filters select that topic"
+	return m, kind
+}
+
+// SchemaNotes returns what the status says about schemas. It needs only View and Others.
+func (o Observed) SchemaNotes() []private.MirrorNote {
+	if m, kind := o.leftOutSchemas(); kind != "" {
+		return []private.MirrorNote{m.Note(kind)}
+	}
+	return nil
+}

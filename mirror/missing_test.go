@@ -1,0 +1,128 @@
+package mirror
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/security/acl"
+)
+
+func topicRule(p acl.Permission, principal, topic string) acl.Binding {
+	return acl.Binding{
+		Type: acl.Topic, Name: topic, Pattern: acl.Literal, Principal: principal, Host: "*", Operation: acl.Read, Permission: p,
+	}
+}
+
+func (a *ObservedAccess) copyRule(b acl.Binding) {
+	a.Source, a.Copied, a.Here = append(a.Source, b), append(a.Copied, b), a.Here.With(b)
+}
+
+// plainMove is a complete move from Apache Kafka. Only super users use the topic "admin".
+func plainMove() Observed {
+	o := Observed{
+		View:   controller.View{Image: metadata.Empty()},
+		Mirror: &metadata.Mirror{Name: "old", MirrorHead: metadata.MirrorHead{Settings: map[string]string{}}},
+		Topics: []string{"admin", "t"}, Whole: true, Others: []SourceTopic{{Name: metadata.OffsetsTopic}, {Name: tieringTopic}},
+		Access: &ObservedAccess{
+			Config:   config.Authorization{Enabled: true},
+			Settings: map[string]string{AuthorizerSetting: "kafka.security.authorizer.AclAuthorizer"},
+		},
+		Schemas: map[string][]SchemaUse{"admin": nil, "t": nil},
+	}
+	o.Access.copyRule(topicRule(acl.Allow, "User:app", "t"))
+	return o
+}
+
+// missingCase makes one entry appear in the list of a plainMove, and then cures it.
+type missingCase struct {
+	want        string
+	cause, cure func(*Observed)
+}
+
+func checkMissing(t *testing.T, cases []missingCase) {
+	t.Helper()
+	for _, c := range cases {
+		o := plainMove()
+		c.cause(&o)
+		if got := Missing(o); len(got) != 1 || !strings.Contains(got[0].String(), c.want) {
+			t.Errorf("want one entry with %q, got %s", c.want, got)
+		}
+		c.cure(&o)
+		if got := Missing(o); len(got) > 0 {
+			t.Errorf("after the cure of %q: %s", c.want, got)
+		}
+	}
+}
+
+func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
+	own := func(p acl.Permission, principal, topic string) func(*Observed) {
+		return func(o *Observed) { o.Access.Here = o.Access.Here.With(topicRule(p, principal, topic)) }
+	}
+	copied := func(p acl.Permission, principal, topic string) func(*Observed) {
+		return func(o *Observed) {
+			o.Access.copyRule(topicRule(p, principal, topic))
+			o.Access.NoLogin = []string{strings.TrimPrefix(principal, "User:")}
+		}
+	}
+	allowAll := func(v string) func(*Observed) {
+		return func(o *Observed) { o.Access.Settings[AllowIfNoACLSetting] = v }
+	}
+	open := own(acl.Allow, "User:x", "admin")
+	checkMissing(t, []missingCase{
+		{"the topic admin, while the source has allow.everyone", allowAll("true"), open},
+		{"does not show to what", allowAll(""), func(o *Observed) { o.Access.Config.AllowIfNoACL = true }},
+		{"may have roles", func(o *Observed) { o.Access.Settings = nil }, open},
+		{"has no authorizer", func(o *Observed) { o.Access.Answer = ACLsDisabled }, open},
+		{"lists no ACLs", func(o *Observed) { o.Access = &ObservedAccess{} }, func(o *Observed) { o.Access.Answer = ACLsExcluded }},
+		{"--deny USER --op Read --topic t", copied(acl.Deny, "RedpandaRole:interns", "t"), own(acl.Deny, "User:ian", "t")},
+		{"--allow User:a-b --op Read --topic c.d", copied(acl.Allow, `User:a\-b`, `c\.d`), own(acl.Allow, "User:a-b", "c.d")},
+		{"that number", copied(acl.Allow, "User:3820900", "t"), own(acl.Allow, "User:shop", "t")},
+		{"claim.name", copied(acl.Deny, "Group:g", "t"), func(o *Observed) { o.Access.Config.Groups = true }},
+	})
+}
+
+func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
+	uses := func(topic string, u SchemaUse) func(*Observed) {
+		return func(o *Observed) { o.Schemas[topic] = []SchemaUse{u} }
+	}
+	jobs := func(n int64) func(*Observed) {
+		return func(o *Observed) { o.Groups.All = []ObservedGroup{{ID: "w", Finished: map[string]int64{"t": n}}} }
+	}
+	fine := SchemaUse{ID: "1", Known: true, Decodes: true}
+	lent := SchemaUse{ID: "1", Known: true, Decodes: true, Owners: []string{"admin"}}
+	checkMissing(t, []missingCase{
+		{"about 99 finished jobs of topic t", jobs(99), jobs(0)},
+		{"does not tell how many", jobs(-1), jobs(0)},
+		{"id 1, which the registry here lacks", uses("t", SchemaUse{ID: "1"}), uses("t", fine)},
+		{"does not decode", uses("t", SchemaUse{ID: "1", Known: true}), uses("t", fine)},
+		{"unrelated topic", uses("t", lent), uses("admin", fine)},
+		{"leaves out the source's schemas", func(o *Observed) { o.Others[1].Name = "_schemas" }, uses("t", fine)},
+		{
+			"unknown which schemas are used in the topic t",
+			func(o *Observed) { o.Schemas, o.SchemasErr = map[string][]SchemaUse{"admin": nil}, errors.New("no") },
+			uses("t", fine),
+		},
+		{
+			"leaves out the topic __connect", func(o *Observed) { o.Others[0].Name = "__connect" },
+			func(o *Observed) { o.Mirror.Settings[TopicsExclude] = "__.*,__connect" },
+		},
+	})
+}
+
+func TestAdviceOnHiddenGroupsKeepsTheKnownGroupsAndTheACLs(t *testing.T) {
+	names := []string{" a,b", `c\*`, "d.e+{"}
+	if got := SpelledNames(strings.Join(spelled(names), ",")); !slices.Equal(got, names) {
+		t.Errorf("the patterns spell %q", got)
+	}
+	o := plainMove()
+	o.Groups = ObservedGroups{Hidden: true, All: []ObservedGroup{{ID: "a"}, {ID: "b"}}}
+	if got := fmt.Sprint(Missing(o)); !strings.Contains(got, "groups.include=a,b") || !strings.Contains(got, "acls.include") {
+		t.Error(got)
+	}
+}

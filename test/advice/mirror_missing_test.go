@@ -1,0 +1,130 @@
+package advice
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/hostedtest"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// awaitMissing runs a command until it lists entries of exactly these kinds.
+func (s site) awaitMissing(line, kinds string) (all []private.Missing) {
+	s.t.Helper()
+	testkit.AwaitCostly(s.t, func() error {
+		out, said, _ := s.Kctl(strings.Fields(line + " -o jsonl")...)
+		all = nil
+		for text := range strings.Lines(out) {
+			var row struct{ Missing []private.Missing }
+			s.must(json.Unmarshal([]byte(text), &row))
+			all = append(all, row.Missing...)
+		}
+		var got []string
+		for _, m := range all {
+			got = append(got, string(m.Kind))
+		}
+		if out == "" || strings.Join(got, " ") != kinds {
+			return fmt.Errorf("kctl %s lists %s, want %q\n%s", line, all, kinds, said)
+		}
+		return nil
+	})
+	return all
+}
+
+func (s site) runCommands(missing []private.Missing) {
+	s.t.Helper()
+	for _, m := range missing {
+		s.t.Log(m)
+		s.RunAdvice(proc.Finding{Fix: "`" + strings.ReplaceAll(m.Command, "USER", "alice") + "`"})
+	}
+}
+
+const quickMirror = "mirror.metadata.refresh.interval.ms=200"
+
+func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
+	testkit.SlowParallel(t)
+	const (
+		authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+		superUser  = "super.users=User:ANONYMOUS"
+	)
+	source := startSite(t, 1, authorizer, superUser, "allow.everyone.if.no.acl.found=true")
+	here := startSite(t, 1, authorizer, superUser, quickMirror)
+	source.kctl("topic create open pay __connect")
+	source.kctl("acl create --allow * --op read --topic pay --topic __connect")
+	source.kctl("acl create --deny RedpandaRole:interns --op describe-configs --topic pay")
+	source.kctl("acl create --allow shop-app --op read --topic shop.*")
+	create := "mirror create old --from " + hostedtest.Start(t, source.Broker(1).Addr, hostedtest.Aiven).Addr
+	const kinds = "permissions acls acls topics"
+	here.awaitMissing(create+" --dry-run", kinds)
+	here.kctl(create)
+	here.runCommands(here.awaitMissing("mirror verify old", kinds))
+	here.awaitMissing("mirror verify old", "")
+}
+
+func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
+	testkit.SlowParallel(t)
+	source, here := startSite(t, 1), startSite(t, 1, quickMirror)
+	source.kctl("topic create pay unread -p 1")
+	source.write("unread", "\x00binary")
+	proxy := hostedtest.Start(t, source.Broker(1).Addr, hostedtest.Service{})
+	create := "mirror create old --from " + proxy.Addr
+	here.awaitMissing(create+" --dry-run", "")
+
+	source.write("pay", strings.Repeat("\x00\x00\x00\x00\x01\x02 ", 50))
+	proxy.Become(hostedtest.EventHubs)
+	here.kctl(create)
+	missing := here.awaitMissing("mirror cutover old --dry-run", "groups permissions schemas")
+	here.demandText(missing[0].Text, "no known group reads the topics pay, unread")
+	here.runCommands(missing[:2])
+	schema := filepath.Join(t.TempDir(), "schema.avsc")
+	here.must(os.WriteFile(schema, []byte(`"int"`), 0o600))
+	here.await("schema register shelves-value "+schema, "")
+	here.demandText(here.awaitMissing("mirror verify old", "schemas")[0].Text, "unrelated topic")
+	here.kctl("schema register pay-value " + schema)
+	here.awaitMissing("mirror verify old", "")
+}
+
+func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
+	testkit.SlowParallel(t)
+	const small = "share.coordinator.state.topic.num.partitions=1"
+	source := startSite(t, 1, small, "group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100")
+	here := startSite(t, 1, small, quickMirror)
+	source.kctl("topic create jobs -p 1")
+	source.kctl("config set group workers share.auto.offset.reset=earliest karst.share.retry.backoff.ms=600000")
+	source.write("jobs", "a b c d")
+	worker, err := kgo.NewClient(kgo.SeedBrokers(source.Broker(1).Addr), kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	source.must(err)
+	for last := int64(0); last < 3; {
+		worker.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) {
+			if last = r.Offset; last == 0 {
+				r.Ack(kgo.AckRelease)
+			} else {
+				r.Ack(kgo.AckAccept)
+			}
+		})
+	}
+	source.must(worker.FlushAcks(t.Context()))
+	worker.Close()
+
+	const jobs = `"workers" would run about 3 finished jobs`
+	here.await("mirror create old --from "+hostedtest.Start(t, source.Broker(1).Addr, hostedtest.Service{}).Addr, "")
+	here.await("mirror verify old", jobs)
+	here.await("mirror status old", jobs)
+	for line, want := range map[string]int{"failover old --dry-run": 0, "cutover old --keep-records": 7} {
+		if _, said, status := here.Kctl(strings.Fields("mirror " + line)...); status != want || !strings.Contains(said, jobs) {
+			t.Fatalf("%s ends with status %d: %s", line, status, said)
+		}
+	}
+	here.kctl("mirror cutover old --no-wait")
+	here.await("mirror status old -o jsonl", `"kind":"waiting","topic":"jobs","group":"workers","text":"share group`)
+	here.demandText(here.awaitMissing("mirror cutover old --yes", "jobs")[0].Text, jobs)
+	here.await("mirror status old", "STOPPED")
+}
