@@ -45,8 +45,11 @@ type Observed struct {
 
 // Missing lists what the source's clients will miss here, first what holds up a cut-over.
 func Missing(o Observed) (all []private.Missing) {
-	if o.Err != nil {
+	switch {
+	case o.Err != nil:
 		return []private.Missing{unchecked(private.MissingAnswer, "what clients will miss here", o.Err)}
+	case o.Mirror == nil:
+		return nil
 	}
 	for _, some := range [][]private.Missing{
 		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(), o.droppedTopics(),
@@ -68,8 +71,8 @@ func unchecked(kind private.MissingKind, what string, err error) private.Missing
 	}
 }
 
-// droppedByDefault is the default exclusion that is meant for the brokers' own topics. Kafka Connect
-// and other applications use such names too.
+// droppedByDefault is the default exclusion that is meant for the brokers' own topics. Kafka
+// Connect and other applications use such names too.
 const droppedByDefault = "__.*"
 
 // tieringTopic has the state of Apache Kafka's tiered storage, which no client reads.

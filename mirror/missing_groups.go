@@ -30,9 +30,10 @@ type ObservedGroup struct {
 	Finished map[string]int64
 }
 
-// HasJobs reports whether a share group reads one of the topics.
-func (o ObservedGroups) HasJobs() bool {
-	return slices.ContainsFunc(o.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
+// MayHaveJobs reports whether a share group reads one of the topics, or that is unknown.
+func (o Observed) MayHaveJobs() bool {
+	return o.Err != nil || o.Groups.Err != nil ||
+		slices.ContainsFunc(o.Groups.All, func(g ObservedGroup) bool { return len(g.Finished) > 0 })
 }
 
 // DeniedGroup is the entry about a group that the mirror's user may not describe.
@@ -47,8 +48,9 @@ func DeniedGroup(id string) private.Missing {
 func HiddenGroups() private.Missing {
 	return private.Missing{
 		Kind: private.MissingGroups, Unknown: true, Waits: true,
-		Text:   "groups that the mirror's user may not describe are not copied, and a cut-over waits for them",
-		Advice: "grant Describe on the group * at the source, or name all groups that move in " + GroupsInclude + " (--groups)",
+		Text: "groups that the mirror's user may not describe are not copied, and a cut-over waits for them",
+		Advice: "grant Describe on the group * at the source, or name all groups that move in " +
+			GroupsInclude + " (--groups)",
 	}
 }
 

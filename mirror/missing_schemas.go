@@ -67,7 +67,8 @@ func (o Observed) missingSchemasOf(topic string, uses []SchemaUse) (all []privat
 		}
 		all = append(all, private.Missing{
 			Kind: private.MissingSchemas, Topics: []string{topic}, Unknown: unknown,
-			Text:    fmt.Sprintf("records of topic %s have %s, which the registry here %s", topic, named("schema id", ids), fault),
+			Text: fmt.Sprintf("records of topic %s have %s, which the registry here %s",
+				topic, named("schema id", ids), fault),
 			Advice:  "unless the clients keep the source's registry, " + first + "copy that registry",
 			Command: "kctl schema copy --from URL",
 		})

@@ -15,7 +15,8 @@ import (
 
 func topicRule(p acl.Permission, principal, topic string) acl.Binding {
 	return acl.Binding{
-		Type: acl.Topic, Name: topic, Pattern: acl.Literal, Principal: principal, Host: "*", Operation: acl.Read, Permission: p,
+		Type: acl.Topic, Name: topic, Pattern: acl.Literal, Principal: principal, Host: "*",
+		Operation: acl.Read, Permission: p,
 	}
 }
 
@@ -28,7 +29,8 @@ func plainMove() Observed {
 	o := Observed{
 		View:   controller.View{Image: metadata.Empty()},
 		Mirror: &metadata.Mirror{Name: "old", MirrorHead: metadata.MirrorHead{Settings: map[string]string{}}},
-		Topics: []string{"admin", "t"}, Whole: true, Others: []SourceTopic{{Name: metadata.OffsetsTopic}, {Name: tieringTopic}},
+		Topics: []string{"admin", "t"}, Whole: true,
+		Others: []SourceTopic{{Name: metadata.OffsetsTopic}, {Name: tieringTopic}},
 		Access: &ObservedAccess{
 			Config:   config.Authorization{Enabled: true},
 			Settings: map[string]string{AuthorizerSetting: "kafka.security.authorizer.AclAuthorizer"},
@@ -79,7 +81,10 @@ func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
 		{"does not show to what", allowAll(""), func(o *Observed) { o.Access.Config.AllowIfNoACL = true }},
 		{"may have roles", func(o *Observed) { o.Access.Settings = nil }, open},
 		{"has no authorizer", func(o *Observed) { o.Access.Answer = ACLsDisabled }, open},
-		{"lists no ACLs", func(o *Observed) { o.Access = &ObservedAccess{} }, func(o *Observed) { o.Access.Answer = ACLsExcluded }},
+		{
+			"lists no ACLs", func(o *Observed) { o.Access = &ObservedAccess{} },
+			func(o *Observed) { o.Access.Answer = ACLsExcluded },
+		},
 		{"--deny USER --op Read --topic t", copied(acl.Deny, "RedpandaRole:interns", "t"), own(acl.Deny, "User:ian", "t")},
 		{"--allow User:a-b --op Read --topic c.d", copied(acl.Allow, `User:a\-b`, `c\.d`), own(acl.Allow, "User:a-b", "c.d")},
 		{"that number", copied(acl.Allow, "User:3820900", "t"), own(acl.Allow, "User:shop", "t")},
@@ -122,7 +127,8 @@ func TestAdviceOnHiddenGroupsKeepsTheKnownGroupsAndTheACLs(t *testing.T) {
 	}
 	o := plainMove()
 	o.Groups = ObservedGroups{Hidden: true, All: []ObservedGroup{{ID: "a"}, {ID: "b"}}}
-	if got := fmt.Sprint(Missing(o)); !strings.Contains(got, "groups.include=a,b") || !strings.Contains(got, "acls.include") {
+	got := fmt.Sprint(Missing(o))
+	if !strings.Contains(got, "groups.include=a,b") || !strings.Contains(got, "acls.include") {
 		t.Error(got)
 	}
 }

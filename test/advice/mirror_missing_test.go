@@ -100,7 +100,8 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	source.kctl("topic create jobs -p 1")
 	source.kctl("config set group workers share.auto.offset.reset=earliest karst.share.retry.backoff.ms=600000")
 	source.write("jobs", "a b c d")
-	worker, err := kgo.NewClient(kgo.SeedBrokers(source.Broker(1).Addr), kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	worker, err := kgo.NewClient(kgo.SeedBrokers(source.Broker(1).Addr),
+		kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	source.must(err)
 	for last := int64(0); last < 3; {
 		worker.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) {
@@ -119,7 +120,8 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	here.await("mirror verify old", jobs)
 	here.await("mirror status old", jobs)
 	for line, want := range map[string]int{"failover old --dry-run": 0, "cutover old --keep-records": 7} {
-		if _, said, status := here.Kctl(strings.Fields("mirror " + line)...); status != want || !strings.Contains(said, jobs) {
+		_, said, status := here.Kctl(strings.Fields("mirror " + line)...)
+		if status != want || !strings.Contains(said, jobs) {
 			t.Fatalf("%s ends with status %d: %s", line, status, said)
 		}
 	}

@@ -23,14 +23,10 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 	}
 	var seen sourceNow
 	var observed mirror.Observed
-	var missing []private.Missing
 	var observing sync.WaitGroup
 	defer observing.Wait()
 	if m.State.Fetches() {
-		observing.Go(func() {
-			observed = s.observeMirror(ctx, m, q.Topics)
-			missing = mirror.Missing(observed)
-		})
+		observing.Go(func() { observed = s.observeMirror(ctx, m, q.Topics) })
 	}
 	if m.State != metadata.MirrorPaused {
 		var err error
@@ -73,7 +69,7 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		return a, err
 	})
 	answer.Deletions, answer.Keeps = deletions, q.Deletions == private.DeleteNothing
-	answer.Missing = missing
+	answer.Missing = mirror.Missing(observed)
 	if err == nil && q.DryRun {
 		answer.Notes = append(answer.Notes, s.cutoverBlockers(ctx, target)...)
 	}

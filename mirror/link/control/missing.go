@@ -49,7 +49,9 @@ func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirro
 	patterns []string,
 ) mirror.Observed {
 	named, _ := mirror.NewFilter(patterns...) // the request is refused for an invalid one
-	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool { return !named.Match(t.Name) })
+	topics := slices.DeleteFunc(slices.Clone(found.topics), func(t mirror.SourceTopic) bool {
+		return !named.Match(t.Name)
+	})
 	o := mirror.Observed{
 		View: s.o.Cluster.View(), Mirror: m, Topics: topicNames(topics), Whole: len(patterns) == 0, Others: found.others,
 	}
@@ -108,9 +110,9 @@ func (s *Service) sampleSchemas(ctx context.Context, source *source, topics []mi
 func (s *Service) guardJobs(q private.ChangeMirrorRequest, o mirror.Observed, stored metadata.CutoverDeletions,
 ) (metadata.CutoverDeletions, error) {
 	switch {
-	case q.RepeatJobs || q.Deletions == private.DeleteAll || !o.Groups.HasJobs():
+	case q.RepeatJobs || q.Deletions == private.DeleteAll || !o.MayHaveJobs():
 		return stored, nil
-	case stored != metadata.DeleteNothing && s.originsLevelError(o.View.Image) == nil:
+	case stored != metadata.DeleteNothing && s.originsLevelError(s.o.Quorum.Image()) == nil:
 		return metadata.DeleteUnlessEmpty, nil
 	}
 	for _, m := range mirror.Missing(o) {

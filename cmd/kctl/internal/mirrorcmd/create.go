@@ -192,7 +192,8 @@ func printPlan(s *ui.Session, printer *output.Printer, p plan) error {
 	}
 	switch p.status {
 	case "planned":
-		if slices.ContainsFunc(p.Missing, func(m private.Missing) bool { return strings.HasPrefix(m.Command, "kctl mirror") }) {
+		alters := func(m private.Missing) bool { return strings.HasPrefix(m.Command, "kctl mirror alter") }
+		if slices.ContainsFunc(p.Missing, alters) {
 			fmt.Fprintln(s.Out, "`kctl mirror create` takes the same -c settings as `kctl mirror alter`")
 		}
 		fmt.Fprintf(s.Out, "mirror %s would copy %s; nothing was changed\n", p.name, p.total())
