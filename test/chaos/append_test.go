@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"testing"
 	"time"
 
@@ -14,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // TestListAppendUnderKills reads partitions and appends to them in transactions while the coordinator of transactions,
@@ -31,15 +31,8 @@ func TestListAppendUnderKills(t *testing.T) {
 
 func judgeTransactions(t *testing.T, h check.History, kills int) {
 	t.Helper()
-	found := append(check.Transactions(h), check.Order(h)...)
-	found = append(found, check.Set(h, check.SetOptions{})...)
-	for i, a := range check.Illegal(found) {
-		if i == 20 {
-			t.Error("and more")
-			break
-		}
-		t.Error(a)
-	}
+	workload.Judge(t, h)
+	found := check.Transactions(h)
 	outcomes := map[string]int{}
 	for _, x := range h.Txns {
 		switch {
@@ -77,8 +70,8 @@ func (w *appender) run(ctx context.Context) {
 		if w.producer == nil { // at first, or after an outcome that nobody knows: a new process with the same id
 			w.session++
 			w.at = map[int32]int64{}
-			w.producer = w.client(kgo.TransactionalID(w.id), kgo.TransactionTimeout(5*time.Second))
-			w.reader = w.client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+			w.producer = w.Client(kgo.TransactionalID(w.id), kgo.TransactionTimeout(5*time.Second))
+			w.reader = w.Client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 				kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond), kgo.KeepControlRecords())
 		}
 		if !w.transact(int64(w.process)*1_000_000 + n) {
@@ -99,10 +92,10 @@ func (w *appender) close() {
 func (w *appender) transact(id int64) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	x := check.Txn{ID: id, Process: w.process, Invoke: w.now(), Commit: w.random.IntN(6) != 0, Outcome: check.Unknown}
+	x := check.Txn{ID: id, Process: w.process, Invoke: w.Now(), Commit: w.random.IntN(6) != 0, Outcome: check.Unknown}
 	defer func() {
-		x.Complete = w.now()
-		w.recorder.Txn(x)
+		x.Complete = w.Now()
+		w.Recorder.Txn(x)
 	}()
 	if err := w.producer.BeginTransaction(); err != nil {
 		x.Outcome = check.Failed
@@ -117,7 +110,7 @@ func (w *appender) transact(id int64) bool {
 		}
 	}
 	x.Commit = x.Commit && failed == nil
-	x.Decide = w.now()
+	x.Decide = w.Now()
 	if !x.Commit {
 		failed = w.producer.AbortBufferedRecords(ctx)
 	}
@@ -131,38 +124,22 @@ func (w *appender) transact(id int64) bool {
 // append writes one to three records to a partition and waits for the answers.
 func (w *appender) append(ctx context.Context, txn int64) error {
 	partition := w.random.Int32N(w.partitions)
-	var mu sync.Mutex
-	var failed error
+	sender := check.Write{Process: w.process, Acks: -1, Idempotent: true, Txn: txn}
+	var answers kgo.FirstErrPromise
 	for range 1 + w.random.IntN(3) {
-		w.seq++
-		rec := check.Write{
-			Process: w.process, Seq: w.seq, Value: w.values.Add(1), Partition: check.Partition{Topic: topic, Index: partition}, Invoke: w.now(),
-			Outcome: check.Unknown, Offset: -1, Acks: -1, Idempotent: true, Txn: txn,
-		}
-		w.recorder.Write(rec)
-		w.producer.Produce(ctx, &kgo.Record{Topic: topic, Partition: partition, Value: check.Payload(rec.Value)}, func(r *kgo.Record, err error) {
-			mu.Lock()
-			defer mu.Unlock()
-			rec.Complete = w.now()
-			if err != nil {
-				failed = errors.Join(failed, err)
-				return
-			}
-			rec.Outcome, rec.Offset = check.OK, r.Offset
-			w.recorder.Write(rec)
-		})
+		w.Send(ctx, w.producer, sender, &kgo.Record{Topic: topic, Partition: partition}, answers.Promise())
 	}
-	err := w.producer.Flush(ctx)
-	mu.Lock()
-	defer mu.Unlock()
-	return errors.Join(failed, err)
+	if err := w.producer.Flush(ctx); err != nil {
+		return err
+	}
+	return answers.Err()
 }
 
 // read goes on up to the stable offsets as they are now, or as far as it gets in a while: brokers may be down.
 func (w *appender) read(ctx context.Context, txn int64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	asked := w.now()
+	asked := w.Now()
 	stable, err := kadm.NewClient(w.reader).ListCommittedOffsets(ctx, topic)
 	if err != nil {
 		return
@@ -171,14 +148,14 @@ func (w *appender) read(ctx context.Context, txn int64) {
 	stable.Each(func(o kadm.ListedOffset) {
 		if o.Err == nil {
 			ends[o.Partition] = o.Offset
-			w.recorder.Sight(check.Sight{
+			w.Recorder.Sight(check.Sight{
 				Process: w.process, Bound: check.StableOffset, Partition: check.Partition{Topic: topic, Index: o.Partition},
-				Offset: o.Offset, Invoke: asked, Complete: w.now(),
+				Offset: o.Offset, Invoke: asked, Complete: w.Now(),
 			})
 		}
 	})
 	for w.behind(ends) && ctx.Err() == nil {
-		asked := w.now()
+		asked := w.Now()
 		w.reader.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			w.at[r.Partition] = r.Offset + 1
 			if r.Attrs.IsControl() {
@@ -187,7 +164,7 @@ func (w *appender) read(ctx context.Context, txn int64) {
 			w.seq++
 			x := w.load.read(r, w.process, w.seq, asked)
 			x.Session, x.Committed, x.Txn = w.session, true, txn
-			w.recorder.Read(x)
+			w.Recorder.Read(x)
 		})
 	}
 }

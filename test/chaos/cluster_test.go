@@ -22,6 +22,7 @@ import (
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 var (
@@ -48,7 +49,7 @@ func newCluster(t testing.TB, settings ...string) *proc.Cluster {
 // leaderOf asks who leads a partition, until somebody does.
 func leaderOf(t testing.TB, l *load, partition int32) int {
 	t.Helper()
-	cl := l.client()
+	cl := l.Client()
 	defer cl.Close()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
@@ -68,26 +69,8 @@ func leaderOf(t testing.TB, l *load, partition int32) int {
 // judge gives a history to the judges. faults are when something was broken on purpose.
 func judge(t *testing.T, h check.History, faults []check.Fault) {
 	t.Helper()
-	found := check.Set(h, check.SetOptions{})
-	found = append(found, check.Order(h)...)
-	found = append(found, check.Liveness(h, check.LivenessOptions{Faults: faults, Grace: 10 * time.Second})...)
-	for i, a := range found {
-		if i == 20 {
-			t.Errorf("and %d more", len(found)-i)
-			break
-		}
-		t.Error(a)
-	}
-	acked := 0
-	for _, w := range h.Writes {
-		if w.Outcome == check.OK {
-			acked++
-		}
-	}
-	if acked == 0 {
-		t.Error("nothing was acknowledged: the load did not run")
-	}
-	t.Logf("%d records sent, %d acknowledged, %d reads, %d ends seen, %d faults", len(h.Writes), acked, len(h.Reads), len(h.Sights), len(faults))
+	workload.Judge(t, h)
+	workload.Report(t, check.Liveness(h, check.LivenessOptions{Faults: faults, Grace: 10 * time.Second}))
 }
 
 var replicaName = regexp.MustCompile("^" + topic + `-\d+$`)

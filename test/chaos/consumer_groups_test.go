@@ -50,10 +50,10 @@ func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
 	c.AwaitHealth()
 	f := &fleet{t: t, c: c, l: newLoad(t, c.Bootstrap(), int32(2*members)), partitions: make([]fleetPartition, 2*members)}
 	f.l.createTopic(3)
-	f.client = f.l.client()
+	f.client = f.l.Client()
 	f.l.start(loadOptions{Producers: 1, Pace: 2 * time.Millisecond})
 	t.Cleanup(func() {
-		f.l.end()
+		f.l.Stop()
 		for _, m := range f.members {
 			m.stop()
 		}
@@ -91,7 +91,7 @@ func (f *fleet) join(consumerProtocol bool) {
 	if consumerProtocol {
 		opts = append(opts, kgo.ServerSideBalancer())
 	}
-	cl := f.l.client(opts...)
+	cl := f.l.Client(opts...)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -180,7 +180,7 @@ func (f *fleet) awaitType(want string) {
 
 // finish stops the producer and waits until every record is read.
 func (f *fleet) finish() {
-	f.l.end()
+	f.l.Stop()
 	var total int64
 	f.await("the last records", func() bool {
 		ends, err := kadm.NewClient(f.client).ListEndOffsets(f.t.Context(), topic)

@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 const (
@@ -50,7 +51,7 @@ func TestCopyExactlyOnceUnderKills(t *testing.T) {
 	a := newAssailant(t, c, l, seed)
 	a.inRounds()
 	calm()
-	l.end()
+	l.Stop()
 	stop()
 	<-churned
 	s := check.Stage{Source: func(out int64) int64 { return out - copied }}
@@ -60,23 +61,13 @@ func TestCopyExactlyOnceUnderKills(t *testing.T) {
 	}
 	s.Offsets = g.arrived()
 	g.end()
-	h, err := l.recorder.History()
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.Final = l.committed(topic)
+	h := l.ReadBack()
 	outputs := 0
-	for p, es := range l.committed(copyTopic) {
+	for p, es := range l.Read(copyTopic) {
 		h.Final[p] = es
 		outputs += len(es)
 	}
-	for i, anomaly := range check.Pipeline(h, s) {
-		if i == 20 {
-			t.Error("and more")
-			break
-		}
-		t.Error(anomaly)
-	}
+	workload.Report(t, check.Pipeline(h, s))
 	if outputs == 0 {
 		t.Error("nothing was copied: the load did not run")
 	}
@@ -153,14 +144,17 @@ func (g *copiers) die() {
 
 // arrived waits until the group has committed the ends of its inputs, and returns what it has committed.
 func (g *copiers) arrived() map[check.Partition]int64 {
-	g.t.Helper()
-	ends := g.stableEnds(topic)
-	cl := g.client()
+	g.T.Helper()
+	ends := map[int32]int64{}
+	for p, inputs := range g.Read(topic) {
+		ends[p.Index] = inputs[len(inputs)-1].Offset + 1
+	}
+	cl := g.Client()
 	defer cl.Close()
 	adm := kadm.NewClient(cl)
 	at := map[check.Partition]int64{}
 	for deadline := time.Now().Add(90 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
-		ctx, cancel := context.WithTimeout(g.t.Context(), 10*time.Second) // one answer that does not come is no end
+		ctx, cancel := context.WithTimeout(g.T.Context(), 10*time.Second) // one answer that does not come is no end
 		offsets, err := adm.FetchOffsets(ctx, copyGroup)
 		cancel()
 		if err != nil {
@@ -176,8 +170,8 @@ func (g *copiers) arrived() map[check.Partition]int64 {
 			return at
 		}
 	}
-	g.t.Logf("the copying does not come to its end: it is at %v, the inputs end at %v", at, ends)
-	explain(g.t, g.cluster)
+	g.T.Logf("the copying does not come to its end: it is at %v, the inputs end at %v", at, ends)
+	explain(g.T, g.cluster)
 	return at
 }
 
@@ -246,7 +240,7 @@ func (m *copier) run() {
 	for polling.Err() == nil {
 		s, err := kgo.NewGroupTransactSession(m.sessionOptions()...)
 		if err != nil {
-			m.t.Error(err)
+			m.T.Error(err)
 			return
 		}
 		for polling.Err() == nil && m.copy(polling, s) {
@@ -271,8 +265,8 @@ func (m *copier) sessionOptions() []kgo.Opt {
 // patientSession is patient without the dial timeout, which excludes a dialer.
 func (m *copier) patientSession(more ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.WithLogger(kgo.BasicLogger(m.log, kgo.LogLevelDebug, func() string { return fmt.Sprintf("%s copy-%d ", m.now(), m.id) })),
-		kgo.SeedBrokers(m.seeds...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
+		kgo.WithLogger(kgo.BasicLogger(m.log, kgo.LogLevelDebug, func() string { return fmt.Sprintf("%s copy-%d ", m.Now(), m.id) })),
+		kgo.SeedBrokers(m.Seeds...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.MetadataMaxAge(5 * time.Second),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }), kgo.RetryTimeout(30 * time.Second),
 		kgo.RequestTimeoutOverhead(time.Second), kgo.ProduceRequestTimeout(time.Second), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 	}, more...)
@@ -291,7 +285,7 @@ func (m *copier) copy(ctx context.Context, s *kgo.GroupTransactSession) bool {
 	fetches.EachRecord(func(r *kgo.Record) {
 		v, err := check.Value(r.Value)
 		if err != nil {
-			m.t.Error(err)
+			m.T.Error(err)
 		}
 		s.Produce(m.ctx, &kgo.Record{Topic: copyTopic, Partition: r.Partition, Value: check.Payload(v + copied)}, func(_ *kgo.Record, err error) {
 			if err != nil {

@@ -120,7 +120,7 @@ func TestLeaderWithADamagedOldBatchGivesWay(t *testing.T) {
 	if _, err := f.WriteAt([]byte{0x5a}, 250_000); err != nil {
 		t.Fatal(err)
 	}
-	cl := l.client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	cl := l.Client(kgo.ConsumeTopics(topic), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer cl.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -143,10 +143,10 @@ func killAll(c *proc.Cluster) {
 
 // produceLarge writes the values in [from, to) to every partition with acks=all, each in a batch of 100 kB of mostly zeros.
 func (l *load) produceLarge(from, to int64) {
-	l.t.Helper()
-	cl := l.client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1))
+	l.T.Helper()
+	cl := l.Client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1))
 	defer cl.Close()
-	ctx, cancel := context.WithTimeout(l.t.Context(), 2*time.Minute)
+	ctx, cancel := context.WithTimeout(l.T.Context(), 2*time.Minute)
 	defer cancel()
 	for value := from; value < to; value++ {
 		var records []*kgo.Record
@@ -154,7 +154,7 @@ func (l *load) produceLarge(from, to int64) {
 			records = append(records, &kgo.Record{Topic: topic, Partition: p, Key: make([]byte, 100_000), Value: check.Payload(value)})
 		}
 		if err := cl.ProduceSync(ctx, records...).FirstErr(); err != nil {
-			l.t.Fatal(err)
+			l.T.Fatal(err)
 		}
 	}
 }

@@ -81,7 +81,7 @@ func consumeWithKcat(t *testing.T, b *proc.Broker) func() int {
 // commitAt commits an offset of a group and returns its coordinator.
 func commitAt(t *testing.T, c *proc.Cluster, l *load, group string, offset int64) (coordinator int) {
 	t.Helper()
-	admin := kadm.NewClient(l.client())
+	admin := kadm.NewClient(l.Client())
 	defer admin.Close()
 	c.Broker(1).Await("see a commit", func() bool {
 		at := kadm.Offsets{topic: {0: {Topic: topic, At: offset, LeaderEpoch: -1}}}
@@ -106,13 +106,13 @@ func TestOSDeafLeaderOfASmallISRSendsClientsAway(t *testing.T) {
 		group = "g" + strconv.Itoa(i)
 	}
 	away.Stop()
-	l.seeds = []string{old.Addr}
+	l.Seeds = []string{old.Addr}
 	l.produceLarge(0, 3)
 	read := consumeWithKcat(t, old)
 	old.Await("serve librdkafka", func() bool { return read() == 3 })
 	deafen(t, id)
 	away.Start()
-	l.seeds = []string{away.Addr}
+	l.Seeds = []string{away.Addr}
 	l.produceLarge(3, 6)
 	commitAt(t, c, l, group, 2)
 
@@ -156,7 +156,7 @@ func TestOSPausedLeaderGoesOnWithoutErrorAndWithoutQuorum(t *testing.T) {
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(2)
 	l.produceLarge(0, 1)
-	admin := kadm.NewClient(l.client())
+	admin := kadm.NewClient(l.Client())
 	topics, err := admin.ListTopics(t.Context(), topic)
 	admin.Close()
 	if err != nil {

@@ -17,7 +17,7 @@ func underLoad(t *testing.T, step time.Duration) (*proc.Cluster, *load) {
 	c.Start()
 	c.AwaitHealth()
 	l := newLoad(t, c.Bootstrap(), 6)
-	l.step = step
+	l.Options = patient(step)
 	l.createTopic(3)
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
@@ -39,16 +39,16 @@ func TestKilledLeaderIsReplaced(t *testing.T) {
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
-		from := l.now()
+		from := l.Now()
 		c.Broker(id).Kill()
 		leaderOf(t, l, p)
 		calm()
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "kill", From: from, To: l.now()}), append(victims, p)
+		faults, victims = append(faults, check.Fault{What: "kill", From: from, To: l.Now()}), append(victims, p)
 		c.Broker(id).Start()
 		c.AwaitHealth()
 	}
-	l.end()
+	l.Stop()
 	w.tell()
 	report(t, l, "kill -9 of a leader", faults, victims)
 	compareReplicas(t, c.Brokers)
@@ -66,15 +66,15 @@ func TestStoppedLeaderIsReplaced(t *testing.T) {
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
-		from := l.now()
+		from := l.Now()
 		c.Broker(id).Signal(syscall.SIGSTOP)
 		time.Sleep(6 * time.Second) // how long it stands still
 		c.Broker(id).Signal(syscall.SIGCONT)
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "stop", From: from, To: l.now()}), append(victims, p)
+		faults, victims = append(faults, check.Fault{What: "stop", From: from, To: l.Now()}), append(victims, p)
 		c.AwaitHealth()
 	}
-	l.end()
+	l.Stop()
 	w.tell()
 	report(t, l, "SIGSTOP of a leader", faults, victims)
 	compareReplicas(t, c.Brokers)
@@ -89,18 +89,16 @@ func TestRollingRestart(t *testing.T) {
 	for range *rounds {
 		for i, b := range c.Brokers {
 			calm()
-			from := l.now()
+			from := l.Now()
 			stopped := b.Stop()
 			started := b.Start()
 			c.AwaitHealth()
 			t.Logf("broker %d stopped in %s, started in %s", i+1, stopped.Round(time.Millisecond), started.Round(time.Millisecond))
-			faults, victims = append(faults, check.Fault{What: "restart", From: from, To: l.now()}), append(victims, anyPartition)
+			faults, victims = append(faults, check.Fault{What: "restart", From: from, To: l.Now()}), append(victims, anyPartition)
 		}
 	}
-	l.end()
-	if n := l.errors.Load(); n > 0 {
-		t.Errorf("%d records were given up", n)
-	}
+	l.Stop()
+	l.DemandNoErrors()
 	report(t, l, "rolling restart", faults, victims)
 	compareReplicas(t, c.Brokers)
 }
@@ -108,7 +106,7 @@ func TestRollingRestart(t *testing.T) {
 // report judges the history and tells the longest gap of the partition concerned in each fault.
 func report(t *testing.T, l *load, what string, faults []check.Fault, victims []int32) {
 	t.Helper()
-	h := l.history()
+	h := l.ReadBack()
 	judge(t, h, faults)
 	var gaps []time.Duration
 	for i, f := range faults {

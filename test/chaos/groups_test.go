@@ -25,7 +25,7 @@ type committer struct {
 }
 
 func (c *committer) run(ctx context.Context, l *load) {
-	c.last.Store(int64(l.now()))
+	c.last.Store(int64(l.Now()))
 	for n := int64(1); ctx.Err() == nil; n++ {
 		c.tried.Store(n)
 		for ctx.Err() == nil {
@@ -39,7 +39,7 @@ func (c *committer) run(ctx context.Context, l *load) {
 			}
 			if err == nil {
 				c.answered.Store(n)
-				now := int64(l.now())
+				now := int64(l.Now())
 				c.gap.Store(max(c.gap.Load(), now-c.last.Swap(now)))
 				break
 			}
@@ -63,11 +63,11 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 	var wg sync.WaitGroup
 	var all []*committer
 	for i := range groups {
-		k := &committer{group: fmt.Sprint("group-", i), adm: kadm.NewClient(l.client())}
+		k := &committer{group: fmt.Sprint("group-", i), adm: kadm.NewClient(l.Client())}
 		all = append(all, k)
 		wg.Go(func() { k.run(ctx, l) })
 	}
-	member := l.client(kgo.ConsumerGroup("members"), kgo.ConsumeTopics(topic), kgo.SessionTimeout(30*time.Second), kgo.DisableAutoCommit())
+	member := l.Client(kgo.ConsumerGroup("members"), kgo.ConsumeTopics(topic), kgo.SessionTimeout(30*time.Second), kgo.DisableAutoCommit())
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			member.PollFetches(ctx)
@@ -80,7 +80,7 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 		time.Sleep(10 * time.Millisecond)
 	}
 	l.start(loadOptions{Producers: 1, Consumers: 0, Pace: time.Millisecond})
-	adm := kadm.NewClient(l.client())
+	adm := kadm.NewClient(l.Client())
 	var gaps []time.Duration
 	for round := range *rounds {
 		calm()
@@ -97,10 +97,10 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 			least[k.group] = k.answered.Load()
 		}
 		c.Broker(coordinator).Kill()
-		killed := int64(l.now())
+		killed := int64(l.Now())
 		for _, k := range all { // every group goes on before the killed broker is back
 			for k.last.Load() <= killed {
-				if time.Duration(int64(l.now())-killed) > 20*time.Second {
+				if time.Duration(int64(l.Now())-killed) > 20*time.Second {
 					t.Fatalf("%s stands still since its coordinator %d was killed", k.group, coordinator)
 				}
 				time.Sleep(time.Millisecond)
@@ -125,7 +125,7 @@ func TestKilledCoordinatorKeepsItsGroups(t *testing.T) {
 	}
 	stop()
 	wg.Wait()
-	l.end()
+	l.Stop()
 	tell(t, "kill -9 of a coordinator, longest pause of a group's commits", gaps)
 }
 

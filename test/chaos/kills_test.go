@@ -56,12 +56,7 @@ func underKills(t *testing.T, partitions int32, start func(l *load, i int, seed 
 	calm()
 	stop()
 	workers.Wait()
-	h, err := l.recorder.History()
-	if err != nil {
-		t.Fatal(err)
-	}
-	h.Final, h.End = l.committed(topic), l.now()
-	return h, a
+	return l.ReadBack(), a
 }
 
 // assailant kills brokers and lets them come back.
@@ -112,7 +107,7 @@ func (a *assailant) one() []*proc.Broker {
 // coordinator asks who coordinates transactions, until somebody does.
 func (a *assailant) coordinator() []*proc.Broker {
 	a.t.Helper()
-	cl := a.load.client()
+	cl := a.load.Client()
 	defer cl.Close()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(a.t.Context(), 2*time.Second)

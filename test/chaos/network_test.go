@@ -116,17 +116,17 @@ func TestOSChaosOfFive(t *testing.T) {
 	var faults []check.Fault
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
 		calm()
-		from := l.now()
+		from := l.Now()
 		what, over := n.strike()
 		t.Logf("%8.3f %s", from.Seconds(), what)
 		time.Sleep(time.Duration(500+n.rng.IntN(4500)) * time.Millisecond) // how long it lasts
 		over()
-		faults = append(faults, check.Fault{What: what, From: from, To: l.now()})
+		faults = append(faults, check.Fault{What: what, From: from, To: l.Now()})
 	}
 	c.AwaitHealth()
 	calm()
-	l.end()
-	judge(t, l.history(), faults)
+	l.Stop()
+	judge(t, l.ReadBack(), faults)
 	compareReplicas(t, c.Brokers)
 }
 
@@ -135,7 +135,7 @@ func TestOSCutLeaderIsReplaced(t *testing.T) {
 	testkit.NeedsRoot(t)
 	c := networked(t, 3)
 	l := newLoad(t, c.Bootstrap(), 6)
-	l.step = shortStep
+	l.Options = patient(shortStep)
 	l.createTopic(3)
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
@@ -147,16 +147,16 @@ func TestOSCutLeaderIsReplaced(t *testing.T) {
 		p := int32(round) % l.partitions
 		id := leaderOf(t, l, p)
 		w.begin(id)
-		from := l.now()
+		from := l.Now()
 		network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
 		network.CutClients(t, id)
 		time.Sleep(6 * time.Second) // how long it lasts
 		network.Heal(t)
 		w.end(p)
-		faults, victims = append(faults, check.Fault{What: "cut", From: from, To: l.now()}), append(victims, p)
+		faults, victims = append(faults, check.Fault{What: "cut", From: from, To: l.Now()}), append(victims, p)
 		c.AwaitHealth()
 	}
-	l.end()
+	l.Stop()
 	w.tell()
 	report(t, l, "a leader cut off", faults, victims)
 	compareReplicas(t, c.Brokers)
@@ -175,25 +175,25 @@ func TestOSHealedCutIsWholeAgain(t *testing.T) {
 	c.AwaitHealth()
 	l.start(loadOptions{Producers: 2, Consumers: 1, Pace: time.Millisecond})
 	calm()
-	from, id := l.now(), leaderOf(t, l, 0)
+	from, id := l.Now(), leaderOf(t, l, 0)
 	network.Apart(t, []int{id}, (&nemesis{c: c}).others(id))
 	for began := time.Now(); !strings.Contains(c.MustKctl("cluster", "status"), "brokers 2/3 alive"); time.Sleep(50 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			t.Fatalf("broker %d is cut off, and kctl says: %s", id, c.MustKctl("cluster", "status"))
 		}
 	}
-	t.Logf("broker %d was cut off: told after %s", id, (l.now() - from).Round(time.Millisecond))
+	t.Logf("broker %d was cut off: told after %s", id, (l.Now() - from).Round(time.Millisecond))
 	out, said, code := c.Kctl("cluster", "health")
 	if want := fmt.Sprintf("broker %d ", id); code != 10 || !strings.Contains(out+said, want) {
 		t.Errorf("cluster health: status %d, %s%s", code, out, said)
 	}
-	time.Sleep(max(0, *apartFor-(l.now()-from))) // how long it lasts
+	time.Sleep(max(0, *apartFor-(l.Now()-from))) // how long it lasts
 	network.Heal(t)
 	c.AwaitHealth()
 	for _, b := range c.Brokers {
 		b.Await("see the others by gossip", func() bool { return b.Metric("karst_gossip_members") == 2 })
 	}
-	l.end()
-	report(t, l, "a cut that heals", []check.Fault{{What: "cut", From: from, To: l.now()}}, []int32{anyPartition})
+	l.Stop()
+	report(t, l, "a cut that heals", []check.Fault{{What: "cut", From: from, To: l.Now()}}, []int32{anyPartition})
 	compareReplicas(t, c.Brokers)
 }

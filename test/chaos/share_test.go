@@ -2,9 +2,7 @@ package chaos
 
 import (
 	"context"
-	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -16,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/check"
 )
 
 const deliveryLimit = 5
@@ -23,27 +22,18 @@ const deliveryLimit = 5
 // jobs is the history of a work queue. A job's value is unique.
 type jobs struct {
 	sync.Mutex
-	written    []string
-	deliveries map[string][]int32 // the delivery counts that workers saw
-	dead       map[string]bool
+	written    []int64
+	deliveries map[int64][]int32 // the delivery counts that workers saw
+	dead       map[int64]bool
 	worked     atomic.Int64
 }
 
-func poisoned(job string) bool { return strings.HasSuffix(job, "77") }
+func poisoned(job int64) bool { return job%100 == 77 }
 
-func (j *jobs) write(ctx context.Context, cl *kgo.Client, partitions int32) {
-	for n := int32(0); ctx.Err() == nil; n++ {
-		job := fmt.Sprint(n)
-		r := &kgo.Record{Topic: topic, Partition: n % partitions, Value: []byte(job)}
-		cl.Produce(context.Background(), r, func(_ *kgo.Record, err error) {
-			j.Lock()
-			defer j.Unlock()
-			if err == nil {
-				j.written = append(j.written, job)
-			}
-		})
-		time.Sleep(2 * time.Millisecond) // the pace of the load
-	}
+// jobOf gives a damaged record the number 0, which nobody has written.
+func jobOf(r *kgo.Record) int64 {
+	job, _ := check.Value(r.Value)
+	return job
 }
 
 func (j *jobs) work(ctx context.Context, cl *kgo.Client) {
@@ -51,12 +41,12 @@ func (j *jobs) work(ctx context.Context, cl *kgo.Client) {
 		records := cl.PollFetches(ctx).Records()
 		j.Lock()
 		for _, r := range records {
-			j.deliveries[string(r.Value)] = append(j.deliveries[string(r.Value)], r.DeliveryCount())
+			j.deliveries[jobOf(r)] = append(j.deliveries[jobOf(r)], r.DeliveryCount())
 		}
 		j.Unlock()
 		time.Sleep(20 * time.Millisecond) // the work, so that faults find records locked
 		for _, r := range records {
-			if poisoned(string(r.Value)) {
+			if poisoned(jobOf(r)) {
 				r.Ack(kgo.AckRelease)
 			} else {
 				r.Ack(kgo.AckAccept)
@@ -67,10 +57,10 @@ func (j *jobs) work(ctx context.Context, cl *kgo.Client) {
 }
 
 // missing lists the jobs that were neither done nor written to the dead-letter topic.
-func (j *jobs) missing() []string {
+func (j *jobs) missing() []int64 {
 	j.Lock()
 	defer j.Unlock()
-	return slices.DeleteFunc(slices.Clone(j.written), func(job string) bool {
+	return slices.DeleteFunc(slices.Clone(j.written), func(job int64) bool {
 		return j.dead[job] || len(j.deliveries[job]) > 0 && !poisoned(job)
 	})
 }
@@ -97,20 +87,17 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	l := newLoad(t, c.Bootstrap(), 3)
 	l.createTopic(3)
 	client := func(opts ...kgo.Opt) *kgo.Client {
-		cl := l.client(append(opts, kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)
+		cl := l.Client(append(opts, kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMaxAge(time.Second))...)
 		t.Cleanup(cl.Close)
 		return cl
 	}
-	j := &jobs{deliveries: map[string][]int32{}, dead: map[string]bool{}}
-	var writer, readers sync.WaitGroup
-	defer writer.Wait()
+	j := &jobs{deliveries: map[int64][]int32{}, dead: map[int64]bool{}}
+	var readers sync.WaitGroup
 	defer readers.Wait()
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
-	writing, stopWriting := context.WithCancel(ctx)
-	defer stopWriting()
-	producer, letters := client(kgo.UnknownTopicRetries(-1)), client(kgo.ConsumeTopics("dlq.jobs"))
-	writer.Go(func() { j.write(writing, producer, l.partitions) })
+	letters := client(kgo.ConsumeTopics("dlq.jobs"))
+	l.Stream(topic, l.partitions, 2*time.Millisecond, kgo.UnknownTopicRetries(-1), kgo.MetadataMaxAge(time.Second))
 	for range 6 {
 		worker := client(kgo.ShareGroup("workers"), kgo.ConsumeTopics(topic))
 		readers.Go(func() { j.work(ctx, worker) })
@@ -119,7 +106,7 @@ func TestShareGroupUnderFaults(t *testing.T) {
 		for ctx.Err() == nil {
 			for _, r := range letters.PollFetches(ctx).Records() {
 				j.Lock()
-				j.dead[string(r.Value)] = true
+				j.dead[jobOf(r)] = true
 				j.Unlock()
 			}
 		}
@@ -156,10 +143,13 @@ func TestShareGroupUnderFaults(t *testing.T) {
 		c.AwaitHealth()
 		progress()
 	}
-	stopWriting()
-	writer.Wait()
-	testkit.Eventually(t, "the last writes", func() bool { return producer.BufferedProduceRecords() == 0 })
-	testkit.Eventually(t, "a lag of 0", func() bool { return drained(ctx, producer) })
+	l.Verify(c.Bootstrap()...)
+	for _, w := range l.History().Writes {
+		if w.Outcome == check.OK {
+			j.written = append(j.written, w.Value)
+		}
+	}
+	testkit.Eventually(t, "a lag of 0", func() bool { return drained(ctx, letters) })
 	testkit.Eventually(t, "every job", func() bool { return len(j.missing()) == 0 })
 	stop()
 	readers.Wait()
@@ -167,7 +157,7 @@ func TestShareGroupUnderFaults(t *testing.T) {
 	for job, counts := range j.deliveries {
 		slices.Sort(counts)
 		if slices.Max(counts) > deliveryLimit || len(slices.Compact(slices.Clone(counts))) < len(counts) {
-			t.Errorf("job %s was delivered with the counts %v", job, counts)
+			t.Errorf("job %d was delivered with the counts %v", job, counts)
 		}
 		if len(counts) > 1 && !poisoned(job) {
 			repeated++

@@ -107,7 +107,7 @@ func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
 	l := newLoad(t, c.Bootstrap(), 1)
 	l.createTopic(3)
 	commit := func(offset int64) (coordinator int) {
-		admin := kadm.NewClient(l.client())
+		admin := kadm.NewClient(l.Client())
 		defer admin.Close()
 		c.Broker(1).Await("see a commit", func() bool {
 			err := admin.CommitAllOffsets(t.Context(), "g", kadm.Offsets{topic: {0: {Topic: topic, At: offset, LeaderEpoch: -1}}})
@@ -125,7 +125,7 @@ func TestOSCoordinatorThatStoodStillGivesNoOldOffset(t *testing.T) {
 		found := send[*kmsg.FindCoordinatorResponse](t, next, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"})()
 		return found.ErrorCode == 0 && int(found.NodeID) != id
 	})
-	l.seeds = slices.Delete(l.seeds, id-1, id)
+	l.Seeds = slices.Delete(l.Seeds, id-1, id)
 	commit(2)
 	response := send[*kmsg.OffsetFetchResponse](t, old, &kmsg.OffsetFetchRequest{Version: 2, Group: "g"})
 	deafen(t, id)

@@ -26,7 +26,7 @@ func TestStarvedClusterFencesNobody(t *testing.T) {
 	for end := time.Now().Add(*starve); time.Now().Before(end); time.Sleep(time.Second) { // how long it lasts
 		if now := leadership(t, c); now != was {
 			elections++
-			t.Logf("after %s: %s, before %s", l.now().Round(time.Second), now, was)
+			t.Logf("after %s: %s, before %s", l.Now().Round(time.Second), now, was)
 			was = now
 		}
 	}
@@ -36,10 +36,8 @@ func TestStarvedClusterFencesNobody(t *testing.T) {
 	if fenced > 0 {
 		t.Error("busy processors alone must end nobody")
 	}
-	l.end()
-	if n := l.errors.Load(); n > 0 {
-		t.Errorf("%d records were given up", n)
-	}
+	l.Stop()
+	l.DemandNoErrors()
 	report(t, l, "busy processors", nil, nil)
 	compareReplicas(t, c.Brokers)
 }

@@ -75,11 +75,8 @@ func short(d time.Duration) time.Duration { return d.Round(time.Millisecond) }
 // yet.
 func (w *timeline) firstWrite(partition int32, fenced time.Duration) (time.Duration, bool) {
 	w.t.Helper()
-	h, err := w.l.recorder.History()
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	struck := w.at.Sub(w.l.began)
+	h := w.l.History()
+	struck := w.at.Sub(w.l.Began)
 	first := time.Duration(-1)
 	for _, r := range h.Writes {
 		if r.Outcome == check.OK && r.Partition.Index == partition && r.Complete > struck+fenced && (first < 0 || r.Complete < first) {

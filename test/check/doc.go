@@ -51,6 +51,7 @@ const (
 	TwoValues Kind = "two values" // one offset, two records
 	Duplicate Kind = "duplicate"  // a record of an idempotent producer twice
 	Reordered Kind = "reordered"  // records of an idempotent producer out of order
+	Hole      Kind = "hole"       // a log passes over an offset
 	Skipped   Kind = "skipped"    // a session passed over a record
 	Backwards Kind = "backwards"  // a session was given an offset at or below one it had
 	WentBack  Kind = "went back"  // high watermark, stable offset or log start

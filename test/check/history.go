@@ -24,7 +24,8 @@ type Write struct {
 	Offset     int64         `json:"offset"` // as acknowledged; -1 if unknown
 	Acks       int8          `json:"acks"`   // 0, 1, or -1 for all
 	Idempotent bool          `json:"idempotent"`
-	Txn        int64         `json:"txn"` // transaction it belongs to, 0 for none
+	InOrder    bool          `json:"in_order,omitempty"` // one request in flight: a retry may double, but not overtake
+	Txn        int64         `json:"txn"`                // transaction it belongs to, 0 for none
 }
 
 // Read is one record that a consumer was given.

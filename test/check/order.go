@@ -49,7 +49,7 @@ type producerKey struct {
 func (r *report) producerOrder(h History) {
 	sent := map[int64]*Write{}
 	for i := range h.Writes {
-		if h.Writes[i].Idempotent {
+		if h.Writes[i].Idempotent || h.Writes[i].InOrder {
 			sent[h.Writes[i].Value] = &h.Writes[i]
 		}
 	}
@@ -62,7 +62,9 @@ func (r *report) producerOrder(h History) {
 				continue
 			}
 			if before, twice := seen[e.Value]; twice {
-				r.add(Duplicate, p, "value %d of producer %d at %d and %d", e.Value, w.Process, before, e.Offset)
+				if w.Idempotent {
+					r.add(Duplicate, p, "value %d of producer %d at %d and %d", e.Value, w.Process, before, e.Offset)
+				}
 				continue
 			}
 			seen[e.Value] = e.Offset

@@ -1,18 +1,15 @@
 package disks
 
 import (
-	"context"
-	"fmt"
 	"maps"
 	"slices"
 	"strconv"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // verdict has what a story is judged by.
@@ -26,10 +23,8 @@ type verdict struct {
 
 func (s *story) judge() {
 	v := verdict{story: s, writes: map[int64]check.Write{}, txns: map[int64]check.Txn{}}
-	var err error
-	v.history, err = s.recorder.History()
-	must(s.t, err)
-	v.history.Final = s.readCommitted(s.awaitInSync().Names())
+	v.history = s.History()
+	v.history.Final = s.Read(s.awaitInSync().Names()...)
 	for _, w := range v.history.Writes {
 		v.writes[w.Value] = w
 	}
@@ -53,35 +48,6 @@ func (s *story) judge() {
 	s.AwaitHealth()
 }
 
-// readCommitted waits until no transaction is open, and reads the topics to their ends.
-func (s *story) readCommitted(topics []string) map[check.Partition][]check.Entry {
-	cl := s.client(kgo.ConsumeTopics(topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
-		kgo.KeepControlRecords(), kgo.FetchMaxWait(backoff))
-	defer cl.Close()
-	final, next := map[check.Partition][]check.Entry{}, map[check.Partition]int64{}
-	testkit.Await(s.t, func() error {
-		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
-		defer cancel()
-		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-			p := check.Partition{Topic: r.Topic, Index: r.Partition}
-			next[p] = r.Offset + 1
-			if !r.Attrs.IsControl() {
-				value, err := check.Value(r.Value)
-				must(s.t, err)
-				final[p] = append(final[p], check.Entry{Offset: r.Offset, Value: value, Epoch: r.LeaderEpoch})
-			}
-		})
-		ends, err := kadm.NewClient(cl).ListEndOffsets(s.t.Context(), topics...)
-		ends.Each(func(end kadm.ListedOffset) {
-			if at := next[check.Partition{Topic: end.Topic, Index: end.Partition}]; end.Err != nil || at < end.Offset {
-				err = fmt.Errorf("a read_committed consumer is stuck at offset %d: %+v", at, end)
-			}
-		})
-		return err
-	})
-	return final
-}
-
 // acknowledged returns when the producer was told that a record is stored, or committed.
 func (v *verdict) acknowledged(w check.Write) (at time.Duration, ok bool) {
 	if w.Txn != 0 {
@@ -99,14 +65,12 @@ func (v *verdict) newRecordsAreReadOnce() {
 	}
 	afterwards := v.history
 	afterwards.Writes = slices.DeleteFunc(slices.Clone(afterwards.Writes), old)
-	for _, a := range slices.Concat(
+	workload.Report(v.t, slices.Concat(
 		check.Set(v.history, check.SetOptions{MayLose: old}),
 		check.Order(v.history),
 		check.Of(check.Transactions(v.history), check.AbortedRead),
 		check.Of(check.Transactions(afterwards), check.Torn),
-	) {
-		v.t.Error(a)
-	}
+	))
 }
 
 // replicasAreEqual compares the files, at least as far as the consumer has read. Beyond that, a
@@ -206,7 +170,9 @@ func (v *verdict) oldRecordsAreServedOrKept() (kept int) {
 
 // settingWentBack reports whether a returned disk knew a later value of the topic's setting.
 func (v *verdict) settingWentBack() bool {
-	described, err := kadm.NewClient(v.client()).DescribeTopicConfigs(v.t.Context(), topic)
+	admin := kadm.NewClient(v.Client())
+	defer admin.Close()
+	described, err := admin.DescribeTopicConfigs(v.t.Context(), topic)
 	must(v.t, err)
 	must(v.t, described[0].Err)
 	settings := described[0].Configs

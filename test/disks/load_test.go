@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,7 +16,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 const (
@@ -30,40 +31,20 @@ const (
 // story orders. That is cheap, and leaves transactions open across snapshots and disasters. It also
 // keeps sequence numbers so low that a batch with a reused producer id passes for a duplicate.
 type load struct {
-	t        *testing.T
-	brokers  []string
-	recorder *check.Recorder
-	began    time.Time
-	ids      atomic.Int64 // numbers the values, transactions and clients
-	writers  []*writer
+	*workload.Load
+	writers []*writer
 }
 
 func newLoad(t *testing.T, brokers []string) *load {
-	return &load{t: t, brokers: brokers, recorder: check.NewRecorder(nil), began: time.Now()}
-}
-
-func (l *load) now() time.Duration { return time.Since(l.began) }
-
-func (l *load) options(more ...kgo.Opt) []kgo.Opt {
-	return append([]kgo.Opt{
-		kgo.SeedBrokers(l.brokers...), kgo.MetadataMinAge(backoff), kgo.DisableClientMetrics(),
+	return &load{Load: workload.New(t, brokers, kgo.MetadataMinAge(backoff), kgo.DisableClientMetrics(),
 		kgo.RetryBackoffFn(func(int) time.Duration { return backoff }), kgo.RequestRetries(1000),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.UnknownTopicRetries(-1),
-		kgo.ProducerBatchCompression(kgo.NoCompression()),
-	}, more...)
-}
-
-func (l *load) client(more ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(l.options(more...)...)
-	must(l.t, err)
-	l.t.Cleanup(cl.Close)
-	return cl
+		kgo.UnknownTopicRetries(-1), kgo.ProducerBatchCompression(kgo.NoCompression()))}
 }
 
 func (l *load) ask(r kmsg.Request) (kmsg.Response, error) {
-	cl := l.client()
+	cl := l.Client()
 	defer cl.Close()
-	return cl.Request(l.t.Context(), r)
+	return cl.Request(l.T.Context(), r)
 }
 
 // addWriters adds an idempotent producer, and one for each protocol of transactions. Those outlast
@@ -86,7 +67,7 @@ func (l *load) visit(topic, txnID string) {
 	w.start()
 	defer w.stop()
 	w.order(partitions)
-	testkit.Await(l.t, w.idle)
+	testkit.Await(l.T, w.idle)
 }
 
 func (l *load) restartWriters() {
@@ -113,18 +94,18 @@ func (l *load) writersIdle() error {
 }
 
 func (l *load) awaitWriters() {
-	l.t.Helper()
-	testkit.Await(l.t, l.writersIdle)
+	l.T.Helper()
+	testkit.Await(l.T, l.writersIdle)
 }
 
 // finishWriters lets each producer write for two more transactions, and leaves none open.
 func (l *load) finishWriters() {
-	l.t.Helper()
+	l.T.Helper()
 	l.order(2 * txnSteps)
 	l.awaitWriters()
 	for _, w := range l.writers {
-		testkit.Await(l.t, func() error {
-			if err := w.idle(); err != nil || w.txn.ID == 0 {
+		testkit.Await(l.T, func() error {
+			if err := w.idle(); err != nil || !w.producer.InTransaction() {
 				return err
 			}
 			w.order(1)
@@ -144,11 +125,10 @@ type writer struct {
 	stop         func()
 
 	// The rest belongs to the writer's goroutine while steps are due.
-	producer *kgo.Client
+	producer *workload.Producer
 	process  int
-	txn      check.Txn // the open one
-	written  int32     // records of this producer
-	ended    int       // transactions of all its producers
+	written  int32 // records of this producer
+	ended    int   // transactions of all its producers
 }
 
 func (w *writer) start() {
@@ -161,7 +141,7 @@ func (w *writer) start() {
 		cancel()
 		running.Wait()
 	}
-	w.t.Cleanup(w.stop)
+	w.T.Cleanup(w.stop)
 }
 
 func (w *writer) order(steps int) {
@@ -175,26 +155,21 @@ func (w *writer) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		err := w.produce(ctx)
 		if ctx.Err() == nil {
-			w.t.Logf("producer %d with the transactional id %q gives up: %v", w.process, w.txnID, err)
+			w.T.Logf("producer %d with the transactional id %q gives up: %v", w.process, w.txnID, err)
 			tick.Sleep(ctx.Done(), backoff)
 		}
 	}
 }
 
 // produce is the life of one producer.
-func (w *writer) produce(ctx context.Context) (err error) {
-	opts := w.options(w.opts...)
+func (w *writer) produce(ctx context.Context) error {
+	opts := slices.Clone(w.opts)
 	if w.txnID != "" {
 		opts = append(opts, kgo.TransactionalID(w.txnID))
 	}
-	if w.producer, err = kgo.NewClient(opts...); err != nil {
-		return err
-	}
-	closeProducer := sync.OnceFunc(w.producer.Close)
-	defer closeProducer()
-	defer context.AfterFunc(ctx, closeProducer)() // nothing else ends the retries of a batch
-	w.process, w.written, w.txn = int(w.ids.Add(1)), 0, check.Txn{}
-	defer w.recordTxn()
+	w.process, w.written = w.NewProcess(), 0
+	w.producer = w.NewProducer(ctx, w.process, opts...)
+	defer w.producer.Close()
 	for {
 		for ; w.due.Load() > 0; w.due.Add(-1) {
 			if err := w.step(ctx); err != nil {
@@ -211,45 +186,11 @@ func (w *writer) produce(ctx context.Context) (err error) {
 
 // step writes a record to the next partition, or ends a transaction that has one in each.
 func (w *writer) step(ctx context.Context) error {
-	if w.txn.ID != 0 && w.written%partitions == 0 {
-		return w.endTxn(ctx)
-	}
-	if w.txn.ID == 0 && w.txnID != "" {
-		w.txn = check.Txn{ID: w.ids.Add(1), Process: w.process, Invoke: w.now(), Outcome: check.Unknown}
-		if err := w.producer.BeginTransaction(); err != nil {
-			return err
-		}
-	}
-	x := check.Write{
-		Process: w.process, Seq: int64(w.written), Value: w.ids.Add(1), Txn: w.txn.ID, Invoke: w.now(),
-		Partition: check.Partition{Topic: w.topic, Index: w.written % partitions},
-		Outcome:   check.Unknown, Offset: -1, Acks: -1, Idempotent: true,
+	partition := w.written % partitions
+	if w.producer.InTransaction() && partition == 0 {
+		w.ended++
+		return w.producer.End(ctx, w.ended%w.abortEvery != 0)
 	}
 	w.written++
-	r := &kgo.Record{Topic: w.topic, Partition: x.Partition.Index, Value: check.Payload(x.Value)}
-	err := w.producer.ProduceSync(ctx, r).FirstErr()
-	if err == nil {
-		x.Outcome, x.Offset, x.Complete = check.OK, r.Offset, w.now()
-	}
-	w.recorder.Write(x)
-	return err
-}
-
-func (w *writer) endTxn(ctx context.Context) error {
-	defer w.recordTxn()
-	w.ended++
-	w.txn.Commit, w.txn.Decide = w.ended%w.abortEvery != 0, w.now()
-	err := w.producer.EndTransaction(ctx, kgo.TransactionEndTry(w.txn.Commit))
-	if err == nil {
-		w.txn.Outcome = check.OK
-	}
-	return err
-}
-
-func (w *writer) recordTxn() {
-	if w.txn.ID != 0 {
-		w.txn.Complete = w.now()
-		w.recorder.Txn(w.txn)
-		w.txn = check.Txn{}
-	}
+	return w.producer.Write(ctx, &kgo.Record{Topic: w.topic, Partition: partition})
 }

@@ -83,7 +83,8 @@ func newStory(t *testing.T, seed int) *story {
 		"transaction.abort.timed.out.transaction.cleanup.interval.ms=1000")
 	s.Start()
 	s.load = newLoad(t, s.Bootstrap())
-	s.admin = kadm.NewClient(s.client())
+	s.admin = kadm.NewClient(s.Client())
+	t.Cleanup(s.admin.Close)
 	testkit.AwaitCostly(t, func() error {
 		_, voters := proc.Quorum(t, s.ask)
 		return testkit.Unless(len(voters) == len(s.Brokers), "the voters are %v", voters)
@@ -163,7 +164,7 @@ func (s *story) amidWrites() {
 
 func (s *story) snapshot(b *proc.Broker) disk {
 	s.tell("the disk of broker %d is copied", s.id(b))
-	d := disk{at: s.now(), changes: s.changes}
+	d := disk{at: s.Now(), changes: s.changes}
 	d.path = b.Snapshot()
 	d.logs = readLogs(s.t, d.path)
 	s.past = append(s.past, d)
@@ -175,7 +176,7 @@ func (s *story) survive(disaster func(*story)) {
 	s.amidWrites()
 	s.tell("all brokers are killed")
 	s.returned, s.recovered, s.refused = map[*proc.Broker]disk{}, false, nil
-	killed := s.now()
+	killed := s.Now()
 	for _, b := range s.Brokers {
 		b.Kill()
 	}
@@ -251,7 +252,7 @@ func (s *story) recoverStaleSurvivor() {
 func (s *story) recoverAndStart(candidates ...*proc.Broker) {
 	survivor := s.Recover(candidates...)
 	s.tell("broker %d is recovered", s.id(survivor))
-	s.recovered, s.restarted = true, s.now()
+	s.recovered, s.restarted = true, s.Now()
 	s.startRecovered(survivor)
 }
 
@@ -265,7 +266,7 @@ func (s *story) startRecovered(survivor *proc.Broker) {
 // startPlainly restarts the producers and the brokers. If one refuses, it takes that broker's steps.
 func (s *story) startPlainly() {
 	s.restartWriters()
-	s.restarted = s.now()
+	s.restarted = s.Now()
 	s.refused = s.startAll(s.shuffled(), s.oneIn(3))
 	if len(s.refused) == 0 {
 		return

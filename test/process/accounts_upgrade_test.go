@@ -71,7 +71,7 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	if codes != [4]int16{42, 42, 42, 42} || strings.Count(why, "broker 3 with the new release") != 3 {
 		t.Fatalf("beside a released broker: codes %v\n%s", codes, why)
 	}
-	d.progress(t, 50)
+	d.Progress(50)
 	if firstUsersTaken(c.Broker(2)) {
 		t.Fatal("the first-users file is gone although its users cannot exist")
 	}
@@ -85,9 +85,9 @@ func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 		return codes == [4]int16{} && firstUsersTaken(c.Broker(2))
 	})
 	c.AwaitHealth()
-	d.progress(t, 50)
-	d.demandNoErrors(t)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.Progress(50)
+	d.DemandNoErrors()
+	d.Verify(c.Bootstrap()[0])
 	for _, b := range c.Brokers {
 		users := dial(t, b.Addr)
 		testkit.Eventually(t, "every broker has both users", func() bool {

@@ -7,6 +7,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // growing is a cluster whose balance is judged by Kafka's requests alone.
@@ -222,8 +224,8 @@ func (g *growing) watch() (stop func() map[replica]bool) {
 func (g *growing) busy(topic string, partitions int32, strict bool) (stop func()) {
 	t := g.t
 	g.topic(topic, int(partitions))
-	load := &txnLoad{topics: []string{topic}, partitions: partitions, padding: 10}
-	stopWriting := load.start(g.mirrorSite)
+	load := g.transactor(partitions, 10, topic)
+	load.Start()
 	ctx, cancel := context.WithCancel(t.Context())
 	reader := g.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200*time.Millisecond))
@@ -259,25 +261,25 @@ func (g *growing) busy(topic string, partitions int32, strict bool) (stop func()
 	testkit.Eventually(t, "the group commits", locked(func() bool { return commits > 0 }))
 	return func() {
 		t.Helper()
-		stopWriting()
-		load.run(g.mirrorSite, 2) // one of two commits
-		last := len(load.outcomes) - 1
-		for load.outcomes[last] == nil || !*load.outcomes[last] {
-			last--
-		}
+		load.Stop()
+		load.Run(3)
+		committed, release := load.Hold()
+		defer release()
+		last := strconv.Itoa(slices.Max(committed))
 		testkit.Eventually(t, "the group has read everything", locked(func() bool {
 			return !slices.ContainsFunc(read, func(records []*kgo.Record) bool {
-				return len(records) == 0 || number(t, records[len(records)-1].Value) != uint64(last)
+				return len(records) == 0 || string(records[len(records)-1].Headers[0].Value) != last
 			})
 		}))
 		cancel()
 		reading.Wait()
 		reader.Close()
-		for _, records := range read {
-			load.demandEachOnce(t, records)
-		}
-		if n := slices.Index(load.outcomes, nil); strict && n >= 0 {
-			t.Errorf("the producer saw an error in transaction %d", n)
+		h, logs := load.History(), workload.Logs{}
+		logs.Add(t, slices.Concat(read...)...)
+		h.Final = logs
+		workload.Judge(t, h)
+		if strict {
+			load.DemandNoErrors()
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // rounds makes the tests of clusters longer: make clustertest.
@@ -165,14 +166,14 @@ func TestOneClusterHoweverBrokersStartAndDie(t *testing.T) {
 }
 
 // started is a cluster of three with a topic of as many replicas, under load.
-func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *traffic) {
+func started(t *testing.T, n int, settings ...string) (*proc.Cluster, *workload.Load) {
 	t.Helper()
 	c := proc.NewCluster(t, n, settings...)
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	d := drive(t, c, "t", 3, 500)
-	d.progress(t, 200)
+	d.Progress(200)
 	return c, d
 }
 
@@ -194,16 +195,16 @@ func TestKillOfEveryRole(t *testing.T) {
 	for range repeats(1) {
 		for _, role := range []string{"leader", "controller", "follower"} {
 			victim := c.Broker(roles[role]())
-			d.gap()
+			d.LongestPause()
 			victim.Kill()
-			d.progress(t, 300)
-			t.Logf("kill -9 of the %s: longest time without an acknowledgement %s", role, d.gap().Round(time.Millisecond))
+			d.Progress(300)
+			t.Logf("kill -9 of the %s: longest time without an acknowledgement %s", role, d.LongestPause())
 			victim.Start()
 			c.AwaitHealth()
 		}
 	}
-	d.demandNoErrors(t)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.DemandNoErrors()
+	d.Verify(c.Bootstrap()[0])
 }
 
 // TestStoppedBrokerIsReplaced stops the leader's process, which keeps its connections, for longer than the cluster waits.
@@ -218,30 +219,30 @@ func TestStoppedBrokerIsReplaced(t *testing.T) {
 			now := leaderOf(t, c, "t")
 			return now >= 0 && now != id
 		})
-		d.progress(t, 300)
-		t.Logf("SIGSTOP of the leader: longest time without an acknowledgement %s", d.gap().Round(time.Millisecond))
+		d.Progress(300)
+		t.Logf("SIGSTOP of the leader: longest time without an acknowledgement %s", d.LongestPause())
 		victim.Signal(syscall.SIGCONT)
 		c.AwaitHealth()
 	}
-	d.demandNoErrors(t)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.DemandNoErrors()
+	d.Verify(c.Bootstrap()[0])
 }
 
 // TestRollingRestartShowsNoErrors stops and starts each broker in turn under load.
 func TestRollingRestartShowsNoErrors(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
-	d.gap()
+	d.LongestPause()
 	for range repeats(1) {
 		for _, b := range c.Brokers {
 			took := b.Stop()
 			b.Start()
 			c.AwaitHealth()
-			t.Logf("stop took %s; longest time without an acknowledgement %s", took.Round(time.Millisecond), d.gap().Round(time.Millisecond))
+			t.Logf("stop took %s; longest time without an acknowledgement %s", took.Round(time.Millisecond), d.LongestPause())
 		}
 	}
-	d.demandNoErrors(t)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.DemandNoErrors()
+	d.Verify(c.Bootstrap()[0])
 }
 
 // TestBrokersComeBackAtOtherAddresses as containers do, first one, then all of them.
@@ -253,8 +254,8 @@ func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 	b.Move()
 	b.Start()
 	c.AwaitHealth()
-	d.progress(t, 100)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.Progress(100)
+	d.Verify(c.Bootstrap()[0])
 	for _, b := range c.Brokers {
 		b.Kill()
 		b.Move()
@@ -264,7 +265,7 @@ func TestBrokersComeBackAtOtherAddresses(t *testing.T) {
 	}
 	c.Start()
 	c.AwaitHealth()
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.Verify(c.Bootstrap()[0])
 }
 
 // TestBrokerWithALostDiskComesBackEmpty under its old id.
@@ -279,10 +280,10 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 	b.SetFlags("--id", "3", "--join", c.Seeds())
 	b.Start()
 	c.AwaitHealth()
-	d.progress(t, 100)
+	d.Progress(100)
 	// What it copied is all there is when the others are gone.
 	testkit.Eventually(t, "it leads again or is in sync", func() bool { return !strings.Contains(c.MustKctl("topic", "describe", "t"), "under-replicated") })
-	d.stop(t, b.Addr, 3)
+	d.Verify(b.Addr)
 	demandText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
 }
 
@@ -354,7 +355,7 @@ func TestOneBrokerGrows(t *testing.T) {
 func TestLostQuorumIsRecovered(t *testing.T) {
 	testkit.SlowParallel(t)
 	c, d := started(t, 3)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.Verify(c.Bootstrap()[0])
 	survivor := c.Broker(3)
 	for _, b := range c.Brokers {
 		b.Kill()
@@ -376,7 +377,7 @@ func TestLostQuorumIsRecovered(t *testing.T) {
 	}
 	c.Start()
 	c.AwaitHealth()
-	d.stop(t, survivor.Addr, 3)
+	d.Verify(survivor.Addr)
 }
 
 func indexOf(c *proc.Cluster, b *proc.Broker) int {
@@ -397,15 +398,15 @@ func TestDecommissionedBrokerHasNothingLeft(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("broker", "drain", "2")
 	c.MustKctl("cluster", "decommission", "2", "--yes")
-	d.progress(t, 200)
+	d.Progress(200)
 	demandText(t, c.MustKctl("cluster", "status"), "brokers 3/3 alive")
 	select {
 	case <-c.Broker(2).Ended():
 	case <-time.After(time.Minute):
 		t.Error("the broker's process goes on")
 	}
-	d.demandNoErrors(t)
-	d.stop(t, fourth.Addr, 3)
+	d.DemandNoErrors()
+	d.Verify(fourth.Addr)
 	if _, err := os.Stat(filepath.Join(fourth.Data, "log", "t-0")); err != nil {
 		t.Error(err)
 	}

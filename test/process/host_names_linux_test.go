@@ -58,7 +58,7 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 				for _, host := range hosts {
 					s.sh(on(host, "mount --bind /usr/local/bin/kctl-new /usr/local/bin/kctl; systemctl restart karst") +
 						"; kctl cluster health --wait --brokers 3")
-					d.progress(t, 20)
+					d.Progress(20)
 				}
 				finish()
 			})

@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // TestMirrorKilledAtRandom kills the leaders and controllers of both sides in a random order,
@@ -23,8 +24,8 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 	source, local := mirrorSites(t, 3, 3, proc.Options{})
 	source.topic("orders", 3)
 	source.topic("table", 3, "cleanup.policy=compact", "segment.ms=1000", "min.cleanable.dirty.ratio=0.01")
-	load := &txnLoad{topics: []string{"orders", "table"}, partitions: 3, padding: 100}
-	stop := load.start(source)
+	load := source.transactor(3, 100, "orders", "table")
+	load.Start()
 	local.mirror(0, "create", "old", "--from", source.address())
 
 	victims := []struct {
@@ -44,12 +45,13 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 			t.Logf("kill %s, broker %d", v.name, id)
 			v.site.Broker(id).Kill()
 			verifying := local.launch("verify", "old", "--wait", "60s")
-			load.progress(t)
+			load.AwaitCommits(3)
 			demandText(t, verifying.mustSucceed(t), "equal on both sides")
 			v.site.whole()
 		}
 	}
-	stop()
+	load.Stop()
+	load.Run(1)
 	source.commitAt("orders", 5)
 
 	// interrupted kills a command and a victim at some moment, and runs the command again.
@@ -64,9 +66,9 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 		v.site.whole()
 	}
 	compare := func(withOffsets bool) {
-		for p := range load.partitions {
+		local.judge(load, "orders", withOffsets)
+		for p := range load.Partitions {
 			here := local.committed("orders", p)
-			load.demandEachOnce(t, here)
 			demandSameRecords(t, source.committed("orders", p), here, withOffsets)
 			there, here := tableOf(source.committed("table", p)), local.committed("table", p)
 			if !maps.Equal(there, tableOf(here)) || len(there) == 0 {
@@ -79,12 +81,14 @@ func TestMirrorKilledAtRandom(t *testing.T) {
 	if got := local.groupOffset("orders"); got != 5 {
 		t.Errorf("the group is at %d, want 5", got)
 	}
-	load.run(local, 12)
+	load.MoveTo(local.Bootstrap())
+	load.Run(12)
 	interrupted(300*time.Millisecond, "back", "old")
 	compare(false)
 	local.awaitEqual("old")
-	load.run(source, 2)
-	load.demandEachOnce(t, source.committed("orders", 0))
+	load.MoveTo(source.Bootstrap())
+	load.Run(2)
+	source.judge(load, "orders", false)
 }
 
 // tableOf returns the number of the last transaction for each key.
@@ -120,23 +124,23 @@ type mirrorSteps struct {
 	t             *testing.T
 	source, local mirrorSite
 	holds, victim string
-	load          *txnLoad
+	load          *workload.Transactor
 }
 
 // stepsLimit is the source's max.message.bytes. It makes the way back take several batches.
 const stepsLimit = "4000"
 
 func (s *mirrorSteps) create() {
-	s.load = &txnLoad{partitions: 1, padding: 500}
+	s.load = s.source.transactor(1, 500)
 	for i := range 5 {
 		name := fmt.Sprint(s.victim, i)
 		s.source.topic(name, 1, "max.message.bytes="+stepsLimit)
 		s.source.commitAt(name, 1)
 		s.local.mirror(0, "create", name, "--from", s.source.address(), "--topics", name)
-		s.load.topics = append(s.load.topics, name)
+		s.load.Topics = append(s.load.Topics, name)
 	}
-	s.load.run(s.source, 6)
-	for _, name := range s.load.topics {
+	s.load.Run(6)
+	for _, name := range s.load.Topics {
 		s.source.commitAt(name, 4)
 	}
 }
@@ -144,13 +148,13 @@ func (s *mirrorSteps) create() {
 // killAt runs a command for each mirror up to its step, kills, and runs it again.
 func (s *mirrorSteps) killAt(steps []string, command ...string) {
 	launch := func() (jobs []*mirrorJob) {
-		for _, name := range s.load.topics {
+		for _, name := range s.load.Topics {
 			jobs = append(jobs, s.local.launch(append([]string{command[0], name}, command[1:]...)...))
 		}
 		return jobs
 	}
 	var files []string
-	for i, name := range s.load.topics {
+	for i, name := range s.load.Topics {
 		files = append(files, filepath.Join(s.holds, steps[i]+"."+name))
 		if err := os.WriteFile(files[i], nil, 0o600); err != nil {
 			s.t.Fatal(err)
@@ -193,26 +197,27 @@ func (s *mirrorSteps) demandSourceLimit(topic, want string) {
 }
 
 func (s *mirrorSteps) judgeCutover() {
-	for _, name := range s.load.topics {
+	for _, name := range s.load.Topics {
 		here := s.local.committed(name, 0)
-		s.load.demandEachOnce(s.t, here)
+		s.local.judge(s.load, name, true)
 		demandSameRecords(s.t, here, s.source.committed(name, 0), true)
 		s.demandSourceLimit(name, "78")
 		if got := s.local.groupOffset(name); got != 4 {
 			s.t.Errorf("group %s is at %d, want 4", name, got)
 		}
 	}
-	s.load.run(s.local, 12)
-	for _, name := range s.load.topics {
+	s.load.MoveTo(s.local.Bootstrap())
+	s.load.Run(12)
+	for _, name := range s.load.Topics {
 		here := s.local.committed(name, 0)
 		s.local.commitAt(name, here[len(here)-3].Offset)
 	}
 }
 
 func (s *mirrorSteps) judgeBack() {
-	for _, name := range s.load.topics {
+	for _, name := range s.load.Topics {
 		there := s.source.committed(name, 0)
-		s.load.demandEachOnce(s.t, there)
+		s.source.judge(s.load, name, false)
 		demandSameRecords(s.t, there, s.local.committed(name, 0), false)
 		s.demandSourceLimit(name, stepsLimit)
 		if got, want := s.source.groupOffset(name), there[len(there)-3].Offset; got != want {

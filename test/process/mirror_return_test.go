@@ -134,8 +134,8 @@ func TestMirrorBackToKarst(t *testing.T) {
 	home, away := mirrorSites(t, 1, 1, proc.Options{})
 	home.topic("moved", 1)
 	home.topic("split", 1)
-	load := &txnLoad{topics: []string{"moved"}, partitions: 1, padding: 100}
-	load.run(home, 4)
+	load := home.transactor(1, 100, "moved")
+	load.Run(4)
 	home.write("split", "a", "b")
 	away.mirror(0, "create", "home", "--from", home.address())
 	away.awaitEqual("home")
@@ -143,7 +143,8 @@ func TestMirrorBackToKarst(t *testing.T) {
 	away.mirror(0, "failover", "home", "--yes")
 	home.write("split", "stray")
 	away.write("split", "c", "d")
-	load.run(away, 4)
+	load.MoveTo(away.Bootstrap())
+	load.Run(4)
 	away.commitAt("moved", 9)
 
 	home.mirror(0, "create", "away", "--from", away.address())
@@ -161,8 +162,9 @@ func TestMirrorBackToKarst(t *testing.T) {
 	home.mirror(0, "cutover", "away")
 
 	demandSameRecords(t, home.committed("moved", 0), away.committed("moved", 0), true)
-	load.run(home, 4) // the records are larger than the freeze allowed
-	load.demandEachOnce(t, home.committed("moved", 0))
+	load.MoveTo(home.Bootstrap())
+	load.Run(4) // the records are larger than the freeze allowed
+	home.judge(load, "moved", true)
 	home.write("split", "e")
 	home.demandValues("split", "a b c d e")
 	if got := home.groupOffset("moved"); got != 9 {

@@ -2,7 +2,6 @@ package process
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"os/exec"
 	"slices"
@@ -17,7 +16,9 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // mirrorSite is one of the two clusters of a mirror.
@@ -265,122 +266,24 @@ func (s mirrorSite) groupOffset(topic string) int64 {
 	return -1
 }
 
-// txnLoad writes numbered transactions, and knows how each has ended. Every third is aborted.
-type txnLoad struct {
-	site       mirrorSite
-	topics     []string
-	partitions int32 // of each topic; every transaction writes one record to each
-	padding    int   // bytes in each value
-
-	cl *kgo.Client
-	mu sync.Mutex
-	// outcomes has an entry for each number. It is nil if the producer got an error instead.
-	outcomes []*bool
+// transactor returns an application that writes transactions to the site.
+func (s mirrorSite) transactor(partitions int32, padding int, topics ...string) *workload.Transactor {
+	l := newLoad(s.t, s.Bootstrap(), padding, kgo.RequestRetries(3000), kgo.UnknownTopicRetries(-1),
+		kgo.TransactionTimeout(time.Minute))
+	return &workload.Transactor{Load: l, Topics: topics, Partitions: partitions}
 }
 
-// next runs one transaction. After an error, the next producer ends it in one way or the other.
-func (l *txnLoad) next(ctx context.Context) error {
-	if l.cl == nil {
-		l.cl = l.site.client(kgo.TransactionalID("load-"+l.topics[0]), kgo.TransactionTimeout(time.Minute))
-	}
-	l.mu.Lock()
-	n := len(l.outcomes)
-	l.outcomes = append(l.outcomes, nil)
-	l.mu.Unlock()
-	var records []*kgo.Record
-	for _, topic := range l.topics {
-		for p := range l.partitions {
-			records = append(records, &kgo.Record{
-				Topic: topic, Partition: p, Key: fmt.Append(nil, "key", n%7), Value: value(uint64(n), l.padding),
-				Headers: []kgo.RecordHeader{{Key: "n", Value: fmt.Append(nil, n)}},
-			})
+// judge holds the site's copy of a topic to what an application was told at either site. The way back
+// gives records new offsets, so after it they do not count.
+func (s mirrorSite) judge(load *workload.Transactor, topic string, withOffsets bool) {
+	s.t.Helper()
+	h := load.History()
+	h.Writes = slices.DeleteFunc(h.Writes, func(w check.Write) bool { return w.Partition.Topic != topic })
+	if !withOffsets {
+		for i := range h.Writes {
+			h.Writes[i].Offset = -1
 		}
 	}
-	commit := n%3 != 1
-	err := l.cl.BeginTransaction()
-	if err == nil {
-		err = l.cl.ProduceSync(ctx, records...).FirstErr()
-	}
-	if err == nil {
-		err = l.cl.EndTransaction(ctx, kgo.TransactionEndTry(commit))
-	}
-	if err != nil {
-		l.cl.Close()
-		l.cl = nil
-		return err
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.outcomes[n] = &commit
-	return nil
-}
-
-// run writes n transactions without an error to a site.
-func (l *txnLoad) run(site mirrorSite, n int) {
-	site.t.Helper()
-	if l.site.Cluster != site.Cluster && l.cl != nil {
-		l.cl.Close()
-		l.cl = nil
-	}
-	l.site = site
-	for ctx := within(site.t); n > 0; {
-		if err := l.next(ctx); err == nil {
-			n--
-		} else if ctx.Err() != nil {
-			site.t.Fatalf("write to %s: %v", l.topics, err)
-		}
-	}
-}
-
-// start writes in the background. After stop, no transaction is open.
-func (l *txnLoad) start(site mirrorSite) (stop func()) {
-	l.run(site, 1)
-	stopping := make(chan struct{})
-	var running sync.WaitGroup
-	running.Go(func() {
-		for ctx := site.t.Context(); ctx.Err() == nil; {
-			_ = l.next(ctx) // the outcome is recorded as unknown
-			select {
-			case <-stopping:
-				return
-			case <-time.After(50 * time.Millisecond):
-			}
-		}
-	})
-	site.t.Cleanup(running.Wait)
-	return func() {
-		close(stopping)
-		running.Wait()
-		l.run(site, 1)
-	}
-}
-
-// progress waits for some more transactions.
-func (l *txnLoad) progress(t *testing.T) {
-	t.Helper()
-	ended := func() int {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		return len(slices.DeleteFunc(slices.Clone(l.outcomes), func(o *bool) bool { return o == nil }))
-	}
-	goal := ended() + 4
-	testkit.Eventually(t, "the load goes on", func() bool { return ended() >= goal })
-}
-
-// demandEachOnce checks that a partition has each committed transaction once and in order, and no
-// aborted one.
-func (l *txnLoad) demandEachOnce(t *testing.T, records []*kgo.Record) {
-	t.Helper()
-	for n, committed := range l.outcomes {
-		there := len(records) > 0 && number(t, records[0].Value) == uint64(n)
-		if there {
-			records = records[1:]
-		}
-		if committed != nil && *committed != there {
-			t.Fatalf("transaction %d: committed %v, there %v", n, *committed, there)
-		}
-	}
-	if len(records) > 0 {
-		t.Fatalf("transaction %d is there twice or out of order, at %d", number(t, records[0].Value), records[0].Offset)
-	}
+	h.Final = workload.New(s.t, s.Bootstrap(), load.Options...).Read(topic)
+	workload.Judge(s.t, h)
 }

@@ -3,13 +3,10 @@
 package process
 
 import (
-	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -46,49 +43,6 @@ func freeBytes(t *testing.T, dir string) int64 {
 	return int64(s.Bavail) * s.Bsize
 }
 
-// writer numbers its records and does not stop at errors that pass.
-type writer struct {
-	acked atomic.Int64
-	sent  uint64
-	stop  context.CancelFunc
-	wg    sync.WaitGroup
-}
-
-func startWriter(t *testing.T, addr, topic string, size int) *writer {
-	t.Helper()
-	ctx, stop := context.WithCancel(t.Context())
-	w := &writer{stop: stop}
-	cl := client(t, addr, kgo.MaxBufferedRecords(100), kgo.RetryTimeout(3*time.Minute), kgo.ProducerLinger(0))
-	w.wg.Go(func() {
-		for ; ctx.Err() == nil; w.sent++ {
-			n := w.sent
-			cl.Produce(context.Background(), &kgo.Record{Topic: topic, Value: value(n, size)}, func(_ *kgo.Record, err error) {
-				if err != nil {
-					t.Errorf("record %d: %v", n, err)
-					return
-				}
-				w.acked.Add(1)
-			})
-		}
-		if err := cl.Flush(within(t)); err != nil {
-			t.Errorf("flush: %v", err)
-		}
-	})
-	return w
-}
-
-func (w *writer) finish() {
-	w.stop()
-	w.wg.Wait()
-}
-
-// goesOn waits until the writer's records are acknowledged again.
-func (w *writer) goesOn(t *testing.T, after string) {
-	t.Helper()
-	before := w.acked.Load()
-	testkit.Eventually(t, "writing after "+after, func() bool { return w.acked.Load() > before+100 })
-}
-
 // A disk fills up. Producers are told to try again before nothing is left; reading, deleting, retention and the metadata
 // log go on; when there is room again, so does writing, by itself.
 func TestOSFullDiskRefusesAndResumes(t *testing.T) {
@@ -102,7 +56,8 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	create(t, cl, "filler", 1)
 	create(t, cl, "load", 1)
 	produce(t, cl, "filler", 0, 1500, 10_000)
-	w := startWriter(t, b.Addr, "load", 5000)
+	w := newLoad(t, []string{b.Addr}, 5000, kgo.RetryTimeout(3*time.Minute))
+	w.Stream("load", 1, 0, kgo.MaxBufferedRecords(100))
 	refused := func() bool { return produceOnce(t, b.Addr, "filler", value(0, 10)) == kerr.KafkaStorageError }
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR", refused)
 	if free := freeBytes(t, disk); free < 1<<20 {
@@ -123,20 +78,19 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	if _, err := kadm.NewClient(cl).DeleteRecords(within(t), trim); err != nil {
 		t.Fatal(err)
 	}
-	w.goesOn(t, "DeleteRecords")
+	w.Progress(101)
 
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", refused)
 	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: kadm.StringPtr("1000000")}}
 	if _, err := kadm.NewClient(cl).AlterTopicConfigs(within(t), set, "filler"); err != nil {
 		t.Fatal(err)
 	}
-	w.goesOn(t, "retention")
-	w.finish()
-	demandNumbers(t, read(t, b.Addr, "load"), w.sent)
+	w.Progress(101)
+	w.Verify(b.Addr)
 	b.Kill()
 	b.Start()
-	demandNumbers(t, read(t, b.Addr, "load"), w.sent)
-	t.Logf("%d records, none lost, none twice", w.sent)
+	w.Verify(b.Addr)
+	w.DemandNoErrors()
 }
 
 // Without a reserve the disk does become full, within an append. The producer learns it, the half of the batch that was

@@ -12,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // TestPackagePageWithUpgrade follows "A cluster from packages" in docs/install.md under load, on
@@ -36,7 +37,7 @@ func TestPackagePageWithUpgrade(t *testing.T) {
 // packageSite brings about what each step of the page presumes, and checks the step before it.
 type packageSite struct {
 	*site
-	load *traffic
+	load *workload.Load
 	read func(records int)
 }
 
@@ -79,7 +80,7 @@ func (p *packageSite) followPage() {
 	}
 	p.follow(section, func(block string) {
 		if p.load != nil {
-			p.load.progress(p.t, 20)
+			p.load.Progress(20)
 		}
 		if len(steps) > 0 && strings.Contains(block, steps[0].block) {
 			steps[0].before()
@@ -107,15 +108,15 @@ func (p *packageSite) startLoad() {
 	seeds := &proc.Cluster{Brokers: []*proc.Broker{{Addr: "k1:9092"}, {Addr: "k2:9092"}, {Addr: "k3:9092"}}}
 	p.load = drive(p.t, seeds, "load", 6, 20, p.login("admin")...)
 	p.read = followInGroup(p.t, "load", append(p.login("admin"), kgo.SeedBrokers(seeds.Bootstrap()...))...)
-	p.load.progress(p.t, 20)
+	p.load.Progress(20)
 }
 
 func (p *packageSite) checkRecords() {
-	p.load.progress(p.t, 20)
-	p.load.stop(p.t, "k1:9092", 6)
-	p.load.demandNoErrors(p.t)
-	p.read(len(p.load.mu.acked))
-	p.t.Logf("longest time without an acknowledgement: %s", p.load.mu.gap)
+	p.load.Progress(20)
+	p.load.Verify("k1:9092")
+	p.load.DemandNoErrors()
+	p.read(p.load.Acknowledged())
+	p.t.Logf("longest time without an acknowledgement: %s", p.load.LongestPause())
 	p.t.Log("records of kcat: ", p.sh(`touch stop; until [ -s status ]; do sleep 0.1; done
 		[ $(<status) = 0 ] || { cat kcat.log; exit 1; }
 		kcat -q -F kcat.conf -C -e -t kcat | tr -d ' ' | sort -n | diff - <(seq $(<sent)); cat sent`))
@@ -146,7 +147,7 @@ func (p *packageSite) loseDisk() {
 	p.sh(`if ssh k4 systemctl is-active karst; then exit 1; fi
 		ssh k2 'sudo systemctl kill -s KILL karst && sudo systemctl stop karst &&
 			sudo rm -r /var/lib/karst && sudo mkdir -p /var/lib/karst/lost+found'`)
-	p.load.progress(p.t, 20)
+	p.load.Progress(20)
 }
 
 // loseMachine replaces k3, and first gets its id wrong.
@@ -157,7 +158,7 @@ func (p *packageSite) loseMachine() {
 		p.t.Fatalf("the empty broker has started without an id:\n%s", said)
 	}
 	demandText(p.t, p.sh("ssh k3 'sudo systemctl stop karst && sudo journalctl -u karst -o cat'"), "set node.id=3")
-	p.load.progress(p.t, 20)
+	p.load.Progress(20)
 }
 
 // startAlone starts a new k4 as the package ships it, and writes a record there. Root then

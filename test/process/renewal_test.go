@@ -158,17 +158,17 @@ func TestSlipsInARenewal(t *testing.T) {
 			r.Broker(id).Stop()
 			r.Broker(id).Start()
 			r.AwaitHealth()
-			d.progress(t, 20)
+			d.Progress(20)
 		}
 		r.FollowAdviceBy("certificate-renewal-rejected", func(proc.Finding) { r.putBack(3) })
 	}
 	if *allSlips {
 		r.tryWhatCannotBeRejected()
-		d.progress(t, 20)
+		d.Progress(20)
 	}
-	d.stop(t, r.seeds[0], 3)
-	d.demandNoErrors(t)
-	read(len(d.mu.acked))
+	d.Verify(r.seeds[0])
+	d.DemandNoErrors()
+	read(d.Acknowledged())
 }
 
 func (r *renewals) tryWhatCannotBeRejected() {

@@ -30,6 +30,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "plain", "secure", "-p", "3", "-r", "3")
 	d, read := drive(t, c, "plain", 3, 300), followInGroup(t, "plain", kgo.SeedBrokers(c.Bootstrap()...))
+	cl := client(t, "", kgo.SeedBrokers(c.Bootstrap()...))
 	roll := func(change func(b *proc.Broker, host string)) {
 		t.Helper()
 		for _, b := range c.Brokers {
@@ -37,8 +38,8 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 			host, _, _ := net.SplitHostPort(b.Addr)
 			change(b, host)
 			b.Start()
-			testkit.Eventually(t, "all replicas are in sync", func() bool { return allInSync(t, d.cl) })
-			d.progress(t, 20)
+			testkit.Eventually(t, "all replicas are in sync", func() bool { return allInSync(t, cl) })
+			d.Progress(20)
 		}
 	}
 
@@ -62,7 +63,7 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 		b.Listeners, seeds = "PLAINTEXT://"+b.Addr+",SASL_SSL://"+host+port, append(seeds, host+port)
 	})
 	user := kadm.UpsertSCRAM{User: "app", Password: "secret", Mechanism: kadm.ScramSha512, Iterations: 4096}
-	if altered, err := kadm.NewClient(d.cl).AlterUserSCRAMs(within(t), nil, []kadm.UpsertSCRAM{user}); err != nil || !altered.Ok() {
+	if altered, err := kadm.NewClient(cl).AlterUserSCRAMs(within(t), nil, []kadm.UpsertSCRAM{user}); err != nil || !altered.Ok() {
 		t.Fatal(altered, err)
 	}
 	login := []kgo.Opt{kgo.DialTLSConfig(&tls.Config{RootCAs: clientCA.Pool()}), kgo.SASL(scram.Auth{User: "app", Pass: "secret"}.AsSha512Mechanism())}
@@ -70,16 +71,18 @@ func TestRollingChangeToSASLSSL(t *testing.T) {
 		cl := client(t, seed, login...)
 		testkit.Eventually(t, seed+" knows the user", func() bool { return cl.Ping(within(t)) == nil })
 	}
-	d.stop(t, c.Bootstrap()[0], 3)
-	d.demandNoErrors(t)
-	read(len(d.mu.acked))
+	cl.Close()
+	d.Verify(c.Bootstrap()[0])
+	d.DemandNoErrors()
+	read(d.Acknowledged())
 
 	login = append(login, kgo.SeedBrokers(seeds...))
 	d, read = drive(t, c, "secure", 3, 300, login...), followInGroup(t, "secure", login...)
+	cl = client(t, "", login...)
 	roll(func(b *proc.Broker, host string) { b.Listeners = "SASL_SSL://" + host + port })
-	d.stop(t, seeds[0], 3)
-	d.demandNoErrors(t)
-	read(len(d.mu.acked))
+	d.Verify(seeds[0])
+	d.DemandNoErrors()
+	read(d.Acknowledged())
 	if client(t, seeds[0]).Ping(within(t)) == nil {
 		t.Error("a client without TLS is served")
 	}

@@ -98,7 +98,7 @@ func TestSecurityGuide(t *testing.T) {
 	d, finish := s.load("load", "9092", s.login("admin")...)
 	rotation := s.section("credentials.md", "Replace the cluster's CA or the gossip key")
 	s.follow(rotation, func(block string) {
-		d.progress(t, 20)
+		d.Progress(20)
 		if strings.Contains(block, "rotate ca add") { // a step waits for the copy of the one before
 			demandText(t, s.sh("cp -r certs early; kctl cluster rotate ca add --dir early\n"+
 				"if kctl cluster rotate ca use --dir early --timeout 2s; then exit 1; fi; test -e early/*.next"), "broker")
@@ -162,7 +162,7 @@ func TestSecuringARunningCluster(t *testing.T) {
 		served()
 	}
 	s.follow(s.section("security.md", "Secure a running cluster"), func(block string) {
-		d.progress(t, 20)
+		d.Progress(20)
 		served()
 		switch { // what the text before the block asks of the clients
 		case strings.Contains(block, "only=k3"):
@@ -173,13 +173,13 @@ func TestSecuringARunningCluster(t *testing.T) {
 			move("https", "k1", "k2", "k3")
 		case strings.Contains(block, "roll listeners=SASL_SSL"):
 			finish()
-			read(len(d.mu.acked))
+			read(d.Acknowledged())
 			d, finish = s.load("secure", "9094", s.login("admin")...)
 			read = followInGroup(t, "secure", append(s.login("admin"), kgo.SeedBrokers("k1:9094", "k2:9094"))...)
 		}
 	})
 	finish()
-	read(len(d.mu.acked))
+	read(d.Acknowledged())
 	if c, err := s.dial(within(t), "tcp", "k1:9092"); err == nil {
 		t.Errorf("the plain listener is still open: %v", c.Close())
 	}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // A site is an administrator's machine and the machines k1 to k4, on which pages run as they are
@@ -245,18 +246,18 @@ func (s *site) dialer(config *tls.Config) kgo.Opt {
 
 // load writes to a topic of three partitions on k1 to k3. finish checks that no record has failed,
 // and that each can be read once.
-func (s *site) load(topic, port string, opts ...kgo.Opt) (d *traffic, finish func()) {
+func (s *site) load(topic, port string, opts ...kgo.Opt) (d *workload.Load, finish func()) {
 	c := &proc.Cluster{}
 	for _, host := range []string{"k1", "k2", "k3"} {
 		c.Brokers = append(c.Brokers, &proc.Broker{Addr: host + ":" + port})
 	}
 	d = drive(s.t, c, topic, 3, 200, opts...)
-	d.progress(s.t, 20)
+	d.Progress(20)
 	return d, func() {
 		s.t.Helper()
-		d.progress(s.t, 20)
-		d.stop(s.t, "k1:"+port, 3)
-		d.demandNoErrors(s.t)
-		s.t.Logf("longest time without an acknowledgement: %s", d.mu.gap)
+		d.Progress(20)
+		d.Verify("k1:" + port)
+		d.DemandNoErrors()
+		s.t.Logf("longest time without an acknowledgement: %s", d.LongestPause())
 	}
 }

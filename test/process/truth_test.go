@@ -49,7 +49,7 @@ func TestStatusTellsTheTruth(t *testing.T) {
 	w.leaderless(dead, mute)
 	c.Start()
 	w.whole(3)
-	d.stop(t, c.Bootstrap()[0], 3)
+	d.Verify(c.Bootstrap()[0])
 }
 
 // whole waits until kctl calls the cluster healthy, and checks that it is.

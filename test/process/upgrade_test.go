@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // levelTwoSettings are the cluster-wide settings that need level 2.
@@ -39,7 +40,7 @@ func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out 
 type upgrade struct {
 	t      *testing.T
 	c      *proc.Cluster
-	plain  *traffic
+	plain  *workload.Load
 	ledger *ledger
 }
 
@@ -50,15 +51,16 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
 	u := &upgrade{t: t, c: c, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
-	u.ledger.run()
+	u.ledger.Start()
 	u.progress()
 	return u
 }
 
 func (u *upgrade) progress() {
 	u.t.Helper()
-	u.plain.progress(u.t, 50)
-	u.ledger.progress(3)
+	u.plain.Progress(50)
+	u.ledger.AwaitCommits(3)
+	u.ledger.DemandNoErrors()
 }
 
 func (u *upgrade) restart(id int, binary string) {
@@ -85,9 +87,9 @@ func (u *upgrade) removeTombstones() {
 // end stops the load, and checks that no client had an error and that all data is there.
 func (u *upgrade) end() {
 	u.t.Helper()
-	u.plain.demandNoErrors(u.t)
-	u.plain.stop(u.t, u.c.Bootstrap()[0], 3)
-	u.ledger.stop()
+	u.plain.DemandNoErrors()
+	u.plain.Verify(u.c.Bootstrap()[0])
+	u.ledger.Stop()
 	u.ledger.check()
 }
 

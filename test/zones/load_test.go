@@ -7,7 +7,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -19,6 +18,7 @@ import (
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/workload"
 )
 
 // The kinds of lanes. The first two also name their topics.
@@ -189,10 +189,7 @@ func (s *site) readBack() {
 	h, err := l.recorder.History()
 	must(s.t, err)
 	h.End, h.Final = l.now(), s.readAll()
-	found := slices.Concat(check.Set(h, check.SetOptions{}), check.Order(h), check.Illegal(check.Transactions(h)))
-	if len(found) > 0 {
-		s.t.Errorf("%d anomalies: %v", len(found), found[:min(len(found), 10)])
-	}
+	workload.Judge(s.t, h)
 	admin := kadm.NewClient(s.connect())
 	for i, want := range l.committed {
 		offsets, err := admin.FetchOffsets(s.t.Context(), groupName(i))
@@ -200,7 +197,6 @@ func (s *site) readBack() {
 			s.t.Errorf("group %s has the offset %d instead of %d: %v", groupName(i), got, want, err)
 		}
 	}
-	s.say("%d records and %d transactions are checked", len(h.Writes), len(h.Txns))
 }
 
 func (s *site) readAll() map[check.Partition][]check.Entry {
@@ -210,7 +206,7 @@ func (s *site) readAll() map[check.Partition][]check.Entry {
 		kgo.KeepControlRecords(), kgo.FetchMaxWait(glance))
 	ends, err := kadm.NewClient(reader).ListEndOffsets(ctx, writes, transactions)
 	must(s.t, cmp.Or(err, ends.Error()))
-	final, finished := map[check.Partition][]check.Entry{}, map[check.Partition]bool{}
+	final, finished := workload.Logs{}, map[check.Partition]bool{}
 	for len(finished) < len(ends[writes])+len(ends[transactions]) {
 		if ctx.Err() != nil {
 			s.t.Fatalf("only these partitions can be read to their ends: %v", finished)
@@ -221,9 +217,7 @@ func (s *site) readAll() map[check.Partition][]check.Entry {
 				finished[p] = true
 			}
 			if !r.Attrs.IsControl() {
-				value, err := check.Value(r.Value)
-				must(s.t, err)
-				final[p] = append(final[p], check.Entry{Offset: r.Offset, Value: value, Epoch: r.LeaderEpoch})
+				final.Add(s.t, r)
 			}
 		})
 	}

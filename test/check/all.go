@@ -1,0 +1,32 @@
+package check
+
+import "slices"
+
+// All is the strictest verdict, for topics that delete nothing and faults that may lose nothing, not
+// even with acks=1. It needs Final.
+func All(h History) []Anomaly {
+	never := func(Write) bool { return false }
+	return slices.Concat(Set(h, SetOptions{MayLose: never}), Order(h), Illegal(Transactions(h)), holes(h))
+}
+
+// holes finds unused offsets. It passes over partitions with transactions, whose markers and aborted
+// records are not in Final.
+func holes(h History) []Anomaly {
+	transactional := map[Partition]bool{}
+	for _, w := range h.Writes {
+		if w.Txn != 0 {
+			transactional[w.Partition] = true
+		}
+	}
+	var r report
+	for _, p := range partitionsOf(h.Final) {
+		next := int64(0)
+		for _, e := range h.Final[p] {
+			if e.Offset != next && !transactional[p] {
+				r.add(Hole, p, "offset %d follows %d", e.Offset, next-1)
+			}
+			next = e.Offset + 1
+		}
+	}
+	return r
+}

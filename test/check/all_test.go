@@ -1,0 +1,39 @@
+package check
+
+import (
+	"slices"
+	"testing"
+)
+
+func TestAllHoldsEachProducerToItsGuarantees(t *testing.T) {
+	for name, c := range map[string]struct {
+		sender Write   // of the values 1 and 2
+		log    []int64 // the value at each offset; 0 leaves it out
+		want   []Kind
+	}{
+		"all is there":           {Write{Idempotent: true}, []int64{1, 2}, nil},
+		"lost with acks=1":       {Write{Acks: 1}, []int64{1}, []Kind{Lost}},
+		"an unused offset":       {Write{}, []int64{1, 0, 2}, []Kind{Hole}},
+		"a late start":           {Write{}, []int64{0, 1, 2}, []Kind{Hole}},
+		"a marker":               {Write{Txn: 1}, []int64{1, 0, 2}, nil},
+		"half a transaction":     {Write{Txn: 1}, []int64{1}, []Kind{Torn}},
+		"an idempotent retry":    {Write{Idempotent: true}, []int64{1, 1, 2}, []Kind{Duplicate}},
+		"a plain retry":          {Write{InOrder: true}, []int64{1, 2, 1, 2}, nil},
+		"one request in flight":  {Write{InOrder: true}, []int64{2, 1}, []Kind{Reordered}},
+		"two requests in flight": {Write{}, []int64{2, 1}, nil},
+	} {
+		h, w := History{Final: map[Partition][]Entry{}}, c.sender
+		for value := int64(1); value <= 2; value++ {
+			w.Seq, w.Value, w.Outcome, w.Offset = value, value, OK, -1
+			h.Writes = append(h.Writes, w)
+		}
+		for offset, value := range c.log {
+			if value != 0 {
+				h.Final[w.Partition] = append(h.Final[w.Partition], Entry{Offset: int64(offset), Value: value})
+			}
+		}
+		if got := All(h); !slices.EqualFunc(got, c.want, func(a Anomaly, k Kind) bool { return a.Kind == k }) {
+			t.Errorf("%s: %v, want %v", name, got, c.want)
+		}
+	}
+}

@@ -1,0 +1,141 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/check"
+)
+
+// Logs are partitions as a reader at read_committed has found them.
+type Logs map[check.Partition][]check.Entry
+
+// Add appends records. A damaged one fails the test.
+func (logs Logs) Add(t testing.TB, records ...*kgo.Record) {
+	for _, r := range records {
+		p := check.Partition{Topic: r.Topic, Index: r.Partition}
+		value, err := check.Value(r.Value)
+		if err != nil {
+			t.Fatalf("%s at %d: %v", p, r.Offset, err)
+		}
+		logs[p] = append(logs[p], check.Entry{Offset: r.Offset, Value: value, Epoch: r.LeaderEpoch})
+	}
+}
+
+// Read reads topics to their ends with a new client, which waits until no transaction is open.
+func (l *Load) Read(topics ...string) Logs {
+	l.T.Helper()
+	cl := l.Client(kgo.ConsumeTopics(topics...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.KeepControlRecords(), kgo.FetchMaxWait(100*time.Millisecond))
+	defer cl.Close()
+	logs, next := Logs{}, map[check.Partition]int64{}
+	for ends := l.ends(cl, topics); !reached(next, ends); {
+		records, err := l.poll(cl)
+		if err != nil {
+			l.T.Fatalf("a read_committed consumer is stuck at %v of %v: %v", next, ends, err)
+		}
+		for _, r := range records {
+			next[check.Partition{Topic: r.Topic, Index: r.Partition}] = r.Offset + 1
+			if !r.Attrs.IsControl() {
+				logs.Add(l.T, r)
+			}
+		}
+		if reached(next, ends) { // a request that had no answer may have arrived meanwhile
+			ends = l.ends(cl, topics)
+		}
+	}
+	return logs
+}
+
+// poll waits a minute for records. It bears only timeouts, which some tests' clients keep very short.
+func (l *Load) poll(cl *kgo.Client) ([]*kgo.Record, error) {
+	ctx, cancel := context.WithTimeout(l.T.Context(), time.Minute)
+	defer cancel()
+	for ctx.Err() == nil {
+		fetches := cl.PollFetches(ctx)
+		if late, ok := errors.AsType[net.Error](fetches.Err()); !ok || !late.Timeout() {
+			return fetches.Records(), fetches.Err()
+		}
+		if fetches.NumRecords() > 0 {
+			return fetches.Records(), nil
+		}
+	}
+	return nil, ctx.Err()
+}
+
+func (l *Load) ends(cl *kgo.Client, topics []string) map[check.Partition]int64 {
+	l.T.Helper()
+	var listed kadm.ListedOffsets
+	testkit.Await(l.T, func() (err error) {
+		ctx, cancel := context.WithTimeout(l.T.Context(), 10*time.Second)
+		defer cancel()
+		listed, err = kadm.NewClient(cl).ListEndOffsets(ctx, topics...)
+		return cmp.Or(err, listed.Error(), testkit.Unless(len(listed) == len(topics), "not all of %v have ends", topics))
+	})
+	ends := map[check.Partition]int64{}
+	listed.Each(func(o kadm.ListedOffset) { ends[check.Partition{Topic: o.Topic, Index: o.Partition}] = o.Offset })
+	return ends
+}
+
+func reached(next, ends map[check.Partition]int64) bool {
+	for p, end := range ends {
+		if next[p] < end {
+			return false
+		}
+	}
+	return true
+}
+
+// History returns all that was noted so far, without the final logs.
+func (l *Load) History() check.History {
+	h, _ := l.Recorder.History() // only a recorder with a file can fail
+	h.End = l.Now()
+	return h
+}
+
+// ReadBack returns the history with the logs of all topics that were written to.
+func (l *Load) ReadBack() check.History {
+	l.T.Helper()
+	h, topics := l.History(), map[string]bool{}
+	for _, w := range h.Writes {
+		topics[w.Partition.Topic] = true
+	}
+	h.Final = l.Read(slices.Collect(maps.Keys(topics))...)
+	return h
+}
+
+// Verify stops the load, and judges what a client finds that knows only these brokers.
+func (l *Load) Verify(seeds ...string) {
+	l.T.Helper()
+	l.Stop()
+	l.Seeds = seeds
+	Judge(l.T, l.ReadBack())
+}
+
+// Judge fails the test unless check.All finds nothing, and something was acknowledged.
+func Judge(t testing.TB, h check.History) {
+	t.Helper()
+	Report(t, check.All(h))
+	if !slices.ContainsFunc(h.Writes, func(w check.Write) bool { return w.Outcome == check.OK }) {
+		t.Error("nothing was acknowledged: the load did not run")
+	}
+	t.Logf("%d records, %d transactions and %d reads are judged", len(h.Writes), len(h.Txns), len(h.Reads))
+}
+
+// Report fails the test with the first of some anomalies.
+func Report(t testing.TB, found []check.Anomaly) {
+	t.Helper()
+	for i, a := range found[:min(len(found), 20)] {
+		t.Errorf("anomaly %d of %d: %s", i+1, len(found), a)
+	}
+}

@@ -1,0 +1,136 @@
+package workload
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// Transactor writes numbered transactions, and aborts every third. Each has a record for every
+// partition of its topics, with one of seven keys, and with the number as its header. After an error
+// a new producer goes on, whose records must follow those of the old one.
+type Transactor struct {
+	*Load
+	Topics     []string
+	Partitions int32
+	// Beside, if set, returns more records for transaction n. They keep their values, and are no part
+	// of the history.
+	Beside func(n int) []*kgo.Record
+
+	commits atomic.Int64
+
+	turn      sync.Mutex // is held for a whole transaction, and guards the rest
+	producer  *Producer
+	process   int
+	begun     int
+	committed []int
+}
+
+// Next runs one transaction, and reports whether it is committed. more is like the result of Beside.
+func (x *Transactor) Next(more ...*kgo.Record) (committed bool, err error) {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	n, commit := x.begun, x.begun%3 != 1
+	x.begun++
+	if n == 0 {
+		x.process = x.NewProcess()
+	}
+	if x.producer == nil {
+		x.producer = x.NewProducer(x.T.Context(), x.process, kgo.TransactionalID("load-"+x.Topics[0]))
+	}
+	if x.Beside != nil {
+		more = append(more, x.Beside(n)...)
+	}
+	if err := x.transact(n, more, commit); err != nil {
+		x.noteFailure(fmt.Errorf("transaction %d: %w", n, err))
+		x.dropProducer()
+		return false, err
+	}
+	if commit {
+		x.committed = append(x.committed, n)
+		x.commits.Add(1)
+	}
+	return commit, nil
+}
+
+func (x *Transactor) transact(n int, more []*kgo.Record, commit bool) error {
+	ctx, cancel := context.WithTimeout(x.T.Context(), 2*time.Minute)
+	defer cancel()
+	var records []*kgo.Record
+	for _, topic := range x.Topics {
+		for p := range x.Partitions {
+			records = append(records, &kgo.Record{
+				Topic: topic, Partition: p, Key: fmt.Append(nil, "key", n%7),
+				Headers: []kgo.RecordHeader{{Key: "n", Value: fmt.Append(nil, n)}},
+			})
+		}
+	}
+	if err := x.producer.Write(ctx, records...); err != nil {
+		return err
+	}
+	if err := x.producer.client.ProduceSync(ctx, more...).FirstErr(); err != nil {
+		return err
+	}
+	return x.producer.End(ctx, commit)
+}
+
+func (x *Transactor) dropProducer() {
+	if x.producer != nil {
+		x.producer.Close()
+		x.producer = nil
+	}
+}
+
+// MoveTo sends the next transactions to another cluster.
+func (x *Transactor) MoveTo(seeds []string) {
+	x.turn.Lock()
+	defer x.turn.Unlock()
+	x.dropProducer()
+	x.Seeds = seeds
+}
+
+// Run goes on until n transactions have ended without an error. Then none is open.
+func (x *Transactor) Run(n int) {
+	x.T.Helper()
+	testkit.Await(x.T, func() error {
+		for ; n > 0; n-- {
+			if _, err := x.Next(); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Start runs one transaction, and then more in the background until the load stops.
+func (x *Transactor) Start() {
+	x.T.Helper()
+	x.Run(1)
+	x.Go(func(ctx context.Context) {
+		for tick.Sleep(ctx.Done(), 50*time.Millisecond) {
+			_, _ = x.Next() // the history has the outcome
+		}
+	})
+}
+
+// AwaitCommits waits until that many more transactions are committed.
+func (x *Transactor) AwaitCommits(n int64) {
+	x.T.Helper()
+	goal := x.commits.Load() + n
+	testkit.Await(x.T, func() error {
+		return testkit.Unless(x.commits.Load() >= goal, "the transactions stall; the first error: %v", x.firstFailure())
+	})
+}
+
+// Hold keeps the next transaction waiting until release. It returns the numbers of those committed.
+func (x *Transactor) Hold() (committed []int, release func()) {
+	x.turn.Lock()
+	return x.committed, x.turn.Unlock
+}

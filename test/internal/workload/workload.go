@@ -1,0 +1,157 @@
+// Package workload writes to the brokers of a test, notes what each producer was told, and gives
+// that history to package check. Every record has a number of its own as its value.
+//
+// Stream writes without waiting for answers, a Transactor writes whole transactions, and a Producer
+// takes single steps. Verify reads the topics, and judges them.
+package workload
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/check"
+)
+
+// Load is clients at work, and the history of what they did and saw.
+type Load struct {
+	T        testing.TB
+	Seeds    []string  // for the clients that are made from now on
+	Options  []kgo.Opt // likewise
+	Payload  func(value int64) []byte
+	Recorder *check.Recorder
+	Began    time.Time
+
+	ids     atomic.Int64
+	stopped context.Context
+	stop    context.CancelFunc
+	running sync.WaitGroup
+
+	mu struct {
+		sync.Mutex
+		acknowledged int
+		failure      error         // the first
+		last, pause  time.Duration // the last acknowledgement, and the longest time without one
+	}
+}
+
+// New returns a load without clients. It stops when the test ends.
+func New(t testing.TB, seeds []string, options ...kgo.Opt) *Load {
+	l := &Load{
+		T: t, Seeds: seeds, Options: options, Payload: check.Payload, Recorder: check.NewRecorder(nil), Began: time.Now(),
+	}
+	l.stopped, l.stop = context.WithCancel(t.Context())
+	t.Cleanup(l.Stop)
+	return l
+}
+
+// Now is the clock of the history.
+func (l *Load) Now() time.Duration { return time.Since(l.Began) }
+
+// NewProcess returns the number under which one more client appears in the history.
+func (l *Load) NewProcess() int { return int(l.ids.Add(1)) }
+
+// Client returns a client that produces at once, to the partition that a record names. The caller
+// closes it. Invalid options panic, because any goroutine may call this.
+func (l *Load) Client(more ...kgo.Opt) *kgo.Client {
+	cl, err := kgo.NewClient(slices.Concat([]kgo.Opt{
+		kgo.SeedBrokers(l.Seeds...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
+	}, l.Options, more)...)
+	if err != nil {
+		panic(err)
+	}
+	return cl
+}
+
+// Go runs a client in the background. Its context ends when the load stops.
+func (l *Load) Go(work func(context.Context)) { l.running.Go(func() { work(l.stopped) }) }
+
+// Stop ends the clients in the background, and waits for their last answers.
+func (l *Load) Stop() {
+	l.stop()
+	l.running.Wait()
+}
+
+// Send gives a record the next value, produces it, and calls done with the outcome. w says who sends
+// it, and with which guarantees.
+func (l *Load) Send(ctx context.Context, cl *kgo.Client, w check.Write, r *kgo.Record, done func(*kgo.Record, error)) {
+	w.Value, w.Partition = l.ids.Add(1), check.Partition{Topic: r.Topic, Index: r.Partition}
+	w.Seq, w.Invoke, w.Outcome, w.Offset = w.Value, l.Now(), check.Unknown, -1
+	l.Recorder.Write(w)
+	r.Value = l.Payload(w.Value)
+	cl.Produce(ctx, r, func(r *kgo.Record, err error) {
+		w.Complete = l.Now()
+		if err == nil {
+			w.Outcome, w.Offset = check.OK, r.Offset
+			l.noteAcknowledgement()
+		} else {
+			l.noteFailure(fmt.Errorf("value %d for %s: %w", w.Value, w.Partition, err))
+		}
+		l.Recorder.Write(w)
+		done(r, err)
+	})
+}
+
+func (l *Load) noteAcknowledgement() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.acknowledged++
+	l.mu.pause, l.mu.last = max(l.mu.pause, l.Now()-l.mu.last), l.Now()
+}
+
+func (l *Load) noteFailure(err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.failure = cmp.Or(l.mu.failure, err)
+}
+
+func (l *Load) firstFailure() error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.failure
+}
+
+// Acknowledged counts the records that were acknowledged so far.
+func (l *Load) Acknowledged() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.acknowledged
+}
+
+// LongestPause returns the longest time without an acknowledgement since the last call.
+func (l *Load) LongestPause() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	longest := l.mu.pause
+	if l.stopped.Err() == nil {
+		longest = max(longest, l.Now()-l.mu.last)
+	}
+	l.mu.pause = 0
+	return longest.Round(time.Millisecond)
+}
+
+// Progress waits until that many more records are acknowledged.
+func (l *Load) Progress(records int) {
+	l.T.Helper()
+	goal := l.Acknowledged() + records
+	testkit.Await(l.T, func() error {
+		return testkit.Unless(l.Acknowledged() >= goal, "the writes stall; the first error: %v", l.firstFailure())
+	})
+}
+
+// DemandNoErrors fails the test if a record or a transaction has failed.
+func (l *Load) DemandNoErrors() {
+	l.T.Helper()
+	if err := l.firstFailure(); err != nil {
+		l.T.Errorf("a producer has seen an error: %v", err)
+	}
+}
