@@ -223,6 +223,7 @@ func resealed(frame []byte) []byte {
 	return (&encoder{bytes.Clone(frame[:len(frame)-frameTail])}).finish()
 }
 
+// A changed, shortened, misplaced or newer object is refused and named.
 func TestDamageIsNamed(t *testing.T) {
 	s := newSamples(t)
 	refused := func(kind, what string, p []byte, words string) {

@@ -113,6 +113,7 @@ func withTokens(t *testing.T, opts ...karsttest.Option) (*karsttest.Broker, *ato
 		karsttest.Setting("delegation.token.max.lifetime.ms", "1500000"))...), clock
 }
 
+// Only the owner and the renewers change a token, and never beyond its lifetime.
 func TestDelegationTokenLifecycle(t *testing.T) {
 	b, clock := withTokens(t)
 	root, ann, bob, cy := dialAccount(t, b, "root"), dialAccount(t, b, "ann"), dialAccount(t, b, "bob"), dialAccount(t, b, "cy")

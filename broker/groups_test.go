@@ -199,6 +199,8 @@ func fetched(w *wire, v int16, id string, partitions ...int32) string {
 	return strings.Join(out, " ")
 }
 
+// A committed offset keeps its leader epoch, is deleted with its topic, and is returned even below
+// the log start offset.
 func TestOffsetsInEveryVersion(t *testing.T) {
 	w := dial(t, withGroups(t))
 	coordinated(w, "g")

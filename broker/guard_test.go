@@ -161,6 +161,7 @@ func TestACLsAreStoredListedAndDeleted(t *testing.T) {
 	}
 }
 
+// An ACL is in force on the live brokers when it is acknowledged.
 func TestACLsHoldOnEveryBrokerAndAfterARestart(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1),
@@ -263,6 +264,7 @@ func TestIdempotentProducerNeedsWriteSomewhere(t *testing.T) {
 	}
 }
 
+// Lists and lookups by id do not name what the caller may not describe.
 func TestAnswersDoNotNameHiddenResources(t *testing.T) {
 	s := startSecured(t)
 	coordinated(s.admin, "allowed")

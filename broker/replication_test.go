@@ -319,6 +319,7 @@ func TestFollowerGoesOnWhereItsLogEnds(t *testing.T) {
 	c.untilEqual("t")
 }
 
+// ListOffsets never shows a high watermark going back (KIP-207).
 func TestNewLeaderHidesItsHighWatermarkUntilItReachesTheEpoch(t *testing.T) {
 	c := newCell(t, 3, cellOptions{maxLag: time.Hour})
 	c.topic("t", nil, 1, 2, 3)

@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
+// A broker whose metadata differs stops only after a third broker has agreed with the controller.
 func TestBrokerIsOutvotedOnlyByAThirdOne(t *testing.T) {
 	s := newLiveness(time.Time{})
 	for i, step := range []struct {

@@ -251,6 +251,9 @@ func TestControllerCatchesUpToo(t *testing.T) {
 }
 
 // TestEndedBrokerIsFencedAtOnce: who led is replaced, whoever the controller is, and comes back with its places given away.
+//
+// An exited broker is fenced at once, a silent one after a timeout; gossip alone fences none;
+// simultaneous failures are doubted.
 func TestEndedBrokerIsFencedAtOnce(t *testing.T) {
 	s := startSeveral(t, 3)
 	s.topic(s.members[0], all...)

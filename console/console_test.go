@@ -51,6 +51,8 @@ func stranger(r *http.Request, _ acl.Operation) (*http.Request, Login, int) {
 	return r, Login{}, http.StatusUnauthorized
 }
 
+// A proxy opens neither metrics nor profiles, and a Deny hides a name in both metrics and private
+// answers.
 func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {
 	for _, c := range []struct {
 		name              string

@@ -47,6 +47,7 @@ func (u user) matches(path string, patterns ...string) (body string) {
 	return body
 }
 
+// The console refuses a retention without a unit, and no link can write its answers.
 func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 	b := karsttest.Start(t, settings(on, loopback)...)
 	u, admin := newUser(t, b), kadm.NewClient(connect(t, b.Bootstrap()))
@@ -124,6 +125,7 @@ func TestOverviewNamesAGroupThatIsFarBehind(t *testing.T) {
 	newUser(t, b).matches("/", `lead (warn|bad).*group slow is 2\.1 d behind`, "Slowest groups.*>slow<")
 }
 
+// The console's overview, events and Ctrl-K name nothing that the user may not describe.
 func TestAnAddedUserHasItsRightsAndSeesNoMore(t *testing.T) {
 	b := karsttest.Start(t, append(settings(secured...), settings(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",

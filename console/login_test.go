@@ -171,6 +171,7 @@ func TestSingleSignOnBehindAProxyAndWithoutItsProvider(t *testing.T) {
 	u.post(200, "/topics", "do=Log in&user=ann&password=canary")
 }
 
+// A certificate logs in, and another site cannot send a form with it.
 func TestLoginByCertificate(t *testing.T) {
 	c := startCompany(t)
 	own := c.ca.Issue("ann")

@@ -17,6 +17,10 @@ import (
 
 // TestScripts runs the specification in testdata/scripts. A script is about one group. Members have names; their ids are
 // the name (or the instance id) and a number. Writes are committed at once unless held.
+//
+// A burst of joins causes one rebalance; the initial delay, reserved ids (KIP-394), size limit and
+// longest rebalance timeout apply. Offsets expire only in an empty group or for topics that a
+// stable group does not subscribe to, and never while in flight.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata/scripts", func(t *testing.T, path string) {
 		s := newScript(t)

@@ -161,6 +161,7 @@ func TestExcludedSettingsStayLocal(t *testing.T) {
 	c.wantSettings("a", "retention.ms=-1", "retention.bytes=-1", "segment.ms=7")
 }
 
+// A shorter retention or another policy waits; a cut-over applies it, a failover does not.
 func TestSettingsThatDeleteWaitForTheDelay(t *testing.T) {
 	c := newControlled(t, sourceTopic("a", 1, "retention.ms=-1", "retention.bytes=100", "cleanup.policy=delete"))
 	c.poll()
@@ -218,6 +219,7 @@ func TestManyPartitionsTakeSeveralCommands(t *testing.T) {
 	}
 }
 
+// Only a request makes a local topic a copy, and only one that was copied between the two clusters.
 func TestLocalTopicsAreNotTakenOver(t *testing.T) {
 	c := newControlled(t, sourceTopic("a", 2, "retention.ms=1"), sourceTopic("b", 1), sourceTopic("c", 1),
 		sourceTopic("d", 1), sourceTopic("e", 1))

@@ -232,6 +232,7 @@ func TestComparisonFindsExactlyTheDeletedKeys(t *testing.T) {
 	}
 }
 
+// A copy whose keys are not compared yet has not caught up and is not cut over, under any leader.
 func TestGapIsAppendedOnlyAfterItsSuspicionIsStored(t *testing.T) {
 	c := newKeyed(t)
 	c.put("a=1", "a=2", "b=1")

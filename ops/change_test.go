@@ -10,6 +10,7 @@ import (
 	"time"
 )
 
+// A dry run changes nothing, and `done` follows an effect that a new client sees.
 func TestRunnerSaysDoneOnlyAfterTheConfirmation(t *testing.T) {
 	for _, c := range []struct{ given, want string }{
 		{"", "ask apply confirm done"},

@@ -32,6 +32,7 @@ func threeBrokers(t *testing.T, level metadata.Level) *metadata.Image {
 	return im
 }
 
+// A leader that has lapsed, or cannot reach its ISR, fails `cluster health`.
 func TestLinksAreBlamedAndTheirBlockedPartitionsCounted(t *testing.T) {
 	got := DescribeImpairments(impair.State{
 		Brokers: []impair.Broker{{ID: 1, Cause: impair.SlowDisk}, {ID: 3, Cause: impair.Unreachable}},

@@ -107,6 +107,7 @@ func TestQuantilesCoverRecentRequestsOnly(t *testing.T) {
 	}
 }
 
+// kctl gets a measurement that began after its request.
 func TestFreshCallerDoesNotShareAnEarlierComputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0

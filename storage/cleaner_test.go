@@ -36,6 +36,8 @@ func (r *rig) compactedLog(d *Dirs, tp files.TopicPartition, n int) *commitlog.L
 
 // The cleaner compacts what is dirty enough, remembers how far it came over a restart, and leaves a damaged log alone
 // while the others go on.
+//
+// The cleaner skips a damaged log; truncation lowers the cleaner's checkpoint.
 func TestCleanerWorksThroughTheLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)

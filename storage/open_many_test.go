@@ -64,6 +64,8 @@ func (r *rig) survivePowerCut(logs [3]*commitlog.Log) {
 	}
 }
 
+// Many new logs are used only after one sync of the file system, and their topic ids survive a
+// power cut.
 func TestManyNewLogsShareOneSync(t *testing.T) {
 	r := crowded(t, 1)
 	d := r.start()

@@ -442,6 +442,7 @@ func TestRetentionRunsAtItsInterval(t *testing.T) {
 	})
 }
 
+// A wall clock jump expires no session and deletes no data.
 func TestRetentionGoesByTheClockForExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)

@@ -65,6 +65,8 @@ func TestCommitWaitsForTheCut(t *testing.T) {
 // Each of these events disturbs the first attempt at a backup, during or after the step that
 // chooses the offset in "t". A record is written with the event, and a backup from that attempt
 // would lack it.
+//
+// A cut is taken again if a transaction ended in it, or a leader changed.
 func TestCutIsTakenAgain(t *testing.T) {
 	for name, happen := range map[string]func(*rig, metadata.Command) error{
 		"a deposed controller commits": func(r *rig, commit metadata.Command) error { return r.propose(commit) },

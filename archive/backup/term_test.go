@@ -297,6 +297,7 @@ func TestGoodBackupOutlastsNewerDamagedOnes(t *testing.T) {
 	}
 }
 
+// An abandoned backup is used only by its name.
 func TestClaimAbandonsTheBackupsOfTheOtherCluster(t *testing.T) {
 	for _, c := range []struct {
 		other      uuid.UUID

@@ -27,6 +27,7 @@ func must(t testing.TB, err error) {
 
 var hello = objects.Bytes([]byte("hello"))
 
+// An upload whose content fails, even after its last byte, leaves no object.
 func TestMemoryKeepsTheContract(t *testing.T) { objectstest.Contract(t, objectstest.NewMemory(), 1100) }
 
 func TestOnlyErrorsThatMayPassAreRetried(t *testing.T) {

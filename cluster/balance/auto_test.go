@@ -332,6 +332,8 @@ func TestDeadBrokerIsReplacedAfterItsTimeAndGetsItsShareBack(t *testing.T) {
 	w.want(9, 9, 9, 9)
 }
 
+// A dead broker's replica is replaced only with most brokers alive, a confirmed leader with the
+// minimum ISR, and a store that answers.
 func TestDeadBrokerIsReplacedOnlyWhereThatIsSafe(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks, reason string

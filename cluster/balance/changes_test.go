@@ -10,6 +10,8 @@ import (
 )
 
 // A plan may take hours, in which producers and other programs fill disks too.
+//
+// No automatic move begins that would fill a disk, and one to a disk that has filled is cancelled.
 func TestADiskThatFillsDuringAPlanGetsNoMore(t *testing.T) {
 	w := newWorld(t, "----")
 	w.pass(interval + 1)

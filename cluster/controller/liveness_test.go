@@ -199,6 +199,8 @@ func TestStarvationBelowTheLimitsFencesNobody(t *testing.T) {
 
 // An election, a pause of this process or another controller's term has ended the heartbeats to a
 // former controller. It was not silent, only not asked.
+//
+// A broker is not fenced for being busy, or for heartbeats that nobody sent.
 func TestFormerControllerIsNotFencedForWhatNobodyAsked(t *testing.T) {
 	for name, meanwhile := range map[string]func(*bench){
 		"a pause before the term": func(b *bench) { b.now = b.now.Add(3 * time.Second) },

@@ -21,6 +21,7 @@ func placing(t *testing.T, racks, states string) View {
 	return v
 }
 
+// An unused rack gets a replica on a dead broker only if the partition can still be written.
 func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
 	for name, c := range map[string]struct {
 		racks, states, minISR string

@@ -16,6 +16,8 @@ import (
 )
 
 // TestScripts runs the specification in testdata. What is decided is applied to the image of the script.
+//
+// Leaders come from the ISR, then the ELR; an unclean election must be enabled or requested.
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := &script{t: t, im: metadata.Empty(), static: map[string]string{}}

@@ -155,6 +155,8 @@ func (z zoned) settle(t rapid.TB, leader metadata.BrokerID, level metadata.Level
 	}
 }
 
+// From level 5 on, the voters outlive any one of three racks: at founding, in growth and after an
+// outage.
 func TestVotersFollowRacks(t *testing.T) {
 	for name, c := range map[string]struct{ racks, states, votes, want string }{
 		"three zones":                  {"aaabbbccc", ".........", "VVVVV....", "VV.VV.V.."},

@@ -174,6 +174,7 @@ func TestBrokerComesBackAtAnotherAddressAtOnce(t *testing.T) {
 	})
 }
 
+// Two clusters never merge; outsiders can neither read nor change anything.
 func TestTwoClustersDoNotMerge(t *testing.T) {
 	var log strings.Builder
 	one, two := newID(t), newID(t)
@@ -217,6 +218,7 @@ func TestOtherLabelsAndKeysAreNotHeard(t *testing.T) {
 	}
 }
 
+// Gossip reconnects to lost members, including those that it has already dropped.
 func TestMissingBrokersAreDialledAgain(t *testing.T) {
 	a := start(t, Options{Meta: Meta{Broker: 1}})
 	asked := make(chan struct{}, 1)

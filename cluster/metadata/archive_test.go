@@ -45,6 +45,8 @@ func (r archiveRig) commit(entries ...ArchiveCommit) CommitArchives {
 	return CommitArchives{ArchivesOf(r.im).Claim().Generation, entries}
 }
 
+// An upload is committed only in its leader's epoch, on the pointer that it built on, and under the
+// cluster's claim.
 func TestCommitIsTheFence(t *testing.T) {
 	for name, meanwhile := range map[string]func(archiveRig, *ArchiveCommit){
 		"leader epoch has changed": func(r archiveRig, _ *ArchiveCommit) {
@@ -140,6 +142,7 @@ func TestReleasedClaimReturnsOnlyInANewGeneration(t *testing.T) {
 	}
 }
 
+// A rewound copy drops its archive, unless only that has older records.
 func TestRewindTakesArchivedRecordsAlong(t *testing.T) {
 	for _, c := range []struct {
 		tiered          string
@@ -168,6 +171,7 @@ func TestRewindTakesArchivedRecordsAlong(t *testing.T) {
 	}
 }
 
+// Pointers and their settings need level 3; an image without them is stored as before.
 func TestArchivesNeedTheirLevel(t *testing.T) {
 	r := newLedgerRig(t)
 	r.must(SetLevel(2))

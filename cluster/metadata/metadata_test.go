@@ -396,6 +396,7 @@ func FuzzReadSnapshot(f *testing.F) {
 	})
 }
 
+// A topic name cannot form a path outside the data directory.
 func FuzzTopicName(f *testing.F) {
 	for _, s := range []string{"a", "..", "a/b", strings.Repeat("x", 250), "\x00", "a.b_c-D9"} {
 		f.Add(s)

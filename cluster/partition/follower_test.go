@@ -9,6 +9,9 @@ import (
 )
 
 // The follower's log has epoch 2 from 0 to 20, epoch 5 from 20 to 40 and epoch 6 from 40 to 50.
+//
+// Followers truncate by leader epoch until the logs agree, and to the high watermark only without
+// epochs (KIP-101, KIP-279).
 func TestFollowerDecides(t *testing.T) {
 	log := LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
 	endOf := func(e metadata.LeaderEpoch) EpochEnd {

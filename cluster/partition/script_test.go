@@ -29,6 +29,8 @@ import (
 //
 // For doubts: pause DURATION is pass with the process stopped; controller is its confirmation; heartbeat is a message
 // from another broker; check prints the standing. reasons prints why the last proposal changes the ISR.
+//
+// ISR membership depends on time lag; a replica that lost its disk must catch up again.
 func TestLeader(t *testing.T) {
 	for _, name := range []string{"leader", "verify", "confirm", "doubt"} {
 		t.Run(name, func(t *testing.T) { runScripts(t, "testdata/"+name) })

@@ -196,6 +196,8 @@ func TestAnyClusterIsSpreadOverRacksAndBrokers(t *testing.T) {
 	})
 }
 
+// A plan never leaves a partition in fewer racks, and moves nothing that is fixed or on a closed
+// broker.
 func TestPlansKeepToRolesDisksAndFixedPartitions(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		r := randomRequest(t)

@@ -86,6 +86,7 @@ func TestBulkResponseWaitsForTheSmallOnesBeforeIt(t *testing.T) {
 	})
 }
 
+// A follower appends only what continues its log, whatever is lost or overtaken in flight.
 func TestFollowerBeginsANewRunAfterAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)

@@ -76,6 +76,7 @@ func TestReplacedLogOutlivesImagesFromBeforeItsReplacement(t *testing.T) {
 	}
 }
 
+// Compacted replicas are compared by their table at read_committed, in bounded memory.
 func TestTablesAreComparedInParts(t *testing.T) {
 	const keys = tableKeys
 	abort := batch.EndTxnMarker(batch.Marker{ProducerID: 7, Timestamp: testTime.UnixMilli()})

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/karsttest"
 )
 
+// kctl takes a row's status from the broker's answer; a missing answer is a failure.
 func TestApplyReportsTheBrokersAnswers(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("old", 1))
 	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 days}}]\n---\ntopics: [{name: old, partitions: 2, " +

@@ -50,6 +50,7 @@ func (w witness) hasRecords(topic string, want int) {
 	}
 }
 
+// `kctl` calls a restore done only if the controller reports it so, and clients can write at once.
 func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 	testkit.Slow(t)
 	t.Parallel()
@@ -229,6 +230,7 @@ func TestMissingPermissionIsNamed(t *testing.T) {
 	}
 }
 
+// An empty flag never widens a restore.
 func TestBackupCommandsWithoutAStore(t *testing.T) {
 	t.Parallel()
 	w := witnessOfOne(t, karsttest.Topic("t", 1))

@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
+// A restored main site revives no revoked rule and no deleted topic, and loses no later grant.
 func TestRestoredMainSiteBringsBackNothingThatWasRemoved(t *testing.T) {
 	testkit.SlowParallel(t)
 	const often = "mirror.metadata.refresh.interval.ms=100"

@@ -179,6 +179,7 @@ func TestUsersAreCreatedBeforeTheFirstStart(t *testing.T) {
 	s.as("app", "t,w]o").says("user list", exit.Denied)
 }
 
+// An empty or misspelled flag never widens an ACL.
 func TestACLCommands(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	for flags, want := range map[string]string{
@@ -320,6 +321,7 @@ func TestTokenCommands(t *testing.T) {
 	w.says("kafka-delegation-tokens --expire --expiry-time-period -1 --hmac "+password, 1, "NOT_FOUND")
 }
 
+// kctl logs in by every mechanism and names the wrong setting.
 func TestEveryMechanismLogsIn(t *testing.T) {
 	s := startSecured(t, t.TempDir())
 	s.says("topic create a b", 0)

@@ -19,6 +19,7 @@ const (
 	jsonV2 = "Content-Type: application/vnd.kafka.json.v2+json"
 )
 
+// A record of the REST Proxy with an unknown field is refused, and never written as a tombstone.
 func TestAMisspeltValueIsNoTombstone(t *testing.T) {
 	q := requestV2{c: &call{}, format: formatJSON, partition: -1}
 	if r, err := q.record([]byte(`{"key":"k","vaule":1}`), nil); err == nil {
@@ -86,6 +87,7 @@ func (r *rig) postTexts(status int, words string, values ...string) {
 	r.expect(postV2, body, status, words, "Content-Type: application/vnd.kafka.text.v2+json")
 }
 
+// A refused record of the REST Proxy fails no other, and a passing error says so.
 func TestV2FailsOnlyBadRecordsAndSaysWhenToRetry(t *testing.T) {
 	withRig(t, func(r *rig) {
 		wantLog, large := r.keepLog(), strings.Repeat("x", 2<<20)

@@ -24,6 +24,8 @@ import (
 
 const acceptEvents = "Accept: text/event-stream"
 
+// A write over HTTP is reported as not written only if no attempt can have written it, and the
+// broker's retries repeat the same batch.
 func TestRetriesRepeatTheBatchAndFailuresBeginAnEpoch(t *testing.T) {
 	withRig(t, func(r *rig) {
 		var sent []string

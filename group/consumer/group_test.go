@@ -394,6 +394,7 @@ func (r *rig) overdue(h *Heartbeat, attempts int) {
 	r.drain()
 }
 
+// An assignment whose answer a slow write replaced is sent again.
 func TestAssignmentIsRepeatedAfterASlowWrite(t *testing.T) {
 	for attempts := 1; attempts <= 2; attempts++ {
 		r, _ := start(t)

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 )
 
+// Offset commits are visible and acknowledged only once replicated, and are fenced by generation.
 func TestCommitIsAnsweredAndShownAfterTheHighWatermark(t *testing.T) {
 	r := newRig(t, rigOptions{durable: true})
 	r.active()

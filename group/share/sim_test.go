@@ -372,6 +372,7 @@ func (w *world) heal() {
 	}
 }
 
+// No record of a share group is lost or stuck, or locked by two members of one leader.
 func TestSimulation(t *testing.T) {
 	seen := map[string]int{}
 	for seed := *first; seed < *first+*seeds; seed++ {

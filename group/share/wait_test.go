@@ -38,6 +38,7 @@ func save(t *testing.T, p *Partition, old *State) *State {
 	return r.State
 }
 
+// A pause or a delay ends late, never early, and wakes a fetch.
 func TestPauseDoublesHoweverARecordReturns(t *testing.T) {
 	for name, giveBack := range map[string]func(*Partition, time.Duration){
 		"release": func(p *Partition, now time.Duration) {
@@ -90,6 +91,7 @@ func TestFutureTimestampsDoNotAddUp(t *testing.T) {
 	same(t, len(p.arrivals) <= arrivalSteps+2, true)
 }
 
+// A waiting record stalls no partition, and the share state stays bounded.
 func TestWindowCountsUnfinishedRecords(t *testing.T) {
 	p, state := waitingPartition(time.Hour, 0), &State{}
 	p.Config.MaxLocks = 100

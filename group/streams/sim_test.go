@@ -14,6 +14,9 @@ import (
 
 // TestSimulation runs stream threads through crashes, pauses, lost answers, failovers and changes of topics and settings.
 // It judges by what the threads believe they own. SIM_SEEDS sets the number of seeds.
+//
+// One member runs a task as active, and one member per process holds its state, also across
+// failovers.
 func TestSimulation(t *testing.T) {
 	seeds := uint64(150)
 	if n, err := strconv.ParseUint(os.Getenv("SIM_SEEDS"), 10, 64); err == nil {

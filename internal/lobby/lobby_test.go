@@ -36,6 +36,7 @@ func silent(t *testing.T, l *Lobby, port, ip string) *peer {
 	return p
 }
 
+// Under shortage, the oldest silent connection of a crowd goes.
 func TestOldestOfTheCrowdGoes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer

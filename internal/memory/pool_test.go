@@ -102,6 +102,8 @@ func TestAccountChargesOnlyWhatIsNotFree(t *testing.T) {
 	}
 }
 
+// All pools and the cache of parsed schemas take at most three quarters of the memory limit, five
+// sixths with a store; a full registry stays below the collector's limit.
 func TestPoolsLeaveRoomBelowTheLimit(t *testing.T) {
 	for _, limit := range []int64{128 << 20, 256 << 20, 512 << 20, 1 << 30, 2 << 30, 16 << 30} {
 		for cache, bound := range map[int64]int64{0: limit / 4 * 3, 1 << 40: limit / 6 * 5} {

@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
+// Consumers outlive errors that franz-go only reports.
 func TestOnlyReportsPass(t *testing.T) {
 	session := func(err error) error { return fmt.Errorf("t-0: %w", &kgo.ErrGroupSession{Err: err}) }
 	for err, want := range map[error]bool{

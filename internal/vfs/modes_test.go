@@ -10,6 +10,7 @@ import (
 	"testing"
 )
 
+// New data is closed to other users, and existing files keep their modes.
 func TestNewFilesAreClosedToOthers(t *testing.T) {
 	dir := t.TempDir()
 	old := filepath.Join(dir, "old")

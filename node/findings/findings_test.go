@@ -38,6 +38,8 @@ func demand(t *testing.T, e *Examiner, clearance health.Clearance, want string) 
 	synctest.Wait()
 }
 
+// `karst_findings` has what doctor finds, never delays a scrape, is unknown when stale, and shows
+// findings about security only to a login that may see them.
 func TestScrapesGetOnlyCurrentFindingsThatTheyMaySee(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var examined atomic.Int32

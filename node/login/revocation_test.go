@@ -55,6 +55,7 @@ func (b *broker) revoke(q private.RevokeRequest, opts ...kgo.Opt) error {
 	return err
 }
 
+// A deletion or revocation ends every kind of login and its tokens; older bearer tokens stay out.
 func TestRevocationEndsEveryKindOfLogin(t *testing.T) {
 	for name, end := range map[string]func(*broker) error{
 		"revoke": func(b *broker) error { return b.revoke(private.RevokeRequest{Principal: "User:alice"}) },

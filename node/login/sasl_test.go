@@ -137,6 +137,7 @@ func TestJAASFile(t *testing.T) {
 	b.expect("hidden section", b.dial("SASL_SSL").login(alice), refused)
 }
 
+// Re-authentication keeps principal and mechanism; an expired session serves nothing.
 func TestReauthentication(t *testing.T) {
 	b := start(t, users, "connections.max.reauth.ms=3600000", "listener.name.sasl_plaintext.plain.connections.max.reauth.ms=1",
 		"sasl.enabled.mechanisms=PLAIN,OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true")
@@ -184,6 +185,7 @@ func keySet(p *certstest.Pair, id string) string {
 	return fmt.Sprintf(`{"keys":[{"kty":"future"},%s]}`, certstest.Must(jose.JSONWebKey{Key: p.Key.Public(), KeyID: id}.MarshalJSON()))
 }
 
+// A token needs an asymmetric signature, the issuer and the audience.
 func TestSignedTokens(t *testing.T) {
 	file := certstest.File(t, keySet(ca, "k1"))
 	b := start(t, "sasl.enabled.mechanisms=OAUTHBEARER", "sasl.oauthbearer.jwks.endpoint.url=file://"+file,

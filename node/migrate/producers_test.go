@@ -75,6 +75,7 @@ func TestStartSkipsProducerIDsThatItsLogsRemember(t *testing.T) {
 	}
 }
 
+// Imported transactions end as Kafka would end them, and unknown ones stay open.
 func TestTransactionsEndAsKafkaWouldEndThem(t *testing.T) {
 	k, now := newKafka(t), time.Now()
 	for i, c := range []struct {

@@ -190,6 +190,7 @@ func TestAnUpgradeKeepsAnAddressThatWorks(t *testing.T) {
 	})
 }
 
+// A broker that others could not reach or would refuse founds no cluster.
 func TestACertificateMustCoverTheAdvertisedHost(t *testing.T) {
 	const k1, wrong = "listeners=k1:9092 karst.join=k2:7946", "valid for k2, but other brokers reach this one as k1"
 	checkPlaces(t, []placeCase{

@@ -6,6 +6,7 @@ import (
 	"testing"
 )
 
+// A plain cluster port does not bypass the login unless a setting accepts that.
 func TestLoginNeedsTLSOnTheClusterPort(t *testing.T) {
 	const (
 		sasl  = "listeners=SASL_PLAINTEXT://:9092 "

@@ -54,6 +54,7 @@ func departing(n int, every, last time.Duration, r private.Rebalance) private.Gr
 	return p
 }
 
+// A group's sentence states only what was observed, and is the same in kctl and the console.
 func TestExplain(t *testing.T) {
 	held := func(txn string, d time.Duration) topic {
 		return with(late(0, 0), func(t *topic) {

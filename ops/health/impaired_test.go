@@ -75,6 +75,8 @@ func outline(found []Finding) string {
 	return strings.Join(words, " ")
 }
 
+// What an impaired broker or a bad link explains stands below it, and no healthy follower is
+// blamed.
 func TestConsequencesOfAnImpairmentBlameNobodyElse(t *testing.T) {
 	for _, c := range []struct {
 		want  string

@@ -71,6 +71,7 @@ func encoded(t *testing.T, c *Codec, choice Choice, key, value string) *kgo.Reco
 
 func long(n int64) []byte { return binary.BigEndian.AppendUint64(nil, uint64(n)) }
 
+// A decoded line is written back as the same record, and a decoded null is no tombstone.
 func TestDecodedLinesReadBackExactly(t *testing.T) {
 	c, _ := testCodec()
 	check := func(r *kgo.Record, want string) {

@@ -225,6 +225,7 @@ func TestAdmitStampsLogAppendTime(t *testing.T) {
 	}
 }
 
+// Future timestamps cannot block retention forever (KIP-937, KAFKA-6482).
 func TestAdmitBoundsTimestamps(t *testing.T) {
 	r := open()
 	r.AfterMax, r.BeforeMax = hour, 2*hour

@@ -168,6 +168,7 @@ func TestADecimalGivenAsBytesMustBeOne(t *testing.T) {
 	}
 }
 
+// The work on a record grows with its size, whatever its lengths and its schema claim.
 func TestBadBytesAreRefusedQuickly(t *testing.T) {
 	const huge = "\xfe\xff\xff\xff\xff\xff\xff\xff\x7f"
 	for _, c := range [][3]string{
@@ -239,6 +240,7 @@ func drawAll(t *rapid.T, depth int) map[string]any {
 	}
 }
 
+// An Avro record comes back from its JSON byte for byte; a decimal is never rounded.
 func TestBytesOfAnotherLibraryComeBackExactly(t *testing.T) {
 	s, other := parse(t, everything), twmb.MustParse(quoted(everything))
 	rapid.Check(t, func(t *rapid.T) {

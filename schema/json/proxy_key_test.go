@@ -11,6 +11,7 @@ import (
 //go:embed testdata/proxy_keys.tsv
 var proxyKeys string
 
+// A JSON key gets the REST Proxy's bytes, unless the cluster is upgraded.
 func TestKeysGetTheBytesOfTheProxy(t *testing.T) {
 	for line := range strings.Lines(proxyKeys) {
 		if line[0] == '#' {

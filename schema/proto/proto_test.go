@@ -129,6 +129,9 @@ func TestTextAndDescriptorAreOneSchema(t *testing.T) {
 }
 
 // The key is made by the printer, so only this test notices a part that the printer loses.
+//
+// A Protobuf descriptor is stored as a text that gives the same descriptor, with every message at
+// its position.
 func TestPrintingKeepsProtocsDescriptor(t *testing.T) {
 	for _, file := range fromProtoc(t) {
 		s := mustParse(t, encoded(t, file), "units.proto", read(t, "units.proto"))

@@ -30,6 +30,7 @@ func request(op Operation, name string) Request {
 	return Request{Principal: "User:a", Host: netip.MustParseAddr("10.0.0.7"), Operation: op, Type: Topic, Name: name}
 }
 
+// A Deny wins over every Allow; only an Allow implies Describe.
 func TestKafkasRules(t *testing.T) {
 	write, starPrefix := on(Allow, Write, "app-x"), on(Allow, Write, "*")
 	starPrefix.Pattern = Prefixed

@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
+// The volume of refusals in the audit log is bounded.
 func TestFailedLoginsCannotRotateTheHistoryAway(t *testing.T) {
 	var out bytes.Buffer
 	record(t, func() io.Writer { return &out }, func(l *Logger) {

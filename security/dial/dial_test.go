@@ -82,6 +82,7 @@ func TestASecretNeedsAKey(t *testing.T) {
 	}
 }
 
+// A secret is never stored or shown in the clear, and opens only for its connection.
 func TestASecretIsBoundToWhereItGoes(t *testing.T) {
 	stored := certstest.Must(Seal(testKey, nil, login()))
 	for name, value := range map[string]string{

@@ -7,6 +7,7 @@ import (
 	"time"
 )
 
+// A token made for another purpose does not log in.
 func TestOnlyAccessTokensLogIn(t *testing.T) {
 	const hour = time.Hour
 	for _, c := range []struct {

@@ -91,6 +91,7 @@ func converse(t *testing.T, a *Accounts, m client.Mechanism) (string, protocol.S
 	return salt, last
 }
 
+// An unknown user fails like a wrong password; a changed password ends the cached one.
 func TestSCRAMDoesNotRevealUsers(t *testing.T) {
 	a, s := newAccounts()
 	s.set("a,=2C", "pw", scram.SHA512)

@@ -46,6 +46,8 @@ func tenSegments(t *testing.T, fs vfs.FS, change ...func(*Options)) *Log {
 	return l
 }
 
+// A replica deletes a local segment only below the pointer's end, if it has that epoch and end and
+// the store is its cluster's.
 func TestLocalRetentionDeletesOnlyWhatTheArchiveHas(t *testing.T) {
 	for name, c := range map[string]struct {
 		change func(*Archive, *Config)
@@ -90,6 +92,7 @@ func TestUploadFromAFullDiskAsksForRetention(t *testing.T) {
 	}
 }
 
+// Neither ordinary retention nor an old image raises the start past archived records.
 func TestOnlyADroppedArchiveRaisesTheStart(t *testing.T) {
 	l := tenSegments(t, fixture.NewDisk(1))
 	if err := retainWith(l, archivedTo(l, 12)); err != nil {

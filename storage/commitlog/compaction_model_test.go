@@ -328,6 +328,8 @@ func TestCrashAtEveryOperationOfACompaction(t *testing.T) {
 }
 
 // The same when the output does not fit into one file.
+//
+// Compaction splits output that exceeds a segment's size or offset range (KAFKA-6264).
 func TestCrashAtEveryOperationOfASplit(t *testing.T) {
 	testkit.Slow(t)
 	for _, power := range []bool{false, true} {

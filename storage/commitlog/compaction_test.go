@@ -71,6 +71,8 @@ func TestCleanKeepsTheEndOfTheLog(t *testing.T) {
 	}
 }
 
+// Tombstones and markers are removed after a delete horizon, set when compaction first finds them
+// (KIP-534).
 func TestTombstonesStayForTheirTime(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(compacting))
 	putAll(t, l, fixture.KV{Key: "a", Value: "1"}, fixture.KV{Key: "b", Value: "1"}, fixture.KV{Key: "a", Value: ""})

@@ -158,6 +158,7 @@ func TestRecordsThatReplaceTruncatedOnesAreNotEvictedBeforeTheirSync(t *testing.
 	r.trimsTo(9)
 }
 
+// Pages stay for followers, active readers, uploads and slow logs.
 func TestWindowKeepsWhatOthersAreGoingToRead(t *testing.T) {
 	configured := func(change func(*Config)) func(*pagesRig) {
 		return func(r *pagesRig) {

@@ -152,6 +152,8 @@ func appendMarkerOf(t *testing.T, l *Log, pid int64, epoch int16, commit bool) A
 	return a
 }
 
+// Undecided records stay invisible, even right after an election; the last stable offset never goes
+// back.
 func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Spec{})                                                // 0
@@ -186,6 +188,8 @@ func TestStableOffsetWaitsForTheMarkerToBeReplicated(t *testing.T) {
 	}
 }
 
+// A deposed coordinator cannot end transactions or write markers; a new one catches up before it
+// responds.
 func TestTransactionRules(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1))
 	mustAppend(t, l, fixture.Transactional(fixture.Idempotent(1, 0, 1)))
@@ -318,6 +322,8 @@ func TestCutKeepsAbortedToBeSynced(t *testing.T) {
 }
 
 // A retry after a crash is recognised whatever the crash left of the snapshots.
+//
+// A retry of a stored or in-flight batch is never refused as out of order.
 func TestRetriesAreRecognisedAfterACrash(t *testing.T) {
 	for _, damage := range []bool{false, true} {
 		mem := fixture.NewDisk(1)

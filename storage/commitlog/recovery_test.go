@@ -9,6 +9,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
+// Recovery truncates only writes that the last stop can have torn; missing files are damage; any
+// doubt marks the logs as incomplete.
 func TestWhatRecoveryMayCut(t *testing.T) {
 	size := len(fixture.Spec{Size: 3000}.Build()) // five batches; the second spans the first page border, the last the third
 	zero := func(from, to int) func([]byte) []byte {

@@ -13,6 +13,8 @@ import (
 	"github.com/karstlog/karst/storage/internal/logtest"
 )
 
+// The active segment is rolled by time and then deleted; deletion stops at the high watermark, and
+// unlinks after a delay.
 func TestRetention(t *testing.T) {
 	day := 24 * time.Hour
 	fill := func(t *testing.T, l *Log, n int, at time.Time) {
@@ -290,6 +292,7 @@ func TestFailedSyncIsFinal(t *testing.T) {
 	}
 }
 
+// The age of an unsynced record is bounded.
 func TestFlushSettings(t *testing.T) {
 	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.FlushMessages = 3; c.FlushInterval = time.Minute }))
 	for want := range []int{0, 1, 2, 3} {

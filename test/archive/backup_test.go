@@ -192,6 +192,8 @@ func (b backup) checkTable() (records int, end int64) {
 }
 
 // The sweep runs all the while, and the store must end up with nothing but the last backup.
+//
+// In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
 func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 1, karsttest.Setting("karst.store.sweep.interval.ms", "200"),

@@ -175,6 +175,7 @@ func (b backup) checkCopies(group string) {
 	}
 }
 
+// A complete backup has each transaction whole or not at all, and groups go on exactly once.
 func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 3, karsttest.Setting("karst.backup", "true"),

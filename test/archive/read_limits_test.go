@@ -19,6 +19,8 @@ import (
 )
 
 // KAFKA-14915 and KAFKA-19795. The store does not answer at all until the test lets it.
+//
+// A read never waits for the store; local partitions of the same fetch are answered meanwhile.
 func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 	t.Parallel()
 	s := startReadSite(t, 1)

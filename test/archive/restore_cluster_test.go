@@ -248,6 +248,9 @@ func TestRestoreFromAnEncryptedStore(t *testing.T) {
 }
 
 // A take-over copies nothing of a tiered topic, and still finds what is missing.
+//
+// A missing or damaged object fails a restore by name, also one that is not copied. Coordinators
+// load restored groups after all other topics.
 func TestTakeOverFailsOnAMissingPiece(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startSite(t, 1, restorable()...)

@@ -234,6 +234,7 @@ func TestConsumerGroupSurvivesItsCoordinators(t *testing.T) {
 	f.finish()
 }
 
+// A running group changes its protocol both ways without skipping a record.
 func TestGroupOfTwentyChangesItsProtocolUnderLoad(t *testing.T) {
 	testkit.Slow(t)
 	const members, batch = 20, 5

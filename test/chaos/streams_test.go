@@ -129,6 +129,8 @@ func (a *streamsApp) refusal() string {
 
 // TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
 // runs tasks that it was told to give up.
+//
+// The APIs and features of new groups stay hidden beside an older broker.
 func TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators(t *testing.T) {
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
 		"group.streams.assignment.interval.ms=0", "group.streams.session.timeout.ms=600000")

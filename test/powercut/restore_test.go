@@ -32,6 +32,8 @@ func (s *site) blockLastPiece(store, topic string) (unblock func()) {
 
 // The first cut takes records that were copied, and the restore copies them again. After it is
 // done it cannot: so it opens the topics only when records, markers and offsets are synced.
+//
+// A power cut of all brokers during or just after a restore loses nothing of it.
 func TestRestoreOutlastsPowerCuts(t *testing.T) {
 	testkit.SlowParallel(t)
 	for _, n := range []int{1, 3} {

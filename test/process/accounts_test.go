@@ -45,6 +45,7 @@ func firstUsersTaken(b *proc.Broker) bool {
 	return errors.Is(err, fs.ErrNotExist)
 }
 
+// First users are created once and never change a password.
 func TestFirstUsersOfAFormingCluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	secret := filepath.Join(t.TempDir(), "password")

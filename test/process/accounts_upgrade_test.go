@@ -43,6 +43,7 @@ func storeOneOfEach(t *testing.T, addr string) (codes [4]int16, messages string)
 	return [4]int16{user.ErrorCode, acl.ErrorCode, quota.ErrorCode, token.ErrorCode}, messages
 }
 
+// Users, ACLs, quotas and tokens wait for the last upgrade, then keep the older release out.
 func TestSecurityStateWaitsForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, login := proc.Released(t), proc.New(t, proc.Options{}).Addr // a reserved address

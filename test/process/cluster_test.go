@@ -287,6 +287,7 @@ func TestBrokerWithALostDiskComesBackEmpty(t *testing.T) {
 	demandText(t, c.MustKctl("cluster", "raft", "list"), "voter", "leader")
 }
 
+// A copy of a broker's data cannot join while the original runs.
 func TestRefusalsSayWhatToDo(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 1)

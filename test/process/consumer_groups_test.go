@@ -51,6 +51,7 @@ func TestImportKeepsConsumerGroupsThatAReleaseRefuses(t *testing.T) {
 	b.Refuse()
 }
 
+// No consumer group is made beside a broker of level 1.
 func TestConsumerProtocolWaitsForTheLastReleasedBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewClusterOf(t, 3, func(id int) proc.Options {

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
+// Groups allow nothing before level 4, and are not relayed to an older broker.
 func TestGroupsWaitForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
 	provider, old := ssotest.Start(t), proc.ReleasedAt(t, 3)

@@ -96,6 +96,7 @@ func (c securedCluster) restart(b *proc.Broker, binary string) {
 	b.Start()
 }
 
+// A revocation names the brokers that have not confirmed; a deleted first user stays deleted.
 func TestRevocationReachesEveryBroker(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := startSecuredCluster(t, "", "", "")

@@ -51,6 +51,7 @@ func TestImportKeepsShareGroups(t *testing.T) {
 	}
 }
 
+// Share groups wait for cluster level 2, and then keep older brokers out.
 func TestShareGroupsWaitForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := proc.Released(t)

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
+// A cursor never jumps: deleted or lost records and a recreated topic give 410.
 func TestHTTPRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB")...)

@@ -168,6 +168,8 @@ func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 	}
 }
 
+// Pages of other origins reach neither the HTTP API nor the registry. Without security, neither do
+// proxies on the HTTP port.
 func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	t.Parallel()
 	const friend = "https://app.example"

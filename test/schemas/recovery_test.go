@@ -182,6 +182,8 @@ func (s *site) restore(q private.RestoreRequest) string {
 }
 
 // Only t asks for backups. While the point is made, each new record has a new schema.
+//
+// No schema id is reused after a restore, a cut-over or a failover.
 func TestIDsOutliveARestore(t *testing.T) {
 	testkit.SlowParallel(t)
 	store := t.TempDir()

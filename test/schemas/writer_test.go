@@ -314,6 +314,8 @@ func (s *site) tombstones(last string) (n int) {
 
 // One broker follows the history, one sleeps through its second half, and one reads only the
 // compacted log.
+//
+// A broker that has missed a tombstone of `_schemas` reads it anew.
 func TestCompactionChangesNoAnswer(t *testing.T) {
 	testkit.SlowParallel(t)
 	compactHistory(startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=20")...), 1, func() {})

@@ -207,6 +207,8 @@ func TestFailedSyncs(t *testing.T) {
 }
 
 // TestDeafLeaders: a leader that was replaced without knowing sends no consumer back.
+//
+// An unconfirmed leader or coordinator never makes a client rewind.
 func TestDeafLeaders(t *testing.T) {
 	biased(t, 20, func(o Options) Options {
 		o = o.Only(Deaf)

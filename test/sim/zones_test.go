@@ -21,6 +21,8 @@ const (
 
 // Each of the three links works, loses the packets of one direction or both, or admits no
 // connections in one direction. That makes 216 patterns, and the controller has each place in each.
+//
+// Writes resume under partial cuts, and leaders then stay.
 func TestZonesEveryPatternOfCutsAmongThree(t *testing.T) {
 	for pattern := range 6 * 6 * 6 {
 		if testing.Short() && pattern%13 != 4 {

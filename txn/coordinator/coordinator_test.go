@@ -91,6 +91,8 @@ func TestNewLeaderKnowsEverythingBeforeItAnswers(t *testing.T) {
 }
 
 // TestRefusalIsNeverFromAnOldImage: clients give up on most refusals, so one is certain before it is told.
+//
+// Fatal errors are never based on stale metadata; a decision that loses a race is retried.
 func TestRefusalIsNeverFromAnOldImage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newMetalog(t)

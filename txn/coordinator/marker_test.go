@@ -16,6 +16,8 @@ import (
 
 // TestRepeatedMarkerEndsNoLaterTransaction: a marker comes once more when the next transaction of the producer has begun,
 // which the partitions of the broker do not know yet.
+//
+// A late write cannot enter another transaction or cause a hanging one.
 func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 	for _, begin := range []struct {
 		name string

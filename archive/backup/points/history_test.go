@@ -69,6 +69,7 @@ func stamped(generation, index int, random uint64) metadata.ObjectName {
 	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: uint32(generation), Index: uint64(index)}, Random: random}
 }
 
+// The requests of a restore's start do not grow with the number of backups.
 func TestHistoryFindsABackupAmongAHundredThousandWithFewRequests(t *testing.T) {
 	const n = 100_000
 	random := rand.New(rand.NewPCG(1, 2))

@@ -364,6 +364,8 @@ func TestClaimOfAnEmptyStoreGivesUpNoTieredRecords(t *testing.T) {
 	}
 }
 
+// A new cluster that has not restored the store's topics cannot claim it, so its backups displace
+// none.
 func TestNewClusterWithTheOldIDDoesNotClaimTheBackups(t *testing.T) {
 	r := newRig(t, 1, nil)
 	r.upload(0)

@@ -44,6 +44,7 @@ func (w *world) uploadSome() {
 
 func (w *world) names() []string { return slices.Sorted(maps.Keys(w.objects)) }
 
+// The sweep deletes nothing if it cannot read a point or confirm the owner.
 func TestSweepKeepsEverythingWhenInDoubt(t *testing.T) {
 	for name, c := range map[string]struct {
 		doubt func(w *world, second *archive.Point)

@@ -45,6 +45,7 @@ func scattered(r *rig, random *rand.Rand) *part {
 	return p
 }
 
+// Every reader makes progress, even with a cache smaller than one block.
 func TestReadersGetEveryBatchOnceWhateverTheCacheHolds(t *testing.T) {
 	for _, cacheBytes := range []int64{1, 64 << 10, 128 << 20} {
 		for seed := range uint64(4) {

@@ -37,6 +37,8 @@ func (p *part) erase(secret string) {
 
 func (p *part) stores(secret string) bool { return bytes.Contains(p.archived(), []byte(secret)) }
 
+// What compaction has removed is in no backup after its deadline, and tiering does not bring it
+// back.
 func TestErasedRecordLeavesTheArchiveByItsDeadline(t *testing.T) {
 	for _, limit := range []string{"max.compaction.lag.ms", "karst.backup.retention.ms"} {
 		withRig(t, func(t *testing.T, r *rig) {

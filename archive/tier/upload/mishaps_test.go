@@ -33,6 +33,8 @@ func TestLogThatIsEmptiedDuringAnUpload(t *testing.T) {
 
 // A broker with a wrong encryption key must not upload: its objects would be unreadable once the
 // key is corrected.
+//
+// A broker that cannot decrypt the newest catalog neither uploads nor deletes.
 func TestBrokerWithAnotherKeyIsHalted(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		withKeys := func(digits ...string) *objects.Client {

@@ -33,6 +33,9 @@ func (p *part) endTxn(id int64, commit bool) int64 {
 
 // The log gets transactions, segment rolls and elections, while requests to the store fail, take
 // effect late or lose their answers.
+//
+// The archive has the log's bytes, epochs, producers and aborted transactions, whichever requests
+// fail.
 func TestArchiveEqualsTheLogWhateverFails(t *testing.T) {
 	for seed := range uint64(4) {
 		withRig(t, func(t *testing.T, r *rig) {
@@ -146,6 +149,7 @@ func TestCommitWithALostAnswerIsNotUploadedAgain(t *testing.T) {
 	}
 }
 
+// A broker commits at most once a second, and idle partitions cause no request.
 func TestCommitsAreSharedAndIdlePartitionsCostNothing(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.create(60, tiered, keepsNone)
@@ -280,6 +284,7 @@ func TestOutageDeletesNothingAndIsCaughtUp(t *testing.T) {
 	})
 }
 
+// Unless the store is known to be the cluster's, nothing is committed and no segment is deleted.
 func TestStoreOfAnotherOwnerHaltsUploadsAndDeletion(t *testing.T) {
 	for reason, owner := range map[string][]byte{
 		"directory that they share": nil,

@@ -194,6 +194,7 @@ func TestShareStateAPIs(t *testing.T) {
 	r.want(r.heartbeat("a", 1).ErrorCode, kerr.GroupIDNotFound.Code)
 }
 
+// A rejected or exhausted record reaches the dead-letter topic.
 func TestShareDeadLettersOnThreeBrokers(t *testing.T) {
 	c := karsttest.StartCluster(t, 3, shareOptions(
 		"errors.deadletterqueue.auto.create.topics.enable=true", "errors.deadletterqueue.topic.name.prefix=failed.",

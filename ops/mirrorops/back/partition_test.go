@@ -188,6 +188,7 @@ func TestResumesFromAReplicaThatIsCompactedDifferently(t *testing.T) {
 	})
 }
 
+// A foreign write at the source, an open transaction or a group with members stops `back`.
 func TestForeignWriteStopsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := rawlogtest.New(local)

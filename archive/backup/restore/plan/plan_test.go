@@ -73,6 +73,7 @@ func restored(t *testing.T, in Input) (*metadata.Image, Plan) {
 	return apply(t, in.View.Image, sent...), p
 }
 
+// Nothing restored is deleted during the restore, or expires because of the backup's age.
 func TestRestoredTopicLosesNothingOnArrival(t *testing.T) {
 	most := strconv.FormatInt(math.MaxInt64, 10)
 	for _, c := range []struct{ own, brokers, want string }{
@@ -101,6 +102,7 @@ func TestRestoredTopicLosesNothingOnArrival(t *testing.T) {
 	}
 }
 
+// A take-over shares no leader epoch and no generation with the lost cluster.
 func TestTakeOverLeavesTheOldClusterBehind(t *testing.T) {
 	point := pointWith(t, 0, 10, map[string]string{"remote.storage.enable": "true"})
 	newest := apply(t, emptyCluster(t), metadata.CreateTopic{
@@ -177,6 +179,8 @@ func outcomes(t *testing.T, markers []batch.Batch) (text string) {
 	return text
 }
 
+// A restore commits what its point had decided to commit, and aborts what else is open, offsets
+// too.
 func TestOnlyDecidedTransactionsAreCommitted(t *testing.T) {
 	point := pointWith(t, 0, 10, nil)
 	var open []producer.Info
@@ -215,6 +219,8 @@ func hasNote(p Plan, words string) bool {
 	})
 }
 
+// A restore says when it passes over newer records or an older topic of that name, and takes no
+// emptied backup unasked.
 func TestNewerPartialBackupsAreNamed(t *testing.T) {
 	point := pointWith(t, 0, 10, nil)
 	heads := []archive.PointHead{

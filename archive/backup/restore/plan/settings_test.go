@@ -11,6 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
+// A restore keeps or names the old brokers' promises, and its extra retention stays until a user
+// ends it.
 func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
 	point := pointWith(t, 0, 10, map[string]string{"cleanup.policy": "compact"})
 	point.Defaults = map[string]string{

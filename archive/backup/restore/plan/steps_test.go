@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 )
 
+// A restore opens its topics only when they are synced on all in-sync replicas.
 func TestTopicsOpenWhenSyncedAndGroupsLast(t *testing.T) {
 	r := &metadata.Restore{Generation: 2, Topics: []metadata.RestoredTopic{
 		{Name: metadata.OffsetsTopic, ID: uuid.UUID{1}}, {Name: "orders", ID: uuid.UUID{2}},
