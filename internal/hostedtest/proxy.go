@@ -68,8 +68,12 @@ func (p *Proxy) serve(ctx context.Context, client net.Conn) {
 	}
 	defer broker.Close()
 	defer context.AfterFunc(ctx, func() { _, _ = client.Close(), broker.Close() })()
+	login := session{iam: p.service.Load().IAM}
 	for request := read(client); len(request) >= 8; request = read(client) {
-		answer := p.answer(ctx, broker, request)
+		answer, done := login.intercept(request)
+		if !done {
+			answer = p.answer(ctx, broker, request)
+		}
 		if answer == nil {
 			return
 		}

@@ -7,6 +7,8 @@ import "github.com/twmb/franz-go/pkg/kmsg"
 type Service struct {
 	// Edit, unless nil, sees each response last, and may change or delay it.
 	Edit func(kmsg.Response)
+	// IAM, unless nil, is the login that each new connection needs.
+	IAM *IAM
 
 	clusterID string
 	versions  map[int16]int16 // the highest version by key; nil offers all of Kafka's requests
@@ -48,7 +50,7 @@ var (
 			17: 1, 18: 3, 22: 3, 23: 4, 29: 2, 32: 4, 33: 2, 35: 2, 36: 2, 44: 1, 48: 1, 61: 0,
 		},
 	}
-	// Serverless has the requests and settings of MSK Serverless, but not its login.
+	// Serverless has the requests and settings of MSK Serverless. Set IAM for its login.
 	Serverless = Service{
 		shown: usual + " max.compaction.lag.ms",
 		versions: map[int16]int16{

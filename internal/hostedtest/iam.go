@@ -1,0 +1,157 @@
+package hostedtest
+
+import (
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kbin"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The permanent access key that IAM knows.
+const (
+	AccessKey = "AKIAPERMANENT"
+	SecretKey = "a/permanent+secret"
+)
+
+// IAM is the login of Amazon MSK, and the service from which a container gets its role's keys. That
+// service gives out a new key each time. Keys and sessions last two seconds, but an old key is not
+// refused, so that a slow machine fails no test: Renewed shows which keys are in use.
+type IAM struct {
+	env []string
+
+	mu struct {
+		sync.Mutex
+		keys   map[string]accessKey // by id
+		newest map[kmsg.Key]int     // the highest serial of a key under which a request was sent
+	}
+}
+
+type accessKey struct {
+	secret, token string
+	serial        int
+}
+
+const lifetime = 2 * time.Second
+
+// StartIAM runs the service until the test ends. Service.IAM makes a proxy demand its login.
+func StartIAM(t testing.TB) *IAM {
+	iam := &IAM{}
+	iam.mu.keys, iam.mu.newest = map[string]accessKey{AccessKey: {secret: SecretKey}}, map[kmsg.Key]int{}
+	role := httptest.NewServer(http.HandlerFunc(iam.issue))
+	t.Cleanup(role.Close)
+	for _, variable := range os.Environ() {
+		name, _, _ := strings.Cut(variable, "=")
+		if strings.HasPrefix(name, "AWS_") || strings.HasSuffix(strings.ToUpper(name), "_PROXY") {
+			iam.env = append(iam.env, name+"=")
+		}
+	}
+	iam.env = append(iam.env, "HOME="+t.TempDir(), "AWS_EC2_METADATA_DISABLED=true", "AWS_REGION="+region,
+		"AWS_CONTAINER_CREDENTIALS_FULL_URI="+role.URL)
+	return iam
+}
+
+// Env returns the variables with which a process has the role, and nothing of the machine's own.
+func (iam *IAM) Env() []string { return slices.Clone(iam.env) }
+
+// Enter sets Env in this process.
+func (iam *IAM) Enter(t testing.TB) *IAM {
+	for _, variable := range iam.env {
+		name, value, _ := strings.Cut(variable, "=")
+		t.Setenv(name, value)
+	}
+	return iam
+}
+
+// Issued returns how many keys the role has got.
+func (iam *IAM) Issued() int {
+	iam.mu.Lock()
+	defer iam.mu.Unlock()
+	return len(iam.mu.keys) - 1
+}
+
+// Renewed returns a condition: such a request has come under a key that was issued after this call.
+func (iam *IAM) Renewed(request kmsg.Key) func() bool {
+	before := iam.Issued()
+	return func() bool {
+		iam.mu.Lock()
+		defer iam.mu.Unlock()
+		return iam.mu.newest[request] > before
+	}
+}
+
+func (iam *IAM) issue(w http.ResponseWriter, _ *http.Request) {
+	iam.mu.Lock()
+	n := len(iam.mu.keys)
+	id, key := fmt.Sprint("ASIA", n), accessKey{fmt.Sprint("secret", n), fmt.Sprint("a/b+c =", n), n}
+	iam.mu.keys[id] = key
+	iam.mu.Unlock()
+	_ = json.NewEncoder(w).Encode(map[string]string{ // the client reports a failure
+		"AccessKeyId": id, "SecretAccessKey": key.secret, "Token": key.token,
+		"Expiration": time.Now().Add(lifetime).Format(time.RFC3339Nano),
+	})
+}
+
+// session is the login of one connection.
+type session struct {
+	iam *IAM       // nil: no login is needed
+	key *accessKey // nil before the login
+}
+
+// intercept answers the requests of a login. Before the login it closes the connection, by a nil
+// answer, for any other request but ApiVersions.
+func (s *session) intercept(request []byte) (answer []byte, done bool) {
+	key := kmsg.Key(binary.BigEndian.Uint16(request))
+	if s.iam == nil || key == kmsg.ApiVersions {
+		return nil, false
+	}
+	s.iam.mu.Lock()
+	defer s.iam.mu.Unlock()
+	switch {
+	case key == kmsg.SASLHandshake || key == kmsg.SASLAuthenticate:
+		return s.logInLocked(key.Request(), request), true
+	case s.key == nil:
+		return nil, true
+	}
+	s.iam.mu.newest[key] = max(s.iam.mu.newest[key], s.key.serial)
+	return nil, false
+}
+
+func (s *session) logInLocked(req kmsg.Request, frame []byte) []byte {
+	r := kbin.Reader{Src: frame[2:]}
+	req.SetVersion(r.Int16())
+	head := slices.Clone(r.Span(4))
+	r.NullableString() // the client's id
+	if req.IsFlexible() {
+		kmsg.SkipTags(&r)
+		head = append(head, 0)
+	}
+	if req.ReadFrom(r.Src) != nil {
+		return nil
+	}
+	if handshake, ok := req.(*kmsg.SASLHandshakeRequest); ok {
+		resp := kmsg.SASLHandshakeResponse{Version: req.GetVersion(), SupportedMechanisms: []string{"AWS_MSK_IAM"}}
+		if !slices.Contains(resp.SupportedMechanisms, handshake.Mechanism) {
+			resp.ErrorCode = kerr.UnsupportedSaslMechanism.Code
+		}
+		return resp.AppendTo(head)
+	}
+	resp := kmsg.SASLAuthenticateResponse{
+		Version: req.GetVersion(), SessionLifetimeMillis: lifetime.Milliseconds(),
+		SASLAuthBytes: []byte(`{"version":"2020_10_22","request-id":"1"}`),
+	}
+	if s.key = signerOf(req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes, s.iam.mu.keys); s.key == nil {
+		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("Access denied")
+	}
+	return resp.AppendTo(head)
+}
