@@ -10,6 +10,7 @@ type Mirror struct {
 	Fetchers      int           // mirror.num.replica.fetchers
 	ThrottledRate int64         // mirror.replication.throttled.rate, in bytes per second
 	TokenURLs     []string      // karst.sasl.oauthbearer.allowed.urls
+	AWSHosts      []string      // karst.mirror.aws.allowed.hosts
 }
 
 // MirrorOf returns the effective settings for mirrors. Each value was validated when it was set.
@@ -23,5 +24,6 @@ func (p *parser) mirror() Mirror {
 		Fetchers:      int(p.int32("mirror.num.replica.fetchers")),
 		ThrottledRate: p.int64("mirror.replication.throttled.rate"),
 		TokenURLs:     SplitList(p.string("karst.sasl.oauthbearer.allowed.urls")),
+		AWSHosts:      SplitList(p.string("karst.mirror.aws.allowed.hosts")),
 	}
 }

@@ -94,6 +94,8 @@ var features = []feature{
 	groupSettingFeature(WaitsLevel, config.ShareBackoff),
 	groupSettingFeature(WaitsLevel, config.ShareMaxBackoff),
 	groupSettingFeature(WaitsLevel, config.ShareDelay),
+	// Brokers of level 5 cannot make this login, so the partitions that they lead would not be copied.
+	iamLoginFeature(),
 }
 
 // recordedFeature returns a feature whose first use is recorded in the image, and which counts as

@@ -21,7 +21,7 @@ import (
 
 const (
 	issuerTimeout = 10 * time.Second
-	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER"
+	mechanisms    = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or " + IAM
 )
 
 // SASL returns the mechanism of the login.
@@ -35,16 +35,30 @@ func refuseRedirect(*http.Request, []*http.Request) error { return errRedirect }
 var errRedirect = errors.New("the token endpoint answered with a redirect, which a broker does not follow; " +
 	"give the final URL as " + TokenEndpoint)
 
+// CheckMechanism returns an error if the settings name a mechanism that is not supported.
+func (s Settings) CheckMechanism() error {
+	switch name := strings.ToUpper(s[Mechanism]); name {
+	case "", "PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER", IAM:
+		return nil
+	case "GSSAPI":
+		return errors.New("sasl.mechanism=GSSAPI: Kerberos is not supported; use " + mechanisms)
+	default:
+		return fmt.Errorf("sasl.mechanism=%.80s is not supported; use %s", name, mechanisms)
+	}
+}
+
 func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
+	if err := s.CheckMechanism(); err != nil {
+		return nil, err
+	}
 	name := strings.ToUpper(s[Mechanism])
 	login := scram.Auth{User: s[Username], Pass: s[Password], IsToken: strings.EqualFold(s[TokenAuth], "true")}
 	switch {
 	case name == "OAUTHBEARER":
 		tokens, err := s.tokens(redirects)
 		return s.Bearer(tokens), err
-	case name == "GSSAPI":
-		return nil, errors.New(
-			"sasl.mechanism=GSSAPI: Kerberos is not supported; use SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER or PLAIN")
+	case name == IAM:
+		return s.AWSKeys()
 	case login.User == "":
 		return nil, fmt.Errorf("security.protocol=%s needs sasl.username and sasl.password (or sasl.jaas.config)",
 			s[Protocol])
@@ -54,10 +68,8 @@ func (s Settings) mechanism(redirects redirectPolicy) (sasl.Mechanism, error) {
 		return login.AsSha256Mechanism(), nil
 	case name == "SCRAM-SHA-512":
 		return login.AsSha512Mechanism(), nil
-	case name == "":
-		return nil, errors.New("sasl.mechanism is missing: " + mechanisms)
 	}
-	return nil, fmt.Errorf("sasl.mechanism=%s: want %s", name, mechanisms)
+	return nil, errors.New("sasl.mechanism is missing: " + mechanisms)
 }
 
 // Tokens returns a current OAuth token. It is safe for concurrent use.

@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/karstlog/karst/internal/vanish"
 )
@@ -35,6 +36,8 @@ const (
 	Username  = "sasl.username"
 	Password  = "sasl.password"
 	TokenAuth = "sasl.tokenauth" // true: the user and password are a delegation token
+
+	AWSProfile = "sasl.aws.profile" // in the shared AWS files; only kctl's own login can have one
 
 	Token         = OAuthPrefix + "token"
 	TokenEndpoint = OAuthPrefix + "token.endpoint.url"
@@ -69,7 +72,7 @@ func IsSecret(name string) bool {
 
 func isKnown(name string) bool {
 	return slices.Contains([]string{
-		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth,
+		Bootstrap, Protocol, Mechanism, Username, Password, TokenAuth, AWSProfile,
 		Token, TokenEndpoint, ClientID, ClientSecret, Scope,
 	}, name) ||
 		slices.Contains([]string{Trusted, Chain, Key, HostCheck, Verification, ServerName},
@@ -105,20 +108,30 @@ func Seeds(list string) []string {
 
 // Options returns the seeds, TLS and SASL for franz-go. It does no I/O. Errors quote no secret.
 func (s Settings) Options() ([]kgo.Opt, error) {
-	return s.options(nil, &net.Dialer{Timeout: dialTimeout})
+	return s.options(s.SASL, &net.Dialer{Timeout: dialTimeout})
 }
 
 // BrokerOptions is Options for a client inside a broker, which follows no redirect of a token
 // endpoint. A redirect could lead to a service that only the broker reaches, whose token the client
 // would then hand to the server in bootstrap.servers. It also leaves a machine that has vanished
-// within seconds, where the timeouts of its requests would add up to a minute.
-func (s Settings) BrokerOptions() ([]kgo.Opt, error) {
+// within seconds, where the timeouts of its requests would add up to a minute. It uses the
+// broker's own AWS credentials only at awsHosts.
+func (s Settings) BrokerOptions(awsHosts HostPatterns) ([]kgo.Opt, error) {
+	if s[AWSProfile] != "" {
+		return nil, errors.New(AWSProfile + ": a broker reads no files for a user, so give awsProfileName to kctl")
+	}
+	if err := s.CheckLending(awsHosts, Seeds(s[Bootstrap])...); err != nil {
+		return nil, err
+	}
 	dialer := &net.Dialer{Timeout: dialTimeout}
 	vanish.Watch(dialer)
-	return s.options(refuseRedirect, dialer)
+	return s.options(func() (sasl.Mechanism, error) {
+		m, err := s.mechanism(refuseRedirect)
+		return lending{m, s, awsHosts}, err
+	}, dialer)
 }
 
-func (s Settings) options(redirects redirectPolicy, dialer *net.Dialer) ([]kgo.Opt, error) {
+func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.Dialer) ([]kgo.Opt, error) {
 	if err := s.checkNames(); err != nil {
 		return nil, err
 	}
@@ -143,7 +156,7 @@ func (s Settings) options(redirects redirectPolicy, dialer *net.Dialer) ([]kgo.O
 	}
 	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(connect)}
 	if withSASL {
-		m, err := s.mechanism(redirects)
+		m, err := mechanism()
 		if err != nil {
 			return nil, err
 		}

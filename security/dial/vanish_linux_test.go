@@ -20,7 +20,7 @@ func TestBrokersClientLeavesAMachineThatHasVanished(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer l.Close()
-	opts, err := Settings{Bootstrap: l.Addr().String()}.BrokerOptions()
+	opts, err := Settings{Bootstrap: l.Addr().String()}.BrokerOptions(nil)
 	if err != nil {
 		t.Fatal(err)
 	}

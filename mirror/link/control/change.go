@@ -80,7 +80,7 @@ func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRe
 func (s *Service) delete(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
 	var lifted []string
-	if source, err := connect(s.o.Config.Key, m.MirrorHead); err == nil {
+	if source, err := connect(s.o.Config, m.MirrorHead); err == nil {
 		lifted = mirror.Names(source.liftedFreezes(ctx, m))
 		source.client.Close()
 	}
@@ -97,10 +97,10 @@ func (s *Service) alter(ctx context.Context, q private.ChangeMirrorRequest, m *m
 	}
 	next := *m
 	next.Settings, q.Topics = settings, nil
-	var warnings []private.MirrorNote
+	warnings := loginNotes(s.o.Quorum.Image(), next.MirrorHead)
 	source, found, err := s.describeSource(ctx, &next, false)
 	if err == nil {
-		warnings = s.filterWarnings(ctx, source, &next, found, q.Settings)
+		warnings = append(warnings, s.filterWarnings(ctx, source, &next, found, q.Settings)...)
 		source.client.Close()
 	} else if slices.ContainsFunc(slices.Collect(maps.Keys(q.Settings)), dial.IsSetting) {
 		return private.MirrorChanged{}, err

@@ -69,7 +69,8 @@ func (s *Service) Create(ctx context.Context, q private.CreateMirrorRequest) (pr
 		d = s.differences(v, m, found, true)
 		// Only from a Karst source can clients return, which is what origins are for.
 		d.Change.KeepOrigins = len(d.Adopted) > 0 || found.isKarst && s.originsLevelError(v.Image) == nil
-		d.Skipped = append(originsNotes(v.Image, found, d.Change.KeepOrigins), d.Skipped...)
+		d.Skipped = slices.Concat(originsNotes(v.Image, found, d.Change.KeepOrigins),
+			loginNotes(v.Image, m.MirrorHead), d.Skipped)
 		if err := errorFromNotes(refusalNotes(d.Refused)); err != nil || q.DryRun {
 			return nil, err
 		}
@@ -137,6 +138,10 @@ func (s *Service) mergeAndEncryptSettings(stored, changes map[string]string) (ma
 	if size > maxSettingsBytes {
 		return nil, badRequest("the settings of a mirror must not exceed 1 MiB")
 	}
+	change := metadata.AlterMirror{Head: &metadata.MirrorHead{Settings: sealed}}
+	if err := s.o.Quorum.Image().CheckLevel(change, s.o.Cluster.Support); err != nil {
+		return nil, refused("%v", err)
+	}
 	return sealed, nil
 }
 
@@ -156,12 +161,16 @@ func (s *Service) checkTokenURL(settings map[string]string) error {
 // later. With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (*source, sourceListing, error) {
-	source, err := connect(s.o.Config.Key, m.MirrorHead)
+	source, err := connect(s.o.Config, m.MirrorHead)
 	if err != nil {
 		return nil, sourceListing{}, badRequest("%v", err)
 	}
 	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
+	if err := s.checkAdvertised(ctx, source, m.Settings); err != nil {
+		source.client.Close()
+		return nil, sourceListing{}, refused("%v", err)
+	}
 	found, err := s.listWithOrigins(ctx, source, m, checkPermissions)
 	if err != nil {
 		source.client.Close()

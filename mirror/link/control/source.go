@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
@@ -40,18 +41,17 @@ type source struct {
 	probedACLs   []acl.Binding
 }
 
-// connect creates a client for a mirror's source, without dialling. key decrypts the secrets in the
-// mirror's settings. The caller closes the client.
-func connect(key string, head metadata.MirrorHead) (*source, error) {
+// connect creates a client for a mirror's source, without dialling. The caller closes the client.
+func connect(c config.Mirror, head metadata.MirrorHead) (*source, error) {
 	settings, err := mirror.ParseSettings(head.Settings)
 	if err != nil {
 		return nil, err
 	}
-	plain, err := dial.Open(key, head.Settings)
+	plain, err := dial.Open(c.Key, head.Settings)
 	if err != nil {
 		return nil, err
 	}
-	opts, err := plain.BrokerOptions()
+	opts, err := plain.BrokerOptions(c.AWSHosts)
 	if err != nil {
 		return nil, err
 	}

@@ -97,7 +97,7 @@ func (s *source) connect() error {
 	if err != nil {
 		return err
 	}
-	opts, err := plain.BrokerOptions()
+	opts, err := plain.BrokerOptions(s.settings.AWSHosts)
 	if err != nil {
 		return err
 	}

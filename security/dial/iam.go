@@ -1,0 +1,106 @@
+package dial
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/aws"
+
+	"github.com/karstlog/karst/security/awskeys"
+)
+
+// IAM is the mechanism of Amazon MSK. Its login is a signature for one broker's host name. Username
+// and Password are the id and the secret of an access key. Without them, the login uses the AWS
+// credentials of the process that makes it, such as a broker's role.
+const IAM = "AWS_MSK_IAM"
+
+// keysTimeout is below the time that a broker waits for a mirror's source, so that a user learns
+// that the credentials are the cause.
+const keysTimeout = 4 * time.Second
+
+// UsesOwnAWSKeys reports whether the login takes the AWS credentials of the process that makes it.
+func (s Settings) UsesOwnAWSKeys() bool {
+	_, withSASL, _ := s.Layers() // a wrong protocol makes no login
+	return withSASL && strings.ToUpper(s[Mechanism]) == IAM && s[Username] == ""
+}
+
+// CheckLending returns an error if a broker would log in with its own AWS credentials at an address
+// that its operator has not allowed. Any user who may create a mirror could otherwise read all that
+// the broker's role may read, and the server would learn the role's session token.
+func (s Settings) CheckLending(allowed HostPatterns, addrs ...string) error {
+	for _, addr := range addrs {
+		if s.UsesOwnAWSKeys() && !allowed.match(addr) {
+			return fmt.Errorf("a broker may not use its own AWS credentials at %.300q; add that host to "+
+				"karst.mirror.aws.allowed.hosts on all brokers and restart them, or give the mirror an access key "+
+				"with -c sasl.username=KEY_ID -c sasl.password=@FILE", addr)
+		}
+	}
+	return nil
+}
+
+// AWSKeys returns current AWS credentials. It is safe for concurrent use.
+type AWSKeys func(context.Context) (aws.Auth, error)
+
+// AWSKeys returns the source of credentials that the settings describe. It does no I/O.
+func (s Settings) AWSKeys() (AWSKeys, error) {
+	switch {
+	case (s[Username] == "") != (s[Password] == ""):
+		return nil, errors.New(IAM + " takes an access key's id as sasl.username and its secret as sasl.password; " +
+			"give both or neither")
+	case strings.HasPrefix(s[Username], "ASIA"): // AWS gives this prefix to the keys of a session
+		return nil, errors.New("sasl.username is a temporary AWS key, which would expire; give a permanent one, " +
+			"or none to use the machine's own AWS credentials")
+	case s[Username] != "" && s[AWSProfile] != "":
+		return nil, errors.New("give either awsProfileName or an access key in sasl.username, not both")
+	}
+	transport := &http.Transport{Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true}
+	chain := awskeys.New(awskeys.Options{
+		AccessKey: s[Username], SecretKey: s[Password], Profile: s[AWSProfile], Role: true,
+		Transport: func() http.RoundTripper { return transport },
+	})
+	return func(ctx context.Context) (aws.Auth, error) {
+		ctx, cancel := context.WithTimeout(ctx, keysTimeout)
+		defer cancel()
+		v, err := chain.Get(ctx)
+		if err != nil {
+			return aws.Auth{}, fmt.Errorf("%s: %w", IAM, err)
+		}
+		return aws.Auth{AccessKey: v.AccessKeyID, SecretKey: v.SecretAccessKey, SessionToken: v.SessionToken}, nil
+	}, nil
+}
+
+// Name implements sasl.Mechanism.
+func (AWSKeys) Name() string { return IAM }
+
+// Authenticate implements sasl.Mechanism. It gets the credentials for each login, so that a client
+// outlives its first ones.
+func (keys AWSKeys) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
+	auth, err := keys(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	session, login, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
+	if err != nil { // only the region can be lacking
+		return nil, nil, fmt.Errorf("%s: %w; set the variable AWS_REGION, for a mirror on all brokers", IAM, err)
+	}
+	return session, login, nil
+}
+
+// lending checks the address at each login, because a source can advertise any address at any time.
+type lending struct {
+	sasl.Mechanism
+	settings Settings
+	allowed  HostPatterns
+}
+
+func (l lending) Authenticate(ctx context.Context, addr string) (sasl.Session, []byte, error) {
+	if err := l.settings.CheckLending(l.allowed, addr); err != nil {
+		return nil, nil, err
+	}
+	return l.Mechanism.Authenticate(ctx, addr)
+}

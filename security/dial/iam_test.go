@@ -1,0 +1,76 @@
+package dial
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/karstlog/karst/internal/hostedtest"
+	"github.com/karstlog/karst/security/certs/certstest"
+)
+
+func iamLogin() Settings {
+	return Settings{Bootstrap: "127.0.0.1:1", Protocol: "sasl_ssl", Mechanism: "aws_msk_iam"}
+}
+
+// signFor returns a broker's login for an address, or the error. It opens no connection there.
+func signFor(t *testing.T, s Settings, addr string, allowed ...string) string {
+	opts, err := s.BrokerOptions(allowed)
+	if err != nil {
+		return err.Error()
+	}
+	client := certstest.Must(kgo.NewClient(append(opts, kgo.DisableClientMetrics())...))
+	defer client.Close()
+	_, login, err := client.OptValue(kgo.SASL).([]sasl.Mechanism)[0].Authenticate(t.Context(), addr)
+	return fmt.Sprint(string(login), err)
+}
+
+func TestBrokerLendsItsRoleOnlyToAllowedHosts(t *testing.T) {
+	iam := hostedtest.StartIAM(t).Enter(t)
+	for _, tt := range []struct {
+		pattern, addr string
+		lends         bool
+	}{
+		{"a.invalid", "A.invalid.:9098", true},
+		{"*.a.invalid:9098", "b-1.a.invalid:9098", true},
+		{"b*-x.a.invalid", "boot-x.a.invalid:9098", true},
+		{"::1", "[::1]:9098", true},
+		{"a.invalid:9098", "a.invalid:9099", false},
+		{"*.a.invalid", "b.c.a.invalid:9098", false},
+		{"*.a.invalid", "b.a.invalid.other.invalid:9098", false},
+		{"a.*", "a.invalid:9098", false},
+		{"*", "[::1]:9098", false},
+		{"", "a.invalid:9098", false},
+	} {
+		before := iam.Issued()
+		got := signFor(t, iamLogin(), tt.addr, "127.0.0.1:1", tt.pattern)
+		if strings.Contains(got, "x-amz-signature") != tt.lends || strings.Contains(got, "allowed.hosts") == tt.lends ||
+			(iam.Issued() > before) != tt.lends {
+			t.Errorf("%+v: %s", tt, got)
+		}
+	}
+	_, err := iamLogin().BrokerOptions(nil)
+	wantError(t, err, "allowed.hosts")
+}
+
+func TestIAMLoginsOfABroker(t *testing.T) {
+	hostedtest.StartIAM(t).Enter(t)
+	key := with(with(iamLogin(), Username, "AKIA1"), Password, "hunter2")
+	check := func(s Settings, host, want string) {
+		t.Helper()
+		if got := signFor(t, s, host+":9098"); !strings.Contains(got, want) || strings.Contains(got, "hunter2") {
+			t.Errorf("want %s: %s", want, got)
+		}
+	}
+	check(key, "a.invalid", "AKIA1/")
+	check(key, "a.invalid", "/eu-west-1/")
+	check(key, "b-1.a.kafka.us-east-2.amazonaws.com", "/us-east-2/")
+	check(with(iamLogin(), Username, "AKIA1"), "a.invalid", "both or neither") // and not the role
+	check(with(with(iamLogin(), Username, "ASIA1"), Password, "hunter2"), "a.invalid", "would expire")
+	check(with(iamLogin(), AWSProfile, "default"), "a.invalid", "reads no files")
+	t.Setenv("AWS_REGION", "")
+	check(key, "a.invalid", "AWS_REGION")
+}
