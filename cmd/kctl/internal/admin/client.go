@@ -284,7 +284,7 @@ func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
 
 func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Properties, err error) {
 	p := &Properties{Values: map[string]string{}, getenv: s.Getenv, interrupt: s.Interrupt, profile: profile}
-	p.found, p.origins = profile.Found, map[string][]ui.Origin{}
+	p.found, p.origins, p.session = profile.Found, map[string][]ui.Origin{}, s
 	for _, name := range slices.Sorted(maps.Keys(p.profile.Properties)) {
 		p.Values[PropertyName(name)] = p.profile.Properties[name]
 	}

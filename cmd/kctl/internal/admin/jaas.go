@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -10,31 +11,31 @@ import (
 
 var jaasToken = pattern.Lazy(`(?s)/\*.*?\*/|//[^\n]*|"(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'|[^\s=;"']+|\S`)
 
-// jaasOptions reads `Module required name=value ...;`. As in Kafka, a value is in double quotes, single quotes or none.
+// jaasModule reads `Module required name=value ...;`. As in Kafka, a value is in double quotes, single quotes or none.
 // It accepts more than a broker does, such as a missing semicolon.
 // Errors never quote the text, which holds a password.
-func jaasOptions(text string) (map[string]string, error) {
+func jaasModule(text string) (sasl.Module, error) {
 	if m, err := sasl.ParseJAAS(text); err == nil {
-		return m.Options, nil
+		return m, nil
 	}
 	var tokens []string
 	for _, t := range jaasToken().FindAllString(text, -1) {
 		if t == `"` || t == "'" {
-			return nil, exit.Usagef("sasl.jaas.config: a quote is not closed")
+			return sasl.Module{}, exit.Usagef("sasl.jaas.config: a quote is not closed")
 		}
 		if t != ";" && !strings.HasPrefix(t, "/*") && !strings.HasPrefix(t, "//") {
 			tokens = append(tokens, t)
 		}
 	}
+	m := sasl.Module{Options: map[string]string{}}
 	for len(tokens) > 0 && (len(tokens) == 1 || tokens[1] != "=") { // the module and its flag
-		tokens = tokens[1:]
+		m.Class, tokens = cmp.Or(m.Class, tokens[0]), tokens[1:]
 	}
-	options := map[string]string{}
 	for ; len(tokens) > 0; tokens = tokens[3:] {
 		if len(tokens) < 3 || tokens[1] != "=" || tokens[2] == "=" {
-			return nil, exit.Usagef("sasl.jaas.config: want one login module with NAME=VALUE options; quote a value that contains spaces, = or ;")
+			return sasl.Module{}, exit.Usagef("sasl.jaas.config: want one login module with NAME=VALUE options; quote a value that contains spaces, = or ;")
 		}
-		options[tokens[0]], _ = sasl.UnquoteJAAS(tokens[2]) // any bare word will do
+		m.Options[tokens[0]], _ = sasl.UnquoteJAAS(tokens[2]) // any bare word will do
 	}
-	return options, nil
+	return m, nil
 }

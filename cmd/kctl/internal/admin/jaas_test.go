@@ -39,10 +39,10 @@ func TestJAASInEachOfKafkasForms(t *testing.T) {
 func FuzzJAAS(f *testing.F) {
 	f.Add(`M required username='a' password="b\"c" /* d */;`)
 	f.Fuzz(func(t *testing.T, text string) {
-		_, _ = jaasOptions(text)
-		got, err := jaasOptions("M required password='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(text) + "';")
-		if err != nil || got["password"] != text {
-			t.Fatalf("%q, %v", got, err)
+		_, _ = jaasModule(text)
+		got, err := jaasModule("M required password='" + strings.NewReplacer(`\`, `\\`, `'`, `\'`).Replace(text) + "';")
+		if err != nil || got.Options["password"] != text {
+			t.Fatalf("%q, %v", got.Options, err)
 		}
 	})
 }

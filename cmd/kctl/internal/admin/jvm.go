@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/security/dial"
 	"github.com/karstlog/karst/security/sasl"
 )
 
@@ -45,60 +46,75 @@ func (p *Properties) systemProperties() map[string]string {
 	return found
 }
 
-// jaasFileOptions returns the login options of the JVM's JAAS file, or nil if there is no such file.
+// jaasFileModule returns the login module of the JVM's JAAS file, or none if there is no such file.
 // Unless a system property names the file, it is ~/.java.login.config, as in Java.
-func (p *Properties) jaasFileOptions(mechanism string) (map[string]string, error) {
+func (p *Properties) jaasFileModule(mechanism string) (m sasl.Module, _ error) {
 	system := p.systemProperties()
 	location, named := system["java.security.auth.login.config"]
 	file, err := sasl.ExpandJAAS(strings.TrimPrefix(location, "="), system)
 	if !named {
 		file = filepath.Join(system["user.home"], ".java.login.config")
 		if _, err := os.Stat(file); err != nil || system["user.home"] == "" {
-			return nil, nil
+			return m, nil
 		}
 	}
-	var options map[string]string
 	var origins []ui.Origin
 	if err == nil {
-		options, origins, err = readClientSection(sasl.JAASPath(file), mechanism, system)
+		m, origins, err = readClientSection(sasl.JAASPath(file), mechanism, system)
 	}
 	if err != nil {
-		return nil, exit.Usagef("JAAS file %s: %s", file, err)
+		return m, exit.Usagef("JAAS file %s: %s", file, err)
 	}
-	return options, p.found.Admit("the JAAS login", origins...)
+	return m, p.found.Admit("the JAAS login", origins...)
 }
 
-func readClientSection(file, mechanism string, system map[string]string) (map[string]string, []ui.Origin, error) {
+func readClientSection(file, mechanism string, system map[string]string) (sasl.Module, []ui.Origin, error) {
 	text, err := os.ReadFile(file)
 	if err == nil {
 		text, err = textfile.Decode(text)
 	}
 	if err != nil {
-		return nil, nil, err
+		return sasl.Module{}, nil, err
 	}
 	sections, err := sasl.ParseJAASFile(string(text))
 	if err != nil {
-		return nil, nil, err
+		return sasl.Module{}, nil, err
 	}
-	// As in Java, the user name comes from the first login module that has one, for both PLAIN and
-	// SCRAM.
+	var others []string
 	for _, m := range sections["KafkaClient"] {
-		isBearer := strings.HasSuffix(m.Class, ".OAuthBearerLoginModule")
-		if isBearer != (mechanism == "OAUTHBEARER") || !isBearer && m.Options["username"] == "" {
+		if !servesMechanism(m, mechanism) {
+			others = append(others, m.Class)
 			continue
 		}
 		origins := []ui.Origin{ui.FromFile(file)}
 		for name, value := range m.Options {
 			if m.Options[name], err = sasl.ExpandJAAS(value, system); err != nil {
-				return nil, nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
+				return sasl.Module{}, nil, fmt.Errorf("line %d: %s: %w", m.Lines[name], name, err)
 			}
 			if m.Options[name] != value {
 				origins = append(origins, ui.Origin{Name: "a system property of the JVM"})
 			}
 		}
-		return m.Options, origins, nil
+		return m, origins, nil
 	}
-	return nil, nil, errors.New("the JAAS file has no section KafkaClient with a login for this mechanism")
+	err = errors.New("the JAAS file has no section KafkaClient with a login for this mechanism")
+	if classes := strings.Join(others, " and "); classes != "" {
+		err = fmt.Errorf("%w, only %s; %s", err, classes, alternative(mechanism, classes))
+	}
+	return sasl.Module{}, nil, err
+}
+
+func servesMechanism(m sasl.Module, mechanism string) bool {
+	isBearer := strings.HasSuffix(m.Class, ".OAuthBearerLoginModule")
+	switch mechanism {
+	case "OAUTHBEARER":
+		return isBearer
+	case dial.IAM:
+		return simpleName(m.Class) == "IAMLoginModule"
+	}
+	// As in Java, the user name comes from the first login module that has one, for both PLAIN and
+	// SCRAM.
+	return !isBearer && m.Options["username"] != ""
 }
 
 // addJVMTrust uses the JVM's trust store, unless the client's properties name their own.

@@ -29,6 +29,7 @@ type Properties struct {
 	file      map[string]string      // those of --command-config
 	found     FoundFile              // steers the connection
 	origins   map[string][]ui.Origin // of the values that are not the profile's
+	session   *ui.Session            // gets the warnings; may be nil
 }
 
 // option converts a property's value to client options. It is nil for properties that are read elsewhere.
@@ -42,6 +43,7 @@ var ClientProperties = map[string]option{
 	"sasl.mechanism": nil, "sasl.username": nil, "sasl.password": nil, "sasl.jaas.config": nil,
 	"sasl.tokenauth": nil, "sasl.oauthbearer.token": nil, "sasl.oauthbearer.token.endpoint.url": nil, "sasl.oauthbearer.scope": nil,
 	"sasl.oauthbearer.client.id": nil, "sasl.oauthbearer.client.secret": nil,
+	"sasl.client.callback.handler.class": nil, "sasl.login.callback.handler.class": nil,
 
 	"ssl.ca.location": nil, "ssl.certificate.location": nil, "ssl.key.location": nil,
 	"ssl.truststore.location": nil, "ssl.truststore.type": nil, "ssl.truststore.certificates": nil,
@@ -145,7 +147,7 @@ func NewProperties(s *ui.Session, values map[string]string, origins map[string][
 ) *Properties {
 	return &Properties{
 		Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins,
-		found: found,
+		found: found, session: s,
 	}
 }
 
@@ -169,9 +171,6 @@ func (p *Properties) Plain() (dial.Settings, error) {
 		login, err := p.plainLogin()
 		if err != nil {
 			return nil, err
-		}
-		if _, err := login.SASL(); err != nil {
-			return nil, asUsage(err)
 		}
 		maps.Copy(plain, login)
 	}
@@ -209,7 +208,11 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	if err != nil {
 		return nil, err
 	}
-	if login[dial.Mechanism] == "OAUTHBEARER" {
+	switch login[dial.Mechanism] {
+	case dial.IAM:
+		m, err := p.iam(login)
+		return kgo.SASL(m), err
+	case "OAUTHBEARER":
 		m, err := p.oauthBearer(login)
 		return kgo.SASL(m), err
 	}
@@ -217,8 +220,13 @@ func (p *Properties) sasl() (kgo.Opt, error) {
 	return kgo.SASL(m), asUsage(err)
 }
 
-// plainLogin gathers the login from the sasl.* properties and from JAAS.
+// plainLogin gathers the login from the sasl.* properties and from JAAS, and checks it.
 func (p *Properties) plainLogin() (dial.Settings, error) {
+	mechanism := strings.ToUpper(p.Values[dial.Mechanism])
+	login := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
+	if err := login.CheckMechanism(); err != nil {
+		return nil, asUsage(err)
+	}
 	user, err := p.secret("sasl.username")
 	if err != nil {
 		return nil, err
@@ -231,37 +239,47 @@ func (p *Properties) plainLogin() (dial.Settings, error) {
 	if err != nil {
 		return nil, err
 	}
-	jaas, err := jaasOptions(line)
-	if err != nil && (user == "" || password == "") {
-		return nil, err
+	jaas, malformed := jaasModule(line)
+	if malformed != nil && (user == "" || password == "" || mechanism == dial.IAM) {
+		return nil, malformed
 	}
-	mechanism := strings.ToUpper(p.Values["sasl.mechanism"])
 	if p.Values["sasl.jaas.config"] == "" && user == "" && p.needsJAASFile(mechanism) {
-		if jaas, err = p.jaasFileOptions(mechanism); err != nil {
+		if jaas, err = p.jaasFileModule(mechanism); err != nil {
 			return nil, err
 		}
 	}
-	login := dial.Settings{dial.Protocol: p.protocol(), dial.Mechanism: mechanism}
-	if mechanism == "OAUTHBEARER" {
-		return login, p.addOAuth(login, jaas)
+	switch mechanism {
+	case "OAUTHBEARER":
+		err = p.addOAuth(login, jaas.Options)
+	case dial.IAM:
+		login[dial.Username], login[dial.Password] = user, password
+		err = p.addIAM(login, jaas.Options)
+	default:
+		user, password = cmp.Or(user, jaas.Options["username"]), cmp.Or(password, jaas.Options["password"])
+		if line != "" && (user == "" || password == "") {
+			return nil, p.checkClasses(mechanism, jaas.Class,
+				exit.Usagef("sasl.jaas.config needs both username=... and password=..."))
+		}
+		login[dial.Username], login[dial.Password] = user, password
+		login[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas.Options["tokenauth"])
 	}
-	user, password = cmp.Or(user, jaas["username"]), cmp.Or(password, jaas["password"])
-	if mechanism != "GSSAPI" && p.Values["sasl.jaas.config"] != "" && (user == "" || password == "") {
-		return nil, exit.Usagef("sasl.jaas.config needs both username=... and password=...")
+	if err != nil {
+		return nil, err
 	}
-	login[dial.Username], login[dial.Password] = user, password
-	login[dial.TokenAuth] = cmp.Or(p.Values[dial.TokenAuth], jaas["tokenauth"])
-	return login, nil
+	_, err = login.SASL()
+	return login, p.checkClasses(mechanism, jaas.Class, asUsage(err))
 }
 
 // needsJAASFile reports whether the login for a mechanism must be looked up in the JVM's JAAS
-// file. It need not if the properties say how to get an OAuth token, or for Kerberos, which is
-// refused.
+// file. It need not if the properties say how to get an OAuth token.
 func (p *Properties) needsJAASFile(mechanism string) bool {
-	if mechanism != "OAUTHBEARER" {
-		return mechanism != "GSSAPI"
+	return mechanism != "OAUTHBEARER" || p.tokenReference()+p.Values[dial.ClientID] == ""
+}
+
+func (p *Properties) warnf(format string, args ...any) {
+	if p.session != nil {
+		p.session.WarnOnce(format, args...)
 	}
-	return p.tokenReference()+p.Values[dial.ClientID] == ""
 }
 
 // isReference reports whether a secret is given as @FILE or env:NAME.

@@ -76,6 +76,9 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 		return source, nil, err
 	}
 	plain, err := g.Dial(s, stored)
+	if err == nil {
+		err = g.AdmitAWSKeys(s, c, plain)
+	}
 	if err != nil {
 		return source, nil, err
 	}

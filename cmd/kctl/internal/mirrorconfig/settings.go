@@ -109,6 +109,9 @@ func (g Given) Changes(s *ui.Session, stored map[string]string) (map[string]stri
 	if err != nil {
 		return nil, err
 	}
+	if err := g.resolveAWSProfile(s, plain); err != nil {
+		return nil, err
+	}
 	for name := range stored {
 		if dial.IsSetting(name) {
 			changes[name] = ""

@@ -1,0 +1,73 @@
+package admin
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/sasl"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// addIAM takes the options of MSK's login module. It refuses all others that could choose an
+// identity, since the login would otherwise be made as somebody else.
+func (p *Properties) addIAM(login dial.Settings, jaas map[string]string) error {
+	for _, name := range slices.Sorted(maps.Keys(jaas)) {
+		switch name {
+		case "awsProfileName":
+			if jaas[name] == "" {
+				return exit.Usagef("the JAAS option awsProfileName is empty")
+			}
+			login[dial.AWSProfile] = jaas[name]
+		case "awsDebugCreds", "awsMaxRetries", "awsMaxBackOffTimeMs":
+			p.warnf("the JAAS option %s has no effect", name)
+		default:
+			return &exit.Error{
+				Status: exit.Usage, Text: "the JAAS option " + ui.Printable(name) + " is not supported with " + dial.IAM,
+				Advice: "remove it, and use the machine's own role, awsProfileName, or an access key as sasl.username " +
+					"and sasl.password; a profile's credential_process can assume another role",
+			}
+		}
+	}
+	return nil
+}
+
+// iam returns the mechanism for kctl's own login. It gets the first credentials at once, so that a
+// failure shows here and not in the client's retries.
+func (p *Properties) iam(login dial.Settings) (sasl.Mechanism, error) {
+	if err := p.found.AdmitAWSKeys(login); err != nil {
+		return nil, err
+	}
+	if login.UsesOwnAWSKeys() && login[dial.AWSProfile] == "" {
+		for _, name := range []string{"aws.accessKeyId", "aws.profile"} {
+			if p.systemProperties()[name] != "" {
+				return nil, exit.Usagef("the JVM's system property %s is not supported; use the AWS_* variables", name)
+			}
+		}
+		if p.getenv("AWS_ACCESS_KEY_ID") == "" { // the machine's role must not stand in for a profile that fails
+			login[dial.AWSProfile] = p.getenv("AWS_PROFILE")
+		}
+	}
+	keys, err := login.AWSKeys()
+	if err != nil {
+		return nil, asUsage(err)
+	}
+	if _, err := keys(context.Background()); err != nil {
+		return nil, &exit.Error{
+			Status: exit.Denied, Err: err,
+			Advice: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or choose a profile that works",
+		}
+	}
+	return keys, nil
+}
+
+// AdmitAWSKeys is Admit for a login for which kctl may have to look for AWS credentials.
+func (f FoundFile) AdmitAWSKeys(login dial.Settings) error {
+	if !login.UsesOwnAWSKeys() {
+		return nil
+	}
+	return f.Admit("the IAM login", ui.Origin{Name: "the AWS credentials of this machine"})
+}

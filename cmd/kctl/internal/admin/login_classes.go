@@ -1,0 +1,80 @@
+package admin
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// A Java client's file can name classes that make its login, and kctl can run none of them. Many
+// only do what the other properties say, so a login that is complete without them is tried, with a
+// warning. An IAM login is never tried so: it always looks complete, but the class may choose who
+// logs in.
+
+var classProperties = []string{
+	"sasl.login.callback.handler.class", "sasl.client.callback.handler.class", "sasl.login.class",
+	"sasl.oauthbearer.jwt.retriever.class",
+}
+
+// The classes whose work kctl does itself, without their packages, which shaded libraries change.
+var (
+	iamClasses   = []string{"IAMLoginModule", "IAMClientCallbackHandler", "DefaultLogin"}
+	kafkaClasses = []string{
+		"PlainLoginModule", "ScramLoginModule", "OAuthBearerLoginModule", "DefaultLogin", "OAuthBearerRefreshingLogin",
+		"SaslClientCallbackHandler", "OAuthBearerSaslClientCallbackHandler", "OAuthBearerLoginCallbackHandler",
+		"OAuthBearerUnsecuredLoginCallbackHandler", "DefaultJwtRetriever", "ClientCredentialsJwtRetriever",
+		"FileJwtRetriever",
+	}
+)
+
+// javaClass keeps other text out of messages, since it may be a misplaced password.
+var javaClass = pattern.Lazy(`^(?:[\w$]+\.)+[\w$]+$|^[\w$]+(?:Module|Handler|Login|Retriever)$`)
+
+func simpleName(class string) string { return class[strings.LastIndex(class, ".")+1:] }
+
+// checkClasses names the unknown classes of a login. incomplete is what the login lacks without
+// them, if anything, and is the result if all classes are known.
+func (p *Properties) checkClasses(mechanism, module string, incomplete error) error {
+	known := kafkaClasses
+	if mechanism == dial.IAM {
+		known = iamClasses
+	}
+	classes := []string{module}
+	for _, name := range classProperties {
+		classes = append(classes, p.Values[name])
+	}
+	classes = slices.Compact(slices.DeleteFunc(classes, func(class string) bool {
+		return !javaClass().MatchString(class) || slices.Contains(known, simpleName(class))
+	}))
+	if len(classes) == 0 {
+		return incomplete
+	}
+	text := "kctl cannot run the Java class " + strings.Join(classes, " or ")
+	switch {
+	case incomplete != nil:
+		text = fmt.Sprintf("%s, and without it %s", text, incomplete)
+	case mechanism == dial.IAM:
+		text += " for " + dial.IAM
+	default:
+		p.warnf("%s, and logs in with the other properties alone", text)
+		return nil
+	}
+	return &exit.Error{Status: exit.Usage, Text: text, Advice: alternative(mechanism, strings.Join(classes, " "))}
+}
+
+func alternative(mechanism, classes string) string {
+	switch {
+	case mechanism == dial.IAM || strings.Contains(classes, "amazon.msk."):
+		return "use sasl.mechanism=AWS_MSK_IAM and sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule " +
+			"required; and remove the handler classes"
+	case strings.Contains(classes, "google.cloud."):
+		return "use sasl.mechanism=PLAIN, with a service account's email address as sasl.username, and its key file " +
+			"in base64 as sasl.password"
+	}
+	return "use PLAIN or SCRAM with sasl.username and sasl.password, or OAUTHBEARER with " + dial.TokenEndpoint +
+		" or " + dial.Token
+}

@@ -1,0 +1,33 @@
+package mirrorconfig
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/internal/hostedtest"
+	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/security/dial"
+)
+
+func TestAMirrorGetsOnlyAPermanentKeyThatIsNamed(t *testing.T) {
+	hostedtest.StartIAM(t).Enter(t)
+	const key = "aws_access_key_id=A\naws_secret_access_key=S\n"
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", certstest.File(t, "[default]\n"+key+"[hour]\naws_session_token=T\n"+key))
+	for option, want := range map[string]string{
+		"":                       "sasl.mechanism:AWS_MSK_IAM security.protocol:SASL_SSL]",
+		"awsProfileName=default": ":1 sasl.mechanism:AWS_MSK_IAM sasl.password:S sasl.username:A ",
+		"awsProfileName=hour":    "temporary key",
+		"awsProfileName=other":   `no profile "other"`,
+	} {
+		settings, said := read("bootstrap.servers=a.invalid:1\nsecurity.protocol=SASL_SSL\nsasl.mechanism=AWS_MSK_IAM\n" +
+			"sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required " + option + ";")
+		if got := fmt.Sprint(settings, said); !strings.Contains(got, want) {
+			t.Errorf("%s: %s", option, got)
+		}
+	}
+	login := dial.Settings{dial.Protocol: "SASL_SSL", dial.Mechanism: dial.IAM, dial.AWSProfile: "default"}
+	if err := (Given{found: ".kctl.yaml"}).resolveAWSProfile(nil, login); err == nil {
+		t.Error("a found file gets the profile's key")
+	}
+}
