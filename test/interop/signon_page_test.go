@@ -37,6 +37,10 @@ func TestSignOnPage(t *testing.T) {
 	page := strings.NewReplacer("login.example.com", provider, "certs/k1/listener.pem", server,
 		"certs/company-ca.pem", authority, "certs/ca.pem", authority,
 	).Replace(string(orPanic(os.ReadFile("../../docs/logins.md"))))
+	page, _, found := strings.Cut(page, "## Log in to Amazon MSK")
+	if !found {
+		t.Fatal("the section on MSK must be left out, because its commands would call Amazon")
+	}
 	blocks := func(language string) (text string) {
 		for _, m := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
 			text += m[1]
