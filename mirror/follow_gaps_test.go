@@ -124,7 +124,8 @@ func (c *keyed) sourceLog() SourceLog { return memSource{&c.source, c.stillOpen}
 func (c *keyed) copyTo(end int64) *Failure {
 	c.t.Helper()
 	for range 8 {
-		c.SetSourceCleanup(SourceCleanup{Known: true, Compacts: c.local.compacted || c.compacts, DeleteRetention: c.retention})
+		compacts := c.local.compacted || c.compacts
+		c.SetSourceCleanup(SourceCleanup{Known: true, Compacts: compacts, DeleteRetention: c.retention})
 		q := c.Next(c.local.State())
 		var s Step
 		if q.Check {

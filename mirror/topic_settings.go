@@ -249,7 +249,7 @@ func localValue(name, value string) (string, error) {
 	return o.Spelling(nearestValue(o, value))
 }
 
-// unlimitedIfNegative are the limits that some sources turn off with -1, which Kafka does not allow.
+// unlimitedIfNegative are the limits that some sources turn off with -1, unlike Kafka.
 var unlimitedIfNegative = []string{
 	deleteRetentionMs, "max.compaction.lag.ms", "segment.ms", "segment.bytes", "flush.ms", "flush.messages",
 	MaxMessageBytes, timestampAfter, timestampBefore,

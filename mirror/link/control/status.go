@@ -152,7 +152,7 @@ func (s *Service) localReport(q *wire.PbMirrorQuery) *wire.PbMirrorAnswer {
 }
 
 // renew has the source asked again for what this broker last heard before a time. It reports
-// whether an answer is outstanding and, on the controller, the mirror's version after the last poll.
+// whether an answer is outstanding and, on the controller, the mirror's last polled version.
 func (s *Service) renew(name string, since time.Time) (stale bool, version uint64) {
 	if p, polls := s.pollerOf(name); polls {
 		stale, version = p.wantPoll(since)

@@ -87,7 +87,7 @@ func (s *Set) RenewEnds(name string, since time.Time) bool {
 	return len(slices.DeleteFunc(old, isNew)) == 0
 }
 
-// refreshEnds makes the partitions' sessions ask for the source's end offsets: all of them, or those
+// refreshEnds makes the partitions' sessions ask for the source's end offsets: all, or only those
 // that have no fetch there. It waits at most endsWait for the answers.
 func refreshEnds(parts []*partition, all bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), endsWait)
