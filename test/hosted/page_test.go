@@ -38,7 +38,7 @@ type service struct {
 }
 
 var services = []service{
-	{"Amazon MSK Serverless", hostedtest.Serverless, "PLAIN", "mirror", false, "ACL"},
+	{"Amazon MSK Serverless", hostedtest.Serverless, "AWS_MSK_IAM", "mirror", false, "ACL"},
 	{"Confluent Cloud", hostedtest.Confluent, "PLAIN", "mirror", false, "kctl schema copy"},
 	{"Azure Event Hubs", hostedtest.EventHubs, "PLAIN", "$ConnectionString", false, "--groups"},
 	{"Redpanda", hostedtest.Redpanda, "SCRAM-SHA-512", "mirror", true, "RedpandaRole"},
@@ -49,6 +49,7 @@ var services = []service{
 type move struct {
 	*testing.T
 	service
+	iam           *hostedtest.IAM
 	home          string
 	source, karst *proc.Broker
 	registry      string // the URL without a login; empty for the source's own
@@ -190,20 +191,26 @@ func (m *move) read(cl *kgo.Client, records int) {
 }
 
 func startMove(t *testing.T, s service) *move {
-	m := &move{T: t, service: s, home: t.TempDir()}
-	o := proc.Options{Settings: []string{
+	m := &move{T: t, service: s, home: t.TempDir(), iam: hostedtest.StartIAM(t)}
+	o := proc.Options{Env: m.iam.Env(), Settings: []string{
 		"offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0", "authorizer.class.name=karst",
-		"super.users=User:ANONYMOUS;User:" + s.user, "sasl.enabled.mechanisms=" + s.mechanism,
+		"super.users=User:ANONYMOUS;User:" + s.user, "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"karst.mirror.key=" + strings.Repeat("k", 32), "mirror.metadata.refresh.interval.ms=500",
 	}}
 	m.source, m.karst = proc.New(t, o), proc.New(t, o)
 	withLogin := proc.FreeAddrs(t)[0]
 	m.source.Listeners = "PLAINTEXT://" + m.source.Addr + ",SASL_PLAINTEXT://" + withLogin
+	login := "sasl.username=" + s.user + "\nsasl.password=canary"
+	if s.mechanism == "AWS_MSK_IAM" { // the imitation checks this login itself
+		s.imitation.IAM, withLogin = m.iam, m.source.Addr
+		login = "sasl.jaas.config=software.amazon.msk.auth.iam.IAMLoginModule required;"
+	}
+	rented := hostedtest.Start(t, withLogin, s.imitation).Addr
+	m.karst.AddSettings("karst.mirror.aws.allowed.hosts=" + rented)
 	m.source.Start()
 	m.karst.Start()
-	m.write("source.properties", "bootstrap.servers="+hostedtest.Start(t, withLogin, s.imitation).Addr,
-		"security.protocol=SASL_PLAINTEXT", "sasl.mechanism="+s.mechanism,
-		"sasl.username="+s.user, "sasl.password=canary")
+	m.write("source.properties", "bootstrap.servers="+rented, "security.protocol=SASL_PLAINTEXT",
+		"sasl.mechanism="+s.mechanism, login)
 	if !s.schemasTopic {
 		m.startRegistry()
 	}
@@ -256,11 +263,8 @@ func (m *move) sh(script string) string {
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-c", prelude+script)
 	cmd.Dir, cmd.WaitDelay = m.home, time.Second
-	cmd.Env = []string{
-		"PATH=" + os.Getenv("PATH"), "HOME=" + m.home, "KCTL=" + proc.Binary(m.T), "KCTL_TIMEOUT=2m",
-		"KARST=" + m.karst.Addr, "KCTL_BOOTSTRAP_SERVER=" + m.karst.Addr, "SOURCE=" + m.source.Addr,
-		"REGISTRY=" + m.registry, "AWS_EC2_METADATA_DISABLED=true",
-	}
+	cmd.Env = append(m.iam.Env(), "PATH="+os.Getenv("PATH"), "KCTL="+proc.Binary(m.T), "KCTL_TIMEOUT=2m",
+		"KARST="+m.karst.Addr, "KCTL_BOOTSTRAP_SERVER="+m.karst.Addr, "SOURCE="+m.source.Addr, "REGISTRY="+m.registry)
 	out, err := cmd.CombinedOutput()
 	m.Logf("%s\n%s", script, out)
 	m.check(err)
