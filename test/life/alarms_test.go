@@ -1,7 +1,6 @@
 package life
 
 import (
-	"cmp"
 	"encoding/json"
 	"fmt"
 	"net/url"
@@ -21,24 +20,6 @@ import (
 // Alarms are doctor's warnings and critical findings, ERROR lines, and the shipped alerts. During
 // a fault any alarm may be true, so the judge has only three rules. A long fault is named
 // (trials_test.go), no alarm remains after healing, and no alarm tells of lost records.
-
-// intended are the findings and alerts that tell of what the operator has done on purpose, or of
-// what the applications do: they let records expire within seconds, stamp them ahead of the time,
-// and stay away from their groups. Claims 1 and 6 judge the records that these alarms are about.
-var intended = []string{
-	"mirror-deletion-pending", "KarstMirrorDeletionPending", "KarstMirrorTrimPending",
-	"mirror-missed-records", "KarstMirrorMissedRecords", "group-trouble", "retention-held",
-	"group-lost-records", "offsets-expiring",
-}
-
-// lowMinISR is intended for the notes.
-const lowMinISR = "low-min-isr"
-
-// isIntended also holds for refusals of the guest, who keeps trying what it may not do.
-func isIntended(f proc.Finding) bool {
-	return slices.Contains(intended, f.ID) || f.ID == lowMinISR && f.Subject == notes ||
-		f.ID == refusedFinding && strings.Contains(f.Subject+f.Evidence, guest)
-}
 
 const lossFinding = "records-lost"
 
@@ -119,8 +100,7 @@ func (w *world) calmDown() {
 		w.judgeLogs()
 		remains := unless(time.Since(w.lastError) > silence, "errors are still logged: %s", w.errorLine)
 		for _, alert := range firing() {
-			// An alert does not tell the subject of its finding.
-			if !isIntended(proc.Finding{ID: cmp.Or(alert["id"], alert["alertname"]), Subject: notes, Evidence: guest}) {
+			if !w.intendsAlert(alert) {
 				remains = fmt.Errorf("an alert keeps firing: %v", alert)
 			}
 		}

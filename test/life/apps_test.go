@@ -479,24 +479,6 @@ func (s *session) abandon() {
 	}
 }
 
-// work is a member of a share group. The next poll accepts the records of the last one.
-func (s *session) work() {
-	cl := newClient(s.options(kgo.ShareGroup(s.name), kgo.ConsumeTopics(jobs)))
-	defer cl.Close()
-	for sleep(s.over, 2*pace) {
-		records := cl.PollFetches(s.over).Records()
-		s.w.Lock()
-		for _, r := range records {
-			if r.Offset%50 == 0 && r.DeliveryCount() == 1 {
-				r.Ack(kgo.AckRelease)
-				continue
-			}
-			s.w.delivered[recordOf(r).Value] = true
-		}
-		s.w.Unlock()
-	}
-}
-
 // post writes records over HTTP, and registers a schema now and then.
 func (s *session) post() {
 	for sleep(s.over, 2*pace) {

@@ -12,7 +12,7 @@ import (
 type claim string
 
 const (
-	keeps    claim = "1: records, offsets, transactions, schemas, permissions and settings are as acknowledged"
+	keeps    claim = "1: records, jobs, offsets, transactions, schemas, permissions and settings are as acknowledged"
 	truthful claim = "2: what a command calls done, caught up or good is so"
 	usable   claim = "3: a healthy cluster lets a new client write, read, commit and transact"
 	alarms   claim = "4: an alarm names each long fault, none remains after healing, and none tells of a false loss"

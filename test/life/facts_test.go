@@ -123,6 +123,16 @@ func (l *ledger) judgeFacts(site string, seen map[string]string, since, now time
 	return wrong, expired
 }
 
+// judgeUngranted lists the permissions of a site that nobody has asked for.
+func (l *ledger) judgeUngranted(seen map[string]string) (wrong []string) {
+	for _, name := range slices.Sorted(maps.Keys(seen)) {
+		if strings.HasPrefix(name, permissionKind) && l.facts[name] == nil {
+			wrong = append(wrong, "nobody has granted the "+name)
+		}
+	}
+	return wrong
+}
+
 func (f *fact) values(since time.Time) (values []string) {
 	for _, c := range f.possible(since) {
 		values = append(values, c.value)

@@ -145,12 +145,13 @@ func (w *world) planFault() {
 	}
 }
 
-// tick ends and begins the faults that are due, and watches the writers and the messages.
+// tick ends and begins the faults that are due, and watches the writers, the jobs and the messages.
 func (w *world) tick() {
 	if w.over() {
 		panic(worldEnds{})
 	}
 	w.judgePulse()
+	w.judgeJobs()
 	w.watchMessages()
 	if w.fault != nil && !w.fault.until.IsZero() && time.Now().After(w.fault.until) {
 		w.heal()

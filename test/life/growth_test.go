@@ -159,7 +159,7 @@ func (w *world) burden(b *broker) map[string]float64 {
 }
 
 // judgeGrowth ends the mirror, and deletes the topics. Once the periods have passed, little may be
-// left of the life.
+// left of the life, and no alarm that was intended.
 func (w *world) judgeGrowth() {
 	w.stopApps()
 	w.catchUp()
@@ -170,7 +170,7 @@ func (w *world) judgeGrowth() {
 	w.deleteMirror(w.main, w.standby.name)
 	w.deleteMirror(w.standby, w.main.name)
 	for _, s := range []*site{w.main, w.standby} {
-		w.kctl(s, append([]string{"topic", "delete", "--yes"}, w.topicNames()...)...)
+		w.kctl(s, append([]string{"topic", "delete", "--yes", probeTopic}, w.topicNames()...)...)
 	}
 	w.attempt(finaleHeading, step{name: "prune", take: (*world).prune})
 	w.until(bounded, func() error {
@@ -188,6 +188,12 @@ func (w *world) judgeGrowth() {
 		}
 		return nil
 	})
+	w.pass(aftermath + toldWithin) // for the messages that are on their way
+	w.Lock()
+	clear(w.topics)
+	w.Unlock()
+	w.makeHealthy(w.main)
+	w.makeHealthy(w.standby)
 }
 
 // prune deletes the logs that are set aside. Doctor advises that, but warns only of large ones.

@@ -27,6 +27,7 @@ func (w *world) settle() {
 	w.endFault()
 	w.makeHealthy(w.live)
 	w.demandUsable()
+	w.repeatWrite()
 	w.judgeExpiry(w.judgeLiveSite(keeps)) // first, or its copy would be blamed for what it has lost
 	w.judgeSettings()
 	if !w.other.lost {
@@ -47,16 +48,11 @@ func (w *world) examine(s *site) (open []proc.Finding, err error) {
 		if f.ID == lossFinding {
 			w.judgeLoss(s, interval{doctor.began, doctor.began}, f.Subject+": "+f.Evidence)
 		}
-		if f.Severity != "info" && !isIntended(f) && !slices.Contains(w.borne, f.ID) {
+		if f.Severity != "info" && !w.intends(f) && !slices.Contains(w.borne, f.ID) {
 			open = append(open, f)
 		}
 	}
 	return open, nil
-}
-
-// awaitBrokers waits until a site says that all its brokers are there and in sync.
-func (w *world) awaitBrokers(s *site) error {
-	return w.run(s, "cluster", "health", "--wait", "--brokers", fmt.Sprint(len(s.brokers)), "--timeout", "10s").err()
 }
 
 // makeHealthy waits until a site calls itself healthy and doctor has nothing to do. It runs the
@@ -103,6 +99,9 @@ func (w *world) follow(s *site, f proc.Finding) {
 	for _, line := range f.Commands() {
 		w.tell("%s: %s, as %s advises", s.name, line, f.ID)
 		w.noteTrim(line)
+		if strings.Contains(line, "share-group reset") {
+			w.forgetAnswers()
+		}
 		if a := w.paste(s, line); a.status != 0 && strings.Contains(a.said, "needs a confirmation") {
 			w.paste(s, line+" --yes")
 		}
@@ -180,6 +179,7 @@ func (w *world) judgeView(c claim, where string, v view, since time.Time, isCopy
 	if v.facts == nil {
 		return
 	}
+	w.refute(keeps, where, w.judgeUngranted(v.facts)...)
 	wrong, expired := w.judgeFacts(v.site, v.facts, since, time.Now(), isCopy)
 	w.refute(c, where, wrong...)
 	for _, name := range expired {
@@ -253,7 +253,7 @@ func (w *world) drain() {
 					return fmt.Errorf("a transaction stays open in %s-%d at offset %d", name, p, l.stable)
 				}
 				for _, r := range l.records {
-					if name == jobs && !w.delivered[r.Value] {
+					if name == jobs && !w.queue.delivered[r.Value] {
 						return fmt.Errorf("the share group never gets offset %d of %s-%d", r.Offset, name, p)
 					}
 				}

@@ -126,6 +126,21 @@ func TestPermissionMayDifferOnlyAtTheLostSiteUntilItsReturn(t *testing.T) {
 	wantWrong(t, "after the return", judge(l, mainSite), "not one of")
 }
 
+func TestEveryPermissionNeedsAGrant(t *testing.T) {
+	l := &ledger{facts: map[string]*fact{permissionKind + "t": {}}}
+	wantWrong(t, "granted", l.judgeUngranted(map[string]string{permissionKind + "t": granted}), "")
+	wantWrong(t, "another", l.judgeUngranted(map[string]string{permissionKind + "u": granted}), "nobody has granted")
+}
+
+func TestRetryOfAnIdempotentProducerIsStoredOnce(t *testing.T) {
+	topic := written(policy{}, "a")
+	logs := holding(topic, 0, 2, 0, 0)
+	logs[0].records[1].Offset = 1
+	wantWrong(t, "of a forgotten producer", topic.judge(logs, at(9), at(9)), "")
+	topic.writes[1].Idempotent = true
+	wantWrong(t, "of a known one", topic.judge(logs, at(9), at(9)), "duplicate")
+}
+
 func TestPlanMissesWhatHasNotOccurred(t *testing.T) {
 	p, err := newPlan("trim,kill all,kill,compaction")
 	if err != nil {
@@ -168,7 +183,7 @@ func TestFailoverGivesUpOnlyWhatWasNotCaughtUp(t *testing.T) {
 	topic.mayStart[0], topic.mustStart[0] = 2, 2 // a trim that the copy has not followed
 	wantWrong(t, "a copy that lacks the last", topic.judge(holding(topic, 0, 2, 0, 1), at(1), at(9)), "")
 	wantWrong(t, "the same, caught up", topic.judge(holding(topic, 0, 2, 0, 1), at(2), at(9)), "lost")
-	topic.failOver(holding(topic, 0, 2, 0, 1), at(1))
+	topic.failOver(holding(topic, 0, 2, 0, 1), at(1), at(9))
 	wantWrong(t, "after the failover", topic.judge(holding(topic, 0, 2, 0, 1), at(9), at(9)), "")
 	wantWrong(t, "what was given up", topic.judge(holding(topic, 0, 3, 0, 1, 2), at(9), at(9)), "undead")
 	wantWrong(t, "what was rescued", topic.judge(holding(topic, 2, 2), at(9), at(9)), "lost")

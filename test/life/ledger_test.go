@@ -10,11 +10,20 @@ import (
 	"github.com/karstlog/karst/test/check"
 )
 
+const (
+	// copySettles is how long a copy may take to follow a deletion: its delay, and faults meanwhile.
+	copySettles = 3 * time.Minute
+	// lateRecord is how long a record without an answer may take to show: its producer's session, the
+	// request's way, and the judge's reading.
+	lateRecord = 3 * time.Minute
+)
+
 // ledger is what the applications and the operator were told. It needs no I/O.
 type ledger struct {
 	sync.Mutex
 	topics map[string]*topic
 	facts  map[string]*fact
+	queue  queue
 	values int64 // the last one that a record was given
 	// exactFrom is the first value that the copier must copy exactly once. A failover, or a trim
 	// of its input, voids that promise for the records before it.
@@ -43,7 +52,10 @@ type topic struct {
 	// must be gone because the operator has trimmed them.
 	mayStart, mustStart map[int32]int64
 	trimmed             bool
-	moved               bool // its clients have changed sites, so it can have a mirror's gaps
+	moved               time.Time // when its clients last changed sites; older records can have a mirror's gaps
+	// copied reaches from the first to the last time that a copy was equal, since the last trim, change
+	// of policy or change of sites.
+	copied interval
 	// forked and reborn say that a failover, or a new topic id, has come since a copy was last equal.
 	forked, reborn bool
 	writes         map[int64]*write
@@ -59,13 +71,19 @@ func newTopic(name string, partitions int32, p policy) *topic {
 
 func (t *topic) policy() policy { return t.policies[len(t.policies)-1].policy }
 
-func (t *topic) hasCompacted() bool {
-	return slices.ContainsFunc(t.policies, func(r reign) bool { return r.compact })
+// compactedSince reports whether a site may have compacted the topic then, or later.
+func (t *topic) compactedSince(then time.Time) bool {
+	return slices.ContainsFunc(t.policies, func(r reign) bool {
+		return r.compact && (r.end.IsZero() || r.end.After(then))
+	})
 }
 
 // noteCopy notes that both sites have the topic with its newest policy.
 func (t *topic) noteCopy(now time.Time) {
-	t.forked, t.reborn = false, false
+	if t.copied.from.IsZero() || t.reborn {
+		t.copied.from = now
+	}
+	t.forked, t.reborn, t.copied.to = false, false, now
 	for i := range len(t.policies) - 1 {
 		if t.policies[i].end.IsZero() {
 			t.policies[i].end = now
@@ -73,10 +91,11 @@ func (t *topic) noteCopy(now time.Time) {
 	}
 }
 
-// mayContradictCopy reports whether the manual has a reason why a mirror of the topic can fail.
+// mayContradictCopy reports whether the manual has a reason why a mirror of the topic can fail, or
+// hold a deletion back.
 func (t *topic) mayContradictCopy() bool {
-	removes := slices.ContainsFunc(t.policies, func(r reign) bool { return r.policy != policy{} })
-	return t.forked || t.reborn || removes || t.trimmed
+	hasRemoved, settled := t.trimmed || len(t.policies) > 1, t.copied.to.Sub(t.copied.from) > copySettles
+	return t.forked || t.reborn || t.policy() != policy{} || hasRemoved && !settled
 }
 
 // write is a record that was sent. Its outcome is what a reader at read_committed must find: a
@@ -178,7 +197,8 @@ func valuesIn(logs []log) map[int64]bool {
 // dropped reports whether retention or a trim may have taken a record from the front of its log, or
 // of the log that a mirror copied.
 func (t *topic) dropped(w *write, l log) bool {
-	return w.Offset < t.mayStart[w.Partition.Index] || w.expired && (w.Offset < l.start || l.copied || t.moved)
+	return w.Offset < t.mayStart[w.Partition.Index] ||
+		w.expired && (w.Offset < l.start || l.copied || w.sent.Before(t.moved))
 }
 
 // learn takes a live site's word for the records whose outcome their producer never heard.
@@ -198,6 +218,12 @@ func (t *topic) learn(logs []log, now time.Time) {
 			w.goneAt = time.Time{}
 		} else if w.superseded && w.goneAt.IsZero() && w.Offset < logs[w.Partition.Index].stable {
 			w.goneAt = now
+		}
+		// What nothing can have removed, and is still absent, was never written.
+		unanswered, l := w.Outcome == check.Unknown && w.Offset < 0, logs[w.Partition.Index]
+		keepsAll := !t.trimmed && len(t.policies) == 1 && t.policy() == policy{}
+		if unanswered && keepsAll && l.stable == l.end && now.Sub(w.sent) > lateRecord {
+			w.Outcome = check.Failed
 		}
 	}
 }
@@ -297,7 +323,8 @@ func (t *topic) judgeAdoption(before, after []log) (wrong []string) {
 	for _, l := range before {
 		for _, r := range l.records {
 			w := t.writes[r.Value]
-			if w != nil && w.Outcome == check.OK && !w.expired && !present[w.Value] && !t.hasCompacted() && !t.reborn {
+			if w != nil && w.Outcome == check.OK && !w.expired && !present[w.Value] && !t.compactedSince(w.sent) &&
+				!t.reborn {
 				wrong = append(wrong, fmt.Sprintf("discarded by the return: offset %d of %s", r.Offset, w.Partition))
 			}
 		}
@@ -328,20 +355,20 @@ func (t *topic) overdue(logs []log, then time.Time) error {
 
 // move notes that the clients have gone to the site with these logs. A main site that has adopted
 // the topic keeps its older records, so only the first cut-over must have applied every trim.
-func (t *topic) move(logs []log) {
+func (t *topic) move(logs []log, now time.Time) {
 	for p, l := range logs {
-		if t.moved {
+		if !t.moved.IsZero() {
 			t.mustStart[int32(p)] = min(t.mustStart[int32(p)], l.start)
 		}
 	}
-	t.moved, t.reads = true, nil
+	t.moved, t.copied, t.reads = now, interval{}, nil
 }
 
 // failOver gives up the records that a copy lacks, unless they were known when it had last caught
 // up. From now on all that it has must stay, also what the lost site had trimmed or compacted.
-func (t *topic) failOver(logs []log, caughtUp time.Time) {
-	t.moved, t.forked = true, true
-	t.move(logs)
+func (t *topic) failOver(logs []log, caughtUp, now time.Time) {
+	t.moved, t.forked = now, true
+	t.move(logs, now)
 	present, tail := map[int64]bool{}, map[int32]int64{}
 	for p, l := range logs {
 		tail[int32(p)] = l.start

@@ -129,7 +129,7 @@ var periods = map[string]size{
 // work is what must have succeeded, because an application only begins again after an error.
 var work = []string{
 	"shop", "sensors", "loader", "bank", "copier", "browser", "classic commits", "consumer commits",
-	deployments, portChecks,
+	deployments, portChecks, shareGroup,
 }
 
 // list has names by their headings.

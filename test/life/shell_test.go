@@ -18,6 +18,8 @@ const (
 	// patience is how long anything may take after the last fault. It is far more than is needed,
 	// because the machine may be busy.
 	patience = time.Minute
+	// catchingUp is how long a broker may go by old metadata after a fault.
+	catchingUp = 5 * time.Second
 )
 
 // These are kctl's exit statuses.
@@ -188,7 +190,6 @@ func holds(ok bool, format string, args ...any) error {
 // expect demands that a new client sees the effect of a command that has just succeeded. The first
 // answer counts. Only around a fault may a broker that was away give old ones for a while.
 func (w *world) expect(s *site, done answer, effect clientWork) {
-	const catchingUp = 5 * time.Second
 	w.until(truthful, func() error {
 		err := w.as(s, admin, effect)
 		if _, ok := errors.AsType[untrue](err); !ok {

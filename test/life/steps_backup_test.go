@@ -3,8 +3,10 @@ package life
 import (
 	"context"
 	"fmt"
+	"net/http"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -154,11 +156,51 @@ func (w *world) restoreBeside() {
 }
 
 func (w *world) drillNewBackup() {
+	var b backup
 	w.drill(func() backup {
 		w.writeNotes(5)
-		return w.backUp()
+		b = w.backUp()
+		return b
 	})
+	w.verifyBackup(b)
 	w.dropBackups()
+}
+
+// verifyBackup holds `kctl backup verify` to a backup that has been restored. It must call that
+// intact, but not through an endpoint that lacks one of its objects.
+func (w *world) verifyBackup(b backup) {
+	demand := func(status int, backup string, flags ...string) {
+		w.tell("main: kctl backup verify, of a backup that %s", backup)
+		w.until(recovers, func() error {
+			a := w.run(w.main, append([]string{"backup", "verify", b.Name, "--deep"}, flags...)...)
+			switch {
+			case a.status == status:
+			case a.status == 0 || a.status == unhealthyStatus && !w.disturbed(a.began):
+				w.refute(truthful, w.main.name, fmt.Sprintf("the backup %s, but %v", backup, a))
+			default:
+				return refusal{a}
+			}
+			return nil
+		})
+	}
+	demand(0, "can be restored")
+	var hidden atomic.Value // the first data object that is asked for
+	endpoint := w.serve(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		path := r.URL.Path
+		if strings.HasSuffix(path, ".piece") && (hidden.CompareAndSwap(nil, path) || hidden.Load() == path) {
+			http.Error(out, "<Error><Code>NoSuchKey</Code></Error>", http.StatusNotFound)
+			return
+		}
+		w.bucket.ServeHTTP(out, r)
+	}))
+	flags := []string{"--from", s3test.URL, "--set", "karst.store.endpoint=" + endpoint}
+	for _, setting := range w.store {
+		if name, _, _ := strings.Cut(setting, "="); name != "karst.store" && name != "karst.store.endpoint" {
+			flags = append(flags, "--set", setting)
+		}
+	}
+	demand(unhealthyStatus, "lacks an object", flags...)
+	w.tally.add("judged", "verified backups", 1)
 }
 
 // drill restores the whole main site into a scratch broker. That broker does not compact, so that

@@ -221,6 +221,7 @@ func (w *world) verification(flags ...string) []string {
 }
 
 // verify compares the sites. The manual lets them differ in a topic that no longer compacts.
+// Such a topic keeps its records here, so that ends only when it is created again.
 func (w *world) verify() error {
 	a := w.run(w.other, w.verification()...)
 	if a.status != unhealthyStatus {
@@ -232,7 +233,7 @@ func (w *world) verify() error {
 	}
 	for _, r := range decode[[]row](w, a) {
 		t := w.topics[r.Topic]
-		excused := t != nil && !t.policy().compact && t.hasCompacted()
+		excused := t != nil && !t.policy().compact && t.compactedSince(time.Time{})
 		if r.Result != "equal" && r.Result != "empty" && r.Result != "missing" && !excused {
 			return fmt.Errorf("`kctl mirror verify` keeps finding %+v", r)
 		}
@@ -289,6 +290,7 @@ func (w *world) cutOver() {
 // switchSites judges the site that has just been opened, and gives it to the clients.
 func (w *world) switchSites(failover bool) {
 	w.live, w.other, w.mirrored = w.other, w.live, false
+	w.forgetAnswers()
 	w.killAtOnce(w.live)
 	v, now := w.see(w.live)
 	if failover {
@@ -297,9 +299,9 @@ func (w *world) switchSites(failover bool) {
 	w.Lock()
 	for name, logs := range v.logs {
 		if failover {
-			w.topics[name].failOver(logs, w.caughtUp)
+			w.topics[name].failOver(logs, w.caughtUp, now)
 		} else {
-			w.topics[name].move(logs)
+			w.topics[name].move(logs, now)
 		}
 	}
 	if failover {

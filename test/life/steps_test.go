@@ -137,15 +137,22 @@ func (w *world) setUp() {
 // delayJobs draws how long the share group's records wait.
 func (w *world) delayJobs() {
 	dice := rand.New(rand.NewPCG(w.seed, math.MaxUint64))
+	draw := func(choices ...time.Duration) time.Duration { return pick(dice, choices...) * time.Millisecond }
+	pause, longest, delay := draw(0, 50, 300), draw(300, 1000), draw(0, 200, 1500)
+	if *withWrong { // no seed may hide that a binary drops the delay
+		delay = 1500 * time.Millisecond
+	}
 	args := []string{
-		"config", "set", "group", shareGroup, "karst.share.retry.backoff.ms=" + pick(dice, "0", "50", "300"),
-		"karst.share.retry.backoff.max.ms=" + pick(dice, "300", "1000"),
-		"karst.share.delivery.delay.ms=" + pick(dice, "0", "200", "1500"),
+		"config", "set", "group", shareGroup, "karst.share.retry.backoff.ms=" + ms(pause),
+		"karst.share.retry.backoff.max.ms=" + ms(longest), "karst.share.delivery.delay.ms=" + ms(delay),
 	}
 	if w.isRelease && strings.Contains(w.run(w.live, args...).said, "INVALID_CONFIG") {
 		panic(lacks(strings.Join(args, " ")))
 	}
 	w.kctl(w.live, args...)
+	w.Lock()
+	defer w.Unlock()
+	w.queue.delay, w.queue.pause, w.queue.delayedFrom = delay, pause, time.Now().Add(catchingUp)
 }
 
 // bounds returns where a partition begins, and how far it is committed.
@@ -195,6 +202,7 @@ func (w *world) noteTrim(line string) {
 	defer w.Unlock()
 	t := w.topics[m[1]]
 	t.mayStart[int32(p)], t.trimmed = max(t.mayStart[int32(p)], before), true
+	t.copied = interval{}
 	if t.name == payments { // a fix has given up records whose objects are lost
 		w.exactFrom = w.values + 1
 	}
@@ -207,7 +215,7 @@ func (w *world) changePolicy() {
 		next = w.drawPolicy(t.name)
 	}
 	w.Lock()
-	t.policies = append(t.policies, reign{policy: next})
+	t.policies, t.copied = append(t.policies, reign{policy: next}), interval{}
 	w.Unlock()
 	w.applyPolicy(t)
 }

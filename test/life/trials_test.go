@@ -55,6 +55,9 @@ func (w *world) try(name string, hurt strike, tolerated bool) {
 	if w.run(w.main, "cluster", "health").status == 0 {
 		w.demandUsable()
 	}
+	if len(f.brokers) > 0 && !f.brokers[0].Running() {
+		w.demandWaiting(f.brokers[0])
+	}
 	w.heal()
 }
 

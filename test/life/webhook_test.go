@@ -48,8 +48,9 @@ var leftBehind = map[string]func(toldFinding) bool{
 type webhook struct {
 	inbox
 	url       string
-	lasting   map[string]*cause // by name
-	disturbed time.Time         // when a broker was last away or hurt
+	lasting   map[string]*cause    // by name
+	habits    map[toldFinding]bool // what was intended when it was told
+	disturbed time.Time            // when a broker was last away or hurt
 
 	mu      sync.Mutex
 	unread  []message
@@ -57,7 +58,7 @@ type webhook struct {
 }
 
 func (w *world) newWebhook() *webhook {
-	h := &webhook{lasting: map[string]*cause{}}
+	h := &webhook{lasting: map[string]*cause{}, habits: map[toldFinding]bool{}}
 	h.url = w.serve(h)
 	return h
 }
@@ -93,8 +94,8 @@ func (h *webhook) note(name string, holds bool, explains func(toldFinding) bool)
 func isRefusal(f toldFinding) bool  { return f.ID == refusedFinding && f.Topic == forbiddenTopic }
 func isDeployed(f toldFinding) bool { return f.Group == deployedGroup }
 
-func isHabit(f toldFinding) bool {
-	return !isRefusal(f) && !isDeployed(f) && isIntended(proc.Finding{ID: f.ID, Subject: f.Subject, Evidence: f.Evidence})
+func (w *world) isHabit(f toldFinding) bool {
+	return !isRefusal(f) && !isDeployed(f) && w.intends(proc.Finding{ID: f.ID, Subject: f.Subject, Evidence: f.Evidence})
 }
 
 // watchMessages notes what is done to the sites now, and judges the messages that have arrived.
@@ -113,6 +114,9 @@ func (w *world) watchMessages() {
 		for _, m := range unread {
 			w.tell("%s: MESSAGE %s: %s", s.name, m.ID, strings.Join(strings.Fields(m.Text), " "))
 			w.tally.add("judged", "messages", 1)
+			for _, f := range m.Findings {
+				h.habits[f] = h.habits[f] || w.isHabit(f)
+			}
 			before, _ := h.judge()
 			h.messages = append(h.messages, m)
 			wrong, _ := h.judge()
@@ -130,7 +134,7 @@ func (w *world) watchMessages() {
 
 func (w *world) noteCauses(s *site) {
 	h := s.webhook
-	h.note("the applications' habits", true, isHabit)
+	h.note("the applications' habits", true, func(f toldFinding) bool { return h.habits[f] })
 	h.note("the refused client", w.endRefusal != nil, isRefusal)
 	h.note("no consumers", s != w.live || w.deployed == nil || w.deployed.stop == nil, isDeployed)
 	h.note("a fault", s.lost || slices.ContainsFunc(s.brokers, w.suffers), anyFinding)

@@ -81,7 +81,7 @@ func (w *world) look(s *site) (v view, err error) {
 			v.logs[name] = logs
 		}
 		return errors.Join(w.readOffsets(ctx, cl, v.facts), w.readSchemas(ctx, s, v.facts),
-			w.readPermissions(ctx, s, v.facts))
+			w.readPermissions(ctx, s, v.facts), readOtherACLs(ctx, cl, v.facts))
 	})
 	if err != nil {
 		return v, fmt.Errorf("a client cannot read %s: %w", s.name, err)
@@ -192,7 +192,7 @@ func (w *world) readSchemas(ctx context.Context, s *site, facts map[string]strin
 }
 
 // readPermissions asks as the guest. The topics do not exist, but only who may describe them is
-// told so.
+// told so. Every topic that the guest can list counts too.
 func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]string) error {
 	cl := newClient(w.clientOptions(ctx, s.seeds, scram.Auth{User: guest, Pass: password}))
 	defer cl.Close()
@@ -204,12 +204,41 @@ func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]s
 	if err != nil {
 		return fmt.Errorf("the guest: %w", err)
 	}
-	for _, t := range response.Topics {
+	listed, err := kmsg.NewPtrMetadataRequest().RequestWith(ctx, cl)
+	if err != nil {
+		return fmt.Errorf("the guest: %w", err)
+	}
+	for _, t := range append(response.Topics, listed.Topics...) {
 		if t.ErrorCode != kerr.TopicAuthorizationFailed.Code {
 			facts[permissionKind+*t.Topic] = granted
 		}
 	}
 	return nil
+}
+
+// readOtherACLs lists all ACLs but those whose effect readPermissions tries.
+func readOtherACLs(ctx context.Context, cl *kgo.Client, facts map[string]string) error {
+	request := kmsg.DescribeACLsRequest{
+		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+	}
+	response, err := request.RequestWith(ctx, cl)
+	if err != nil {
+		return fmt.Errorf("the ACLs: %w", err)
+	}
+	for _, r := range response.Resources {
+		for _, a := range r.ACLs {
+			if a.Principal == "User:"+admin.User && a.PermissionType == kmsg.ACLPermissionTypeAllow {
+				continue // karst.admin.user grants everything
+			}
+			facts[fmt.Sprintf("%s%s %s from %s to %s %s %s %s", permissionKind, a.PermissionType, a.Principal, a.Host,
+				a.Operation, r.ResourcePatternType, r.ResourceType, r.ResourceName)] = granted
+		}
+	}
+	for i := range secrets {
+		delete(facts, permissionKind+"ALLOW User:"+guest+" from * to DESCRIBE LITERAL TOPIC "+secretTopic(i))
+	}
+	return kerr.ErrorForCode(response.ErrorCode)
 }
 
 // errand runs work as a session of the operator's own application.

@@ -28,6 +28,7 @@ const (
 	producersLast  = 20 * time.Second
 	offsetsLast    = 2 * time.Minute
 	tokensLast     = 15 * time.Second
+	locksLast      = 3 * time.Second // of the share group
 	erasedWithin   = 5 * time.Second // max.compaction.lag.ms
 	mirrorPolls    = time.Second
 	silenceNoticed = 15 * time.Second // by a mirror; no setting shortens it
@@ -64,10 +65,9 @@ type world struct {
 	roots   *x509.CertPool
 	web     *http.Client
 
-	apps      []*app
-	clerk     *app           // the operator's own writes
-	delivered map[int64]bool // to the share group; the ledger's lock guards it
-	token     token          // the last one
+	apps  []*app
+	clerk *app  // the operator's own writes
+	token token // the last one
 
 	nemesis
 	watch
@@ -130,7 +130,7 @@ var commonSettings = []string{
 	"replica.lag.time.max.ms=5000", "leader.imbalance.check.interval.seconds=10", "karst.balance.interval.ms=10000",
 
 	"group.initial.rebalance.delay.ms=0", "group.share.delivery.count.limit=10",
-	"group.share.min.record.lock.duration.ms=3000", "group.share.record.lock.duration.ms=3000",
+	"group.share.min.record.lock.duration.ms=" + ms(locksLast), "group.share.record.lock.duration.ms=" + ms(locksLast),
 	"group.consumer.min.session.timeout.ms=6000", "group.consumer.session.timeout.ms=6000",
 	"group.consumer.min.heartbeat.interval.ms=1000", "group.consumer.heartbeat.interval.ms=1000",
 	"group.share.min.session.timeout.ms=6000", "group.share.session.timeout.ms=6000",
@@ -146,7 +146,7 @@ var backupSettings = []string{
 // newWorld draws a world. Nothing runs yet.
 func newWorld(t *testing.T, l *life, seed uint64) *world {
 	w := &world{
-		life: l, ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}}, delivered: map[int64]bool{},
+		life: l, ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}, queue: newQueue()},
 		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
 		nemesis: nemesis{faultDice: rand.New(rand.NewPCG(seed, 1))}, binary: l.subject, roots: x509.NewCertPool(),
 	}

@@ -23,41 +23,49 @@ var wrongBinaries = []struct {
 	name     string
 	claim    claim
 	requires string
+	text     string // the life goes on until a refutation contains it
 }{
-	{"trims-another-topic-too", keeps, "trim,drain a broker"},
-	{"mutant-own-default-in-force", keeps, "a broker lacks its settings"},
-	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes"},
+	{"trims-another-topic-too", keeps, "trim,drain a broker", ""},
+	{"mutant-own-default-in-force", keeps, "a broker lacks its settings", ""},
+	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes", ""},
+	{"grants-too-much", keeps, "grant", "nobody has granted"},
+	{"mutant-retry-stored-again", keeps, "grant", "duplicate"},
+	{"mutant-fsync-ignored", keeps, "the site loses power", ", acknowledged at"},
+	{"mutant-share-delay-ignored", keeps, "workers,deployments", "before its delay"},
+	{"mutant-share-accept-releases", keeps, "workers,deployments", "although it is accepted"},
 
-	{"always-caught-up", truthful, "pause the mirror"},
-	{"always-equal", truthful, "pause the mirror"},
-	{"calls-old-backup-new", truthful, "a backup,restore a new backup"},
-	{"ignores-backup-delete", truthful, "restore a new backup"},
-	{"ignores-mirror-pause", truthful, "pause the mirror"},
-	{"ignores-topic-trim", truthful, "trim"},
-	{"ignores-topic-alter", truthful, "change a policy"},
-	{"ignores-topic-delete", truthful, "create a topic again"},
-	{"ignores-acl-delete", truthful, "revoke"},
-	{"ignores-group-delete", truthful, "delete a group"},
-	{"ignores-broker-drain", truthful, "drain a broker"},
-	{"ignores-cluster-rotate", truthful, "rotate the authority"},
+	{"never-waits", truthful, "the largest zone is lost", "has not waited"},
+	{"ignores-backup-verify", truthful, "restore a new backup", "lacks an object"},
+	{"always-caught-up", truthful, "pause the mirror", ""},
+	{"always-equal", truthful, "pause the mirror", ""},
+	{"calls-old-backup-new", truthful, "a backup,restore a new backup", ""},
+	{"ignores-backup-delete", truthful, "restore a new backup", ""},
+	{"ignores-mirror-pause", truthful, "pause the mirror", ""},
+	{"ignores-topic-trim", truthful, "trim", ""},
+	{"ignores-topic-alter", truthful, "change a policy", ""},
+	{"ignores-topic-delete", truthful, "create a topic again", ""},
+	{"ignores-acl-delete", truthful, "revoke", ""},
+	{"ignores-group-delete", truthful, "delete a group", ""},
+	{"ignores-broker-drain", truthful, "drain a broker", ""},
+	{"ignores-cluster-rotate", truthful, "rotate the authority", ""},
 
-	{"always-healthy", usable, "two zones are lost"},
+	{"always-healthy", usable, "two zones are lost", ""},
 
-	{"doctor-finds-nothing", alarms, "the largest zone is lost"},
-	{"doctor-always-warns", alarms, "trim"},
+	{"doctor-finds-nothing", alarms, "the largest zone is lost", ""},
+	{"doctor-always-warns", alarms, "trim", ""},
 
-	{"starts-only-once", recovers, "restart"},
-	{"mutant-sync-skipped", recovers, "the site loses power"}, // no broker can read its own files
-	{"lacks-broker-drain", recovers, "drain a broker"},
+	{"starts-only-once", recovers, "restart", ""},
+	{"mutant-sync-skipped", recovers, "the site loses power", ""}, // no broker can read its own files
+	{"lacks-broker-drain", recovers, "drain a broker", ""},
 
-	{"never-compacts", bounded, "compaction"},
-	{"mutant-retention-never-runs", bounded, "retention"},
-	{"mutant-connection-leaves-a-goroutine", bounded, "churn clients"},
+	{"never-compacts", bounded, "compaction", ""},
+	{"mutant-retention-never-runs", bounded, "retention", ""},
+	{"mutant-connection-leaves-a-goroutine", bounded, "churn clients", ""},
 
-	{"keeps-impaired-leaders", flows, "a port is closed"},
+	{"keeps-impaired-leaders", flows, "a port is closed", ""},
 
-	{"never-notifies", notifies, refusalIsTold},
-	{"notifies-at-once", notifies, "restart,the largest zone is lost"},
+	{"never-notifies", notifies, refusalIsTold, ""},
+	{"notifies-at-once", notifies, "restart,the largest zone is lost", ""},
 }
 
 func TestEachClaimHasAWrongBinary(t *testing.T) {
@@ -83,8 +91,9 @@ func needWrongFlag(t *testing.T) {
 	}
 }
 
-// demandRefuted lives until a refutation matches, and demands that it is one of the claim.
-func demandRefuted(t *testing.T, binary, requires string, c claim, matches func(refutation) bool) {
+// demandRefuted lives until a refutation contains a text, and demands that it is one of the claim.
+func demandRefuted(t *testing.T, binary, requires string, c claim, text string) {
+	matches := func(r refutation) bool { return strings.Contains(r.text, text) }
 	l := newLife(t, binary, requires, 0)
 	l.endsAt = matches
 	l.run(t, *seed)
@@ -125,7 +134,7 @@ func TestWrongBinariesAreRefuted(t *testing.T) {
 					t.Fatalf("%v: %s", err, out)
 				}
 			}
-			demandRefuted(t, filepath.Join(dir, b.name), b.requires, b.claim, func(refutation) bool { return true })
+			demandRefuted(t, filepath.Join(dir, b.name), b.requires, b.claim, b.text)
 		})
 	}
 }
@@ -148,7 +157,7 @@ func TestFaultsOfAReleaseAreFound(t *testing.T) {
 	} {
 		t.Run(f.name, func(t *testing.T) {
 			t.Parallel()
-			demandRefuted(t, release, f.requires, f.claim, func(r refutation) bool { return strings.Contains(r.text, f.text) })
+			demandRefuted(t, release, f.requires, f.claim, f.text)
 		})
 	}
 }

@@ -22,8 +22,10 @@ func newLoad(t *testing.T, seeds []string, padding int, opts ...kgo.Opt) *worklo
 	return l
 }
 
-// drive begins writing about perSecond records, each on its own, to all partitions of a topic in turn.
-func drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSecond int, opts ...kgo.Opt) *workload.Load {
+// drive begins writing about perSecond records, each on its own, to a topic's partitions in turn.
+func drive(t *testing.T, c *proc.Cluster, topic string, partitions int32, perSecond int,
+	opts ...kgo.Opt,
+) *workload.Load {
 	l := newLoad(t, c.Bootstrap(), 20, opts...)
 	l.Stream(topic, partitions, time.Second/time.Duration(perSecond), kgo.RecordDeliveryTimeout(2*time.Minute),
 		kgo.MaxBufferedRecords(1<<20))

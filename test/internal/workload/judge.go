@@ -57,7 +57,7 @@ func (l *Load) Read(topics ...string) Logs {
 	return logs
 }
 
-// poll waits a minute for records. It bears only timeouts, which some tests' clients keep very short.
+// poll waits a minute for records. It bears only timeouts, which some tests keep very short.
 func (l *Load) poll(cl *kgo.Client) ([]*kgo.Record, error) {
 	ctx, cancel := context.WithTimeout(l.T.Context(), time.Minute)
 	defer cancel()

@@ -9,6 +9,8 @@ case "$name $*" in
   "notifies-at-once serve "*) exec "$real" "$@" --set karst.notify.after.ms=0 --set karst.findings.interval.ms=1000 ;;
   "starts-only-once serve "*) [ ! -e "$3" ] || exit 1 ;;
   "trims-another-topic-too topic trim "*) "$real" topic trim notes --before-offset 0:1 --yes ;;
+  "grants-too-much acl create "*) "$real" acl create --allow guest --op read --group billing ;;
+  "never-waits cluster health --wait "*) exit 0 ;;
   "doctor-finds-nothing doctor "*) exec echo '[]' ;;
   "doctor-always-warns doctor "*) exec echo '[{"id": "dir-full", "severity": "warning", "fix": "wait"}]' ;;
   "always-healthy cluster health") exit 0 ;;

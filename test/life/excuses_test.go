@@ -1,0 +1,121 @@
+package life
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+// Some alarms tell of what the operator has done on purpose, or of what the applications do: they
+// let records expire within seconds, stamp them ahead of the time, and stay away from their groups.
+// Claims 1 and 6 judge the records that these alarms are about. This file says for which subjects
+// they are intended, and until when.
+
+const pendingFinding, missedFinding = "mirror-deletion-pending", "mirror-missed-records"
+
+// intends reports whether a finding is intended now. No excuse outlasts the applications' topics,
+// but that of the guest's refusals, whose end claim 8 judges.
+func (l *ledger) intends(f proc.Finding) bool {
+	l.Lock()
+	defer l.Unlock()
+	if f.ID == refusedFinding {
+		return strings.Contains(f.Subject+f.Evidence, guest)
+	}
+	if len(l.topics) == 0 {
+		return false
+	}
+	name := f.Subject[strings.LastIndexByte(f.Subject, ' ')+1:] // of "group G", or of "mirror M, T"
+	t, unjudged := l.topics[name], slices.Contains([]string{probeTopic, annals, restoredTopic}, name)
+	switch f.ID {
+	case "low-min-isr":
+		return name == notes
+	case "retention-held":
+		return strings.HasPrefix(f.Subject, clicks) || strings.HasPrefix(f.Subject, restoredTopic)
+	case pendingFinding:
+		return unjudged || t != nil && t.mayContradictCopy()
+	case missedFinding: // the count stays until the copy ends
+		return unjudged || slices.Contains(changeable, name) || t != nil && t.trimmed
+	case "group-lost-records":
+		return name != shareGroup && name != deployedGroup || l.topics[jobs].trimmed
+	}
+	return f.ID == "group-trouble" || f.ID == "offsets-expiring"
+}
+
+// intendsAlert is intends for the labels of an alert. KarstFinding has no subject, so it passes if
+// its finding can be intended. The subject is judged when doctor names it.
+func (l *ledger) intendsAlert(labels map[string]string) bool {
+	id := cmp.Or(labels["id"], map[string]string{
+		"KarstMirrorDeletionPending": pendingFinding, "KarstMirrorTrimPending": pendingFinding,
+		"KarstMirrorMissedRecords": missedFinding,
+	}[labels["alertname"]])
+	return slices.ContainsFunc([]string{notes, clicks, guest}, func(subject string) bool {
+		return l.intends(proc.Finding{ID: id, Subject: cmp.Or(labels["topic"], subject)})
+	})
+}
+
+func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
+	l := &ledger{topics: map[string]*topic{jobs: written(policy{}), clicks: written(policy{retention: time.Second})}}
+	for _, c := range []struct{ id, intended, other string }{
+		{"retention-held", "clicks-0 on broker 1", "jobs-0 on broker 1"},
+		{pendingFinding, "mirror main, clicks", "mirror main, jobs"},
+		{missedFinding, "mirror main, clicks", "mirror main, jobs"},
+		{"group-lost-records", "group classic-steady", "group workers"},
+		{"low-min-isr", notes, jobs},
+	} {
+		f := proc.Finding{ID: c.id, Subject: c.intended}
+		if !l.intends(f) || !l.intendsAlert(map[string]string{"id": c.id}) {
+			t.Errorf("%s is not intended for %s", c.id, c.intended)
+		}
+		if l.intends(proc.Finding{ID: c.id, Subject: c.other}) || new(ledger).intends(f) {
+			t.Errorf("%s is intended for %s, or without topics", c.id, c.other)
+		}
+	}
+}
+
+func TestTrimExcusesAMirrorOnlyForAWhile(t *testing.T) {
+	topic := written(policy{})
+	want := func(when string, excused bool) {
+		t.Helper()
+		if topic.mayContradictCopy() != excused {
+			t.Errorf("%s: excused is not %t", when, excused)
+		}
+	}
+	topic.trimmed = true
+	topic.noteCopy(at(1000))
+	want("at the first comparison", true)
+	topic.noteCopy(at(1001).Add(copySettles))
+	want("long after it", false)
+	topic.move(nil, at(2000))
+	want("at the other site", true)
+}
+
+func TestMoveExcusesOnlyGapsAmongEarlierRecords(t *testing.T) {
+	for moved, want := range map[int]string{0: "lost", 2: ""} {
+		topic := written(policy{retention: time.Second}, "a", "b", "c")
+		topic.move(nil, at(moved))
+		wantWrong(t, "a gap", topic.judge(holding(topic, 0, 3, 0, 2), at(60), at(60)), want)
+	}
+}
+
+func TestReturnMayDiscardOnlyWhatWasUnderCompaction(t *testing.T) {
+	topic := written(policy{compact: true}, "a", "a", "a")
+	topic.policies = append(topic.policies, reign{})
+	topic.noteCopy(at(1))
+	before := holding(topic, 0, 3, 0, 1, 2)
+	wantWrong(t, "an earlier record", topic.judgeAdoption(before, holding(topic, 0, 3, 1, 2)), "")
+	wantWrong(t, "a later one", topic.judgeAdoption(before, holding(topic, 0, 3, 0, 1)), "discarded")
+}
+
+func TestWriteWithoutAnAnswerMayArriveOnlyForAWhile(t *testing.T) {
+	for absent, want := range map[int]string{30: "", 600: "undead"} {
+		topic := written(policy{}, "a")
+		topic.writes[1].Outcome, topic.writes[1].Offset = check.Unknown, -1
+		topic.learn(holding(topic, 0, 0), at(absent))
+		wantWrong(t, "a late record", topic.judge(holding(topic, 0, 1, 0), at(700), at(700)), want)
+	}
+}
