@@ -107,7 +107,11 @@ func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
 		{"id 1, which the registry here lacks", uses("t", SchemaUse{ID: "1"}), uses("t", fine)},
 		{"does not decode", uses("t", SchemaUse{ID: "1", Known: true}), uses("t", fine)},
 		{"unrelated topic", uses("t", lent), uses("admin", fine)},
-		{"leaves out the source's schemas", func(o *Observed) { o.Others[1].Name = "_schemas" }, uses("t", fine)},
+		{
+			"leaves out the source's schemas",
+			func(o *Observed) { o.Others[1].Name, o.Mirror.Settings[TopicsInclude] = "_schemas", "admin,t" },
+			uses("t", fine),
+		},
 		{
 			"unknown which schemas are used in the topic t",
 			func(o *Observed) { o.Schemas, o.SchemasErr = map[string][]SchemaUse{"admin": nil}, errors.New("no") },

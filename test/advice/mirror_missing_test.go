@@ -1,12 +1,14 @@
 package advice
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -47,6 +49,19 @@ func (s site) runCommands(missing []private.Missing) {
 	}
 }
 
+// writeBytes writes a value more often than one sample has records.
+func (s site) writeBytes(topic, value string) {
+	s.t.Helper()
+	producer, err := kgo.NewClient(kgo.SeedBrokers(s.Broker(1).Addr), kgo.DefaultProduceTopic(topic))
+	s.must(err)
+	defer producer.Close()
+	var records []*kgo.Record
+	for range 50 {
+		records = append(records, kgo.StringRecord(value))
+	}
+	s.must(producer.ProduceSync(s.t.Context(), records...).FirstErr())
+}
+
 const quickMirror = "mirror.metadata.refresh.interval.ms=200"
 
 func TestPermissionsAndTopicsThatClientsWillMiss(t *testing.T) {
@@ -73,12 +88,12 @@ func TestGroupsAndSchemasThatClientsWillMiss(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, here := startSite(t, 1), startSite(t, 1, quickMirror)
 	source.kctl("topic create pay unread -p 1")
-	source.write("unread", "\x00binary")
+	source.writeBytes("unread", "\x00binary")
 	proxy := hostedtest.Start(t, source.Broker(1).Addr, hostedtest.Service{})
 	create := "mirror create old --from " + proxy.Addr
 	here.awaitMissing(create+" --dry-run", "")
 
-	source.write("pay", strings.Repeat("\x00\x00\x00\x00\x01\x02 ", 50))
+	source.writeBytes("pay", "\x00\x00\x00\x00\x01\x02")
 	proxy.Become(hostedtest.EventHubs)
 	here.kctl(create)
 	missing := here.awaitMissing("mirror cutover old --dry-run", "groups permissions schemas")
@@ -103,8 +118,10 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 	worker, err := kgo.NewClient(kgo.SeedBrokers(source.Broker(1).Addr),
 		kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	source.must(err)
-	for last := int64(0); last < 3; {
-		worker.PollFetches(t.Context()).EachRecord(func(r *kgo.Record) {
+	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	defer cancel()
+	for last := int64(0); last < 3; source.must(ctx.Err()) {
+		worker.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
 			if last = r.Offset; last == 0 {
 				r.Ack(kgo.AckRelease)
 			} else {
@@ -112,7 +129,7 @@ func TestCutoverWaitsWhileFinishedJobsWouldRunAgain(t *testing.T) {
 			}
 		})
 	}
-	source.must(worker.FlushAcks(t.Context()))
+	source.must(worker.FlushAcks(ctx))
 	worker.Close()
 
 	const jobs = `"workers" would run about 3 finished jobs`
