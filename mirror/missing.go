@@ -1,7 +1,6 @@
 package mirror
 
 import (
-	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -109,7 +108,7 @@ func (o Observed) droppedTopics() []private.Missing {
 // alterFilter returns the command that sets a filter of topics or groups. A mirror's first such
 // filter would also narrow the ACLs that it copies, which the command prevents.
 func (o Observed) alterFilter(setting string, patterns []string) string {
-	flags := humanize.ShellWord(setting + "=" + cmp.Or(strings.Join(patterns, ","), NoName))
+	flags := humanize.ShellWord(setting + "=" + strings.Join(patterns, ","))
 	if !hasFilter(o.Mirror.Settings) && o.Mirror.Settings[ACLsInclude] == "" {
 		flags += " -c " + humanize.ShellWord(ACLsInclude+"=.*")
 	}

@@ -87,7 +87,11 @@ func (o Observed) missingGroups() (all []private.Missing) {
 	}
 	seen = append(seen, SpelledNames(o.Mirror.Settings[GroupsInclude])...)
 	m.Groups = slices.Compact(slices.Sorted(slices.Values(seen)))
-	m.Command = o.alterFilter(GroupsInclude, spelled(m.Groups))
+	patterns := spelled(m.Groups)
+	if !o.Groups.Hidden || len(patterns) == 0 { // the known groups are hardly all that move
+		patterns = append(patterns, "GROUPS")
+	}
+	m.Command = o.alterFilter(GroupsInclude, patterns)
 	return slices.Insert(all, 0, m)
 }
 

@@ -103,6 +103,10 @@ func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {
 	lent := SchemaUse{ID: "1", Known: true, Decodes: true, Owners: []string{"admin"}}
 	checkMissing(t, []missingCase{
 		{"about 99 finished jobs of topic t", jobs(99), jobs(0)},
+		{
+			"groups.include=GROUPS", func(o *Observed) { o.Groups.OnlyRunning = true },
+			func(o *Observed) { o.Groups.OnlyRunning = false },
+		},
 		{"does not tell how many", jobs(-1), jobs(0)},
 		{"id 1, which the registry here lacks", uses("t", SchemaUse{ID: "1"}), uses("t", fine)},
 		{"does not decode", uses("t", SchemaUse{ID: "1", Known: true}), uses("t", fine)},

@@ -44,8 +44,8 @@ func (s site) awaitMissing(line, kinds string) (all []private.Missing) {
 func (s site) runCommands(missing []private.Missing) {
 	s.t.Helper()
 	for _, m := range missing {
-		s.t.Log(m)
-		s.RunAdvice(proc.Finding{Fix: "`" + strings.ReplaceAll(m.Command, "USER", "alice") + "`"})
+		filled := strings.NewReplacer("USER", "alice", "GROUPS", "nightly").Replace(m.Command)
+		s.RunAdvice(proc.Finding{Fix: "`" + filled + "`"})
 	}
 }
 
