@@ -7,9 +7,29 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/properties"
 	"github.com/karstlog/karst/internal/providers"
 	"github.com/karstlog/karst/security/dial"
 )
+
+// DefaultProviders declares Kafka's config providers under their usual names, unless the file
+// declares its own. A connector's file relies on the Connect worker to declare them; without them,
+// the literal text ${env:NAME} would be used as a password.
+func DefaultProviders(lines []properties.Property) []properties.Property {
+	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == providers.Setting }) {
+		return nil
+	}
+	classes := map[string]string{"env": "EnvVar", "file": "File", "dir": "Directory"}
+	names := slices.Sorted(maps.Keys(classes))
+	declared := []properties.Property{{Name: providers.Setting, Value: strings.Join(names, ",")}}
+	for _, name := range names {
+		declared = append(declared, properties.Property{
+			Name:  providers.Setting + "." + name + ".class",
+			Value: "org.apache.kafka.common.config.provider." + classes[name] + "ConfigProvider",
+		})
+	}
+	return declared
+}
 
 // resolveProviders replaces references to config providers (config.providers) by their values, as
 // Kafka's clients do. It does so only in the properties that kctl uses.

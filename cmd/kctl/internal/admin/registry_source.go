@@ -99,7 +99,7 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 		return nil, ui.BadInput(file, err)
 	}
 	all := map[string]string{}
-	for _, l := range lines {
+	for _, l := range append(DefaultProviders(lines), lines...) {
 		all[PropertyName(l.Name)] = strings.TrimRight(l.Value, " \t")
 	}
 	resolver := providers.Resolver{Settings: all, Getenv: s.Getenv, ReadFile: s.ReadText}

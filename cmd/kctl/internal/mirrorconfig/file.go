@@ -7,7 +7,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 
@@ -89,7 +88,7 @@ func parse(s *ui.Session, file, text, mirrorName string) (Given, error) {
 		}
 		client = append(client, l)
 	}
-	values, err := admin.ClientValues(s, file, append(defaultProviders(client), client...))
+	values, err := admin.ClientValues(s, file, append(admin.DefaultProviders(client), client...))
 	if err := cmp.Or(err, admin.RefuseEmpty(values)); err != nil {
 		return g, err
 	}
@@ -149,25 +148,6 @@ func filterValue(l properties.Property, r providers.Resolver, remark func(string
 		remark(`line %d: a single \ is dropped in a properties file, so the pattern is %s; write \\`, l.Line, value)
 	}
 	return value, nil
-}
-
-// defaultProviders declares Kafka's config providers under their usual names, unless the file
-// declares its own. A connector's file relies on the Connect worker to declare them; without them,
-// the literal text ${env:NAME} would be used as a password.
-func defaultProviders(lines []properties.Property) []properties.Property {
-	if slices.ContainsFunc(lines, func(l properties.Property) bool { return l.Name == providers.Setting }) {
-		return nil
-	}
-	classes := map[string]string{"env": "EnvVar", "file": "File", "dir": "Directory"}
-	names := slices.Sorted(maps.Keys(classes))
-	declared := []properties.Property{{Name: providers.Setting, Value: strings.Join(names, ",")}}
-	for _, name := range names {
-		declared = append(declared, properties.Property{
-			Name:  providers.Setting + "." + name + ".class",
-			Value: "org.apache.kafka.common.config.provider." + classes[name] + "ConfigProvider",
-		})
-	}
-	return declared
 }
 
 func remarkNoEffect(remark func(string, ...any), names []string) {
