@@ -111,7 +111,7 @@ func (v *volumes) flush(t *testing.T) {
 	syncing.Wait()
 }
 
-// traffic returns the bytes of all volumes so far.
+// traffic returns the bytes of all volumes so far, with those of their devices' earlier users.
 func (v *volumes) traffic(t *testing.T) (written, read float64) {
 	for _, mount := range v.mounts {
 		_, w, r := diskCounts(t, mount)

@@ -64,8 +64,9 @@ func TestSlowDiskIsToldAndAQuotaRelievesIt(t *testing.T) {
 func TestSlowDiskImpairsABrokerButCatchingUpDoesNot(t *testing.T) {
 	c, v, first := lastOnVolume(t, 3)
 	c.Broker(3).Stop()
-	writeZeros(t, first, "t", 900e6)
+	writeZeros(t, first, "t", 1500e6)
 	v.limit(t, volumeModel{20e6, 3000, time.Millisecond})
+	before, _ := v.traffic(t)
 	c.Broker(3).Start()
 	blamed := func() bool { return strings.Contains(c.MustKctl("broker", "list"), "slow-disk") }
 	await(t, "the backlog is on the disk", func() bool {
@@ -78,7 +79,7 @@ func TestSlowDiskImpairsABrokerButCatchingUpDoesNot(t *testing.T) {
 			t.Fatalf("the backlog is not named: %+v", found)
 		}
 		written, _ := v.traffic(t)
-		return written >= 900e6
+		return written-before >= 1500e6
 	})
 	c.AwaitHealth()
 	v.limit(t, volumeModel{20e6, 3000, 300 * time.Millisecond})
