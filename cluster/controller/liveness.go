@@ -173,6 +173,12 @@ func (l *Liveness) Tick(now time.Time, brokers []*metadata.Broker, self metadata
 	if len(silent) < 2 {
 		return append(out, silent...)
 	}
+	// After a restart of all brokers, this one may be the controller before it has registered. Its
+	// earlier start is fenced last, so that its logs count in the elections: it is known to be back,
+	// and after a restore the others' disks may be older.
+	if i := slices.IndexFunc(silent, func(v Verdict) bool { return v.Member.Broker == self.Broker }); i >= 0 {
+		silent = slices.Concat(silent[:i], silent[i+1:], silent[i:i+1])
+	}
 	rackLost := len(racks) == 1 && !racks[""] && l.hearsOutside(racks, brokers, now)
 	for _, v := range silent {
 		if s := l.of[v.Member]; rackLost && !s.listens || l.silence(s, now) > silenceTimeout+multiFailureDelay {

@@ -265,3 +265,17 @@ func TestALostRackIsNotDoubted(t *testing.T) {
 		}
 	}
 }
+
+func TestControllersEarlierStartIsFencedLast(t *testing.T) {
+	b := newBench()
+	restarted := b.member(1)
+	restarted.Incarnation[0]++
+	var v []Verdict
+	for range 100 {
+		b.now = b.now.Add(100 * time.Millisecond)
+		v = b.Tick(b.now, b.brokers, restarted)
+	}
+	if len(v) != 4 || v[3].Member != b.member(1) {
+		t.Errorf("the order is %v", v)
+	}
+}
