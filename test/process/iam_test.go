@@ -133,6 +133,8 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	demandText(t, s.run(false, "mirror verify msk --profile p"), "KCTL_TRUST=")
+	withKey := "mirror verify msk --profile p -c sasl.username=id -c sasl.password=env:SECRET"
+	demandText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
 }
 
 func TestMirrorLogsInWithAnAccessKeyAfterAnUpgrade(t *testing.T) {

@@ -72,12 +72,15 @@ func givenSettings(s *ui.Session, c *cli.Context) (g mirrorconfig.Given, err err
 func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.Client, closeClient func(), _ error) {
 	source := ops.Client{Now: s.Now, Warn: s.Warn}
 	g, err := givenSettings(s, c)
+	if err == nil { // whoever chooses the cluster also chooses the source's stored address
+		err = g.SendTo(s, c)
+	}
 	if err != nil {
 		return source, nil, err
 	}
 	plain, err := g.Dial(s, stored)
 	if err == nil {
-		err = g.AdmitAWSKeys(s, c, plain)
+		err = g.AdmitAWSKeys(plain)
 	}
 	if err != nil {
 		return source, nil, err

@@ -3,8 +3,6 @@ package mirrorconfig
 import (
 	"context"
 
-	"github.com/urfave/cli/v2"
-
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/security/dial"
@@ -40,11 +38,5 @@ func (g Given) resolveAWSProfile(s *ui.Session, plain dial.Settings) error {
 	return nil
 }
 
-// AdmitAWSKeys returns an error unless kctl itself may make this login at the source. A found file
-// that chooses the cluster also chooses the mirror's stored address and login.
-func (g Given) AdmitAWSKeys(s *ui.Session, c *cli.Context, plain dial.Settings) error {
-	if err := g.SendTo(s, c); err != nil {
-		return err
-	}
-	return g.found.AdmitAWSKeys(plain)
-}
+// AdmitAWSKeys returns an error unless kctl itself may make this login at the source.
+func (g Given) AdmitAWSKeys(plain dial.Settings) error { return g.found.AdmitAWSKeys(plain) }
