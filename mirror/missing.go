@@ -33,6 +33,9 @@ type Observed struct {
 	Topics []string      // those that are asked about, sorted
 	Whole  bool          // they are all of the mirror's
 	Others []SourceTopic // the source's topics that the mirror neither has nor selects
+	// Hidden has what the mirror selects, the source's ACLs name, and its user may not describe.
+	Hidden    []HiddenTopic
+	HiddenErr error
 
 	Groups ObservedGroups
 	Access *ObservedAccess
@@ -51,7 +54,8 @@ func Missing(o Observed) (all []private.Missing) {
 		return nil
 	}
 	for _, some := range [][]private.Missing{
-		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(), o.droppedTopics(),
+		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(),
+		o.hiddenTopics(), o.droppedTopics(),
 	} {
 		if more := len(some) - maxMissing; more > 0 {
 			some = append(some[:maxMissing], private.Missing{
@@ -68,6 +72,40 @@ func unchecked(kind private.MissingKind, what string, err error) private.Missing
 		Kind: kind, Unknown: true, Text: fmt.Sprintf("it is unknown %s (%v)", what, err),
 		Advice: "try again, if need be for fewer --topics",
 	}
+}
+
+// HiddenTopic is a name or a prefix for which the source does not tell whether it has topics.
+type HiddenTopic struct {
+	Name     string
+	Prefixed bool
+}
+
+// Missing returns the entry about it.
+func (h HiddenTopic) Missing() private.Missing {
+	what, otherwise := "a topic ", "exclude it if no client needs it"
+	if h.Prefixed { // to exclude the prefix would also stop the copies of the topics that are not hidden
+		what, otherwise = "topics that begin with ", "leave them out of "+TopicsInclude
+	}
+	return private.Missing{
+		Kind: private.MissingTopics, Topics: []string{h.Name}, Unknown: true,
+		Text: "the source may have " + what + h.Name +
+			", which the mirror leaves behind because its user lacks Describe there",
+		Advice: "allow that user Read and DescribeConfigs there, or " + otherwise,
+	}
+}
+
+func (o Observed) hiddenTopics() (all []private.Missing) {
+	if o.HiddenErr != nil {
+		all = append(all, unchecked(private.MissingTopics, "whether an ACL hides topics", o.HiddenErr))
+	}
+	for _, h := range o.Hidden {
+		m := h.Missing()
+		if !h.Prefixed {
+			m.Command = o.alterFilter(TopicsExclude, SplitPatterns(Excluding(o.Mirror.Settings, spelled(m.Topics)[0])))
+		}
+		all = append(all, m)
+	}
+	return all
 }
 
 // droppedByDefault is the default exclusion that is meant for the brokers' own topics. Kafka

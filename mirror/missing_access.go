@@ -38,6 +38,10 @@ type ObservedAccess struct {
 	// Settings has those of the two settings above that the source shows. Apache Kafka shows
 	// AllowIfNoACLSetting only if it is set, and then with an empty value.
 	Settings map[string]string
+	// TransactionalIDs are those that the source lists, sorted. TransactionsErr says why some may
+	// be lacking.
+	TransactionalIDs []string
+	TransactionsErr  error
 
 	Config  config.Authorization
 	Here    *acl.Set // with the changes that the mirror is about to make
@@ -98,28 +102,75 @@ func (o Observed) missingPermissions() (all []private.Missing) {
 	}
 	registry := schemasTopic(o.View) // the registry reads it without an ACL
 	topics := slices.DeleteFunc(slices.Clone(o.Topics), func(topic string) bool { return topic == registry })
-	return slices.Concat(all, a.closed(acl.Topic, topics), a.closed(acl.Group, groups))
+	source := a.sourceSet()
+	settings, _ := ParseSettings(o.Mirror.Settings) // they were validated before they were stored
+	ids := slices.DeleteFunc(slices.Clone(a.TransactionalIDs), func(id string) bool {
+		// An id with an ACL is left to idleACLs, which knows whether its user writes to these topics.
+		return slices.ContainsFunc(covering(source, acl.TransactionalID, id), allows) ||
+			a.Answer != ACLsExcluded && settings.ACLs.Excludes(id)
+	})
+	if a.TransactionsErr != nil && a.whyOpen(nil).text != "" {
+		all = append(all, unchecked(private.MissingPermissions, "which transactional ids are in use", a.TransactionsErr))
+	}
+	return slices.Concat(all, a.closed(source, acl.Topic, topics, acl.Read, acl.Write),
+		a.closed(source, acl.Group, groups, acl.Read), a.closed(source, acl.TransactionalID, ids, acl.Write))
+}
+
+func (a *ObservedAccess) sourceSet() *acl.Set {
+	return new(acl.Set).With(slices.DeleteFunc(slices.Clone(a.Source), func(b acl.Binding) bool {
+		return b.Check() != nil
+	})...)
+}
+
+// isForAdmin reports whether an ACL allows something to a super user, or everything to somebody who
+// may also do everything to one of the clusters.
+func (a *ObservedAccess) isForAdmin(source *acl.Set, b acl.Binding) bool {
+	onCluster := b
+	onCluster.Type, onCluster.Name, onCluster.Pattern = acl.Cluster, acl.ClusterName, acl.Literal
+	return allows(b) && b.Principal != acl.Everyone && (slices.Contains(a.Config.SuperUsers, b.Principal) ||
+		b.Operation == acl.All && (a.Here.Has(onCluster) || source.Has(onCluster)))
+}
+
+// letsClient reports whether an ACL allows an operation to somebody other than an administrator.
+func (a *ObservedAccess) letsClient(source *acl.Set, b acl.Binding, op acl.Operation) bool {
+	return allows(b) && isAbout(b, op) && !a.isForAdmin(source, b)
+}
+
+func isAbout(b acl.Binding, op acl.Operation) bool {
+	return b.Operation == op || b.Operation == acl.All
 }
 
 // namesPerCommand keeps a printed command short enough to be read.
 const namesPerCommand = 20
 
-// closed names the topics or groups that only super users can use here, unless the source is known
-// to treat them so too.
-func (a *ObservedAccess) closed(t acl.ResourceType, names []string) (all []private.Missing) {
-	source := new(acl.Set).With(slices.DeleteFunc(slices.Clone(a.Source), func(b acl.Binding) bool {
-		return b.Check() != nil
-	})...)
-	var reasons []openAtSource
-	byReason := map[openAtSource][]string{}
+// closure says what clients cannot do here with a resource.
+type closure struct {
+	operations string // as for --op
+	openAtSource
+}
+
+// closed names the resources on which only administrators may do one of the operations here, unless
+// the source is known to treat them so too. Where the source has Allow ACLs, they say what is needed.
+func (a *ObservedAccess) closed(source *acl.Set, t acl.ResourceType, names []string, needs ...acl.Operation,
+) (all []private.Missing) {
+	var reasons []closure
+	byReason := map[closure][]string{}
 	for _, name := range names {
-		here := covering(a.Here, t, name)
-		if len(here) == 0 && a.Config.AllowIfNoACL ||
-			slices.ContainsFunc(here, func(b acl.Binding) bool { return allows(b) && a.whyIdle(b) == "" }) {
+		here, there := covering(a.Here, t, name), covering(source, t, name)
+		if len(here) == 0 && a.Config.AllowIfNoACL {
 			continue
 		}
-		why := a.whyOpen(covering(source, t, name))
-		if why.text != "" && byReason[why] == nil {
+		here = slices.DeleteFunc(here, func(b acl.Binding) bool { return a.whyIdle(b) != "" })
+		var lacking []string
+		for _, op := range needs {
+			lets := func(b acl.Binding) bool { return a.letsClient(source, b, op) }
+			needed := slices.ContainsFunc(there, lets) || !slices.ContainsFunc(there, allows)
+			if needed && !slices.ContainsFunc(here, lets) {
+				lacking = append(lacking, strings.ToLower(op.String()))
+			}
+		}
+		why := closure{strings.Join(lacking, ","), a.whyOpen(there)}
+		if len(lacking) > 0 && why.text != "" && byReason[why] == nil {
 			reasons = append(reasons, why)
 		}
 		byReason[why] = append(byReason[why], name)
@@ -132,17 +183,25 @@ func (a *ObservedAccess) closed(t acl.ResourceType, names []string) (all []priva
 	return all
 }
 
-func closedEntry(t acl.ResourceType, names []string, why openAtSource) private.Missing {
+func closedEntry(t acl.ResourceType, names []string, why closure) private.Missing {
 	m := private.Missing{
 		Kind: private.MissingPermissions, Unknown: why.unknown,
-		Text:   "no ACL here lets a client use " + named(strings.ToLower(t.String()), names) + ", while " + why.text,
-		Advice: "allow each user what it needs", Command: "kctl acl create --allow USER --op read",
+		Advice: "allow each user what it needs", Command: "kctl acl create --allow USER --op " + why.operations,
 	}
-	if t == acl.Topic {
-		m.Topics, m.Command = names, m.Command+",write"
-	} else {
-		m.Groups = names
+	var what string
+	switch t {
+	case acl.Topic:
+		m.Topics, what = names, strings.ReplaceAll(why.operations, ",", " or ")+" "+named("topic", names)
+		if why.operations != "read" { // not every source lists its transactional ids
+			m.Advice += ", including any transactional id"
+		}
+	case acl.Group:
+		m.Groups, what = names, "use "+named("group", names)
+	default:
+		m.TransactionalIDs, what = names, "use "+named("transactional id", names)
+		m.Advice += ", with --prefix if its ids change"
 	}
+	m.Text = "no ACL here lets a client " + what + ", while " + why.text
 	for _, name := range names {
 		m.Command += resourceFlag(t, name)
 	}
@@ -221,35 +280,104 @@ func (a *ObservedAccess) whyIdle(b acl.Binding) string {
 	return a.whyNobody(b)
 }
 
-// idleACLs names the copied ACLs that match nothing here, until an ACL of this cluster's own stands
-// in for each. To delete them is no cure: the source's clients need them, and the mirror would copy
-// them again.
+// idleACLs names the copied ACLs that match nothing here, and the uncopied ones that producers need,
+// until an ACL of this cluster's own stands in for each. To delete the copies is no cure: the
+// source's clients need them, and the mirror would copy them again.
 func (o Observed) idleACLs() (all []private.Missing) {
 	a := o.Access
 	if a == nil {
 		return nil
 	}
+	source := a.sourceSet()
+	idle := slices.DeleteFunc(slices.Clone(a.Copied), func(b acl.Binding) bool {
+		return a.whyIdle(b) == "" || !a.Here.Has(b)
+	})
 	own := a.Here.Without(a.Copied...)
-	for _, b := range a.Copied {
-		why := a.whyIdle(b)
-		if why == "" || !a.Here.Has(b) {
-			continue
-		}
+	standsFor := map[acl.Binding]string{} // one ACL stands in for only one principal
+	for _, b := range append(idle, o.uncopiedTransactionACLs(source)...) {
 		meant, among := a.standIn(b), own
 		if meant.Name != nil && meant.Principal != nil {
 			among = a.Here
 		}
-		if slices.ContainsFunc(slices.Collect(among.Find(meant)), func(s acl.Binding) bool {
-			return (s.Operation == b.Operation || s.Operation == acl.All) && a.whyIdle(s) == ""
-		}) {
+		fitting := slices.DeleteFunc(slices.Collect(among.Find(meant)), func(s acl.Binding) bool {
+			return a.whyIdle(s) != "" || s.Operation != b.Operation && (s.Operation != acl.All || a.isForAdmin(source, s))
+		})
+		if claimStandIn(standsFor, fitting, b, meant) {
 			continue
 		}
-		all = append(all, private.Missing{
-			Kind: private.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches here, because %s", b, why),
+		m := private.Missing{
+			Kind: private.MissingACLs, Text: fmt.Sprintf("the ACL '%.300s' never matches here, because %s", b, a.whyIdle(b)),
 			Advice: "create it with the names that are meant", Command: createACL(b, meant),
-		})
+		}
+		if !a.Here.Has(b) {
+			m.Kind, m.Advice = private.MissingPermissions, "create it here"
+			m.Text = fmt.Sprintf("the ACL '%.300s' is not copied, and applies to a producer of the mirror's topics", b)
+		}
+		if len(fitting) > 0 { // only the operator knows whose it really is
+			m.Advice += fmt.Sprintf("; the ACL of %.100s can stand in for %.100s or %.100s, but not for both",
+				fitting[0].Principal, standsFor[fitting[0]], b.Principal)
+		}
+		all = append(all, m)
 	}
 	return all
+}
+
+// claimStandIn reports whether one of the fitting ACLs stands in for no other principal than b's,
+// and notes that it now does for b's. An ACL for everybody, or for the very user, always counts.
+func claimStandIn(standsFor map[acl.Binding]string, fitting []acl.Binding, b acl.Binding, meant acl.Filter) bool {
+	// An ACL for all operations is taken last, because another principal may need just that.
+	slices.SortStableFunc(fitting, func(x, y acl.Binding) int { return int(y.Operation - x.Operation) })
+	for _, holder := range []string{b.Principal, ""} {
+		for _, s := range fitting {
+			if standsFor[s] == holder || s.Principal == acl.Everyone || meant.Principal != nil {
+				standsFor[s] = b.Principal
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// uncopiedTransactionACLs returns the source's ACLs that give transactional ids to the producers of
+// the topics, and the Deny ACLs that limit those, unless they are excluded or in force here.
+func (o Observed) uncopiedTransactionACLs(source *acl.Set) []acl.Binding {
+	a := o.Access
+	if !a.Config.Enabled {
+		return nil
+	}
+	producers := map[string]bool{}
+	for _, topic := range o.Topics {
+		there := covering(source, acl.Topic, topic)
+		if len(there) == 0 && a.whyOpen(nil).text != "" {
+			producers[acl.Everyone] = true
+		}
+		for _, b := range there {
+			if a.letsClient(source, b, acl.Write) {
+				producers[b.Principal] = true
+			}
+		}
+	}
+	settings, _ := ParseSettings(o.Mirror.Settings) // they were validated before they were stored
+	var denied, allowed []acl.Binding
+	for b := range source.All() {
+		switch {
+		case b.Type != acl.TransactionalID || !isAbout(b, acl.Write) || a.isForAdmin(source, b):
+		case !allows(b):
+			denied = append(denied, b)
+		case settings.ACLs.Excludes(b.Name):
+		case producers[b.Principal], producers[acl.Everyone], b.Principal == acl.Everyone && len(producers) > 0:
+			allowed = append(allowed, b)
+		}
+	}
+	denied = slices.DeleteFunc(denied, func(deny acl.Binding) bool {
+		return !slices.ContainsFunc(allowed, func(b acl.Binding) bool { _, meets := whereMeets(deny, b); return meets })
+	})
+	return slices.DeleteFunc(append(denied, allowed...), func(b acl.Binding) bool {
+		return slices.ContainsFunc(covering(a.Here, b.Type, b.Name), func(s acl.Binding) bool {
+			return s.Permission == b.Permission && isAbout(s, acl.Write) && includes(s, b) &&
+				(s.Principal == b.Principal || s.Principal == acl.Everyone)
+		})
+	})
 }
 
 // standIn selects the ACLs that can mean here what b means at the source. It leaves open a name or

@@ -75,7 +75,7 @@ func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
 	allowAll := func(v string) func(*Observed) {
 		return func(o *Observed) { o.Access.Settings[AllowIfNoACLSetting] = v }
 	}
-	open := own(acl.Allow, "User:x", "admin")
+	open := grant(allowRule("User:x", acl.All, acl.Topic, "admin"))
 	checkMissing(t, []missingCase{
 		{"the topic admin, while the source has allow.everyone", allowAll("true"), open},
 		{"does not show to what", allowAll(""), func(o *Observed) { o.Access.Config.AllowIfNoACL = true }},
@@ -90,6 +90,101 @@ func TestMissingPermissionsEndWithTheirCures(t *testing.T) {
 		{"that number", copied(acl.Allow, "User:3820900", "t"), own(acl.Allow, "User:shop", "t")},
 		{"claim.name", copied(acl.Deny, "Group:g", "t"), func(o *Observed) { o.Access.Config.Groups = true }},
 	})
+}
+
+func allowRule(principal string, op acl.Operation, t acl.ResourceType, name string) acl.Binding {
+	b := topicRule(acl.Allow, principal, name)
+	b.Operation, b.Type = op, t
+	return b
+}
+
+func adminRules() []acl.Binding {
+	return []acl.Binding{
+		allowRule("User:adm", acl.All, acl.Cluster, acl.ClusterName), allowRule("User:adm", acl.All, acl.Topic, "*"),
+		allowRule("User:adm", acl.All, acl.TransactionalID, "*"),
+	}
+}
+
+func grant(rules ...acl.Binding) func(*Observed) {
+	return func(o *Observed) { o.Access.Here = o.Access.Here.With(rules...) }
+}
+
+func TestMissingACLsNeedAStandInForEachPrincipal(t *testing.T) {
+	for _, p := range []acl.Permission{acl.Allow, acl.Deny} {
+		oneOfTwo := func(o *Observed) {
+			o.Access.NoLogin = []string{"1", "2"}
+			o.Access.copyRule(topicRule(p, "User:1", "t"))
+			o.Access.copyRule(topicRule(p, "User:2", "t"))
+			grant(topicRule(p, "User:ann", "t"))(o)
+		}
+		checkMissing(t, []missingCase{
+			{"User:ann can stand in for User:1 or User:2", oneOfTwo, grant(topicRule(p, "User:bob", "t"))},
+		})
+	}
+}
+
+func TestMissingPermissionsAreThoseOfClientsForEachOperation(t *testing.T) {
+	only := func(rules ...acl.Binding) func(*Observed) {
+		return func(o *Observed) {
+			o.Access = &ObservedAccess{Answer: ACLsDisabled, Config: o.Access.Config}
+			grant(rules...)(o)
+		}
+	}
+	read, write := allowRule("User:x", acl.Read, acl.Topic, "*"), allowRule("User:y", acl.Write, acl.Topic, "*")
+	checkMissing(t, []missingCase{
+		{"--op read,write --topic admin --topic t", only(adminRules()...), grant(read, write)},
+		{"--op write --topic admin", only(read), grant(write)},
+		{"--op read --topic admin", only(write), grant(read)},
+	})
+}
+
+func TestMissingTransactionalIDs(t *testing.T) {
+	id := allowRule("User:app", acl.Write, acl.TransactionalID, "tx")
+	deny := id
+	deny.Permission = acl.Deny
+	listed := func(o *Observed) {
+		o.Topics, o.Access.TransactionalIDs = []string{"t"}, []string{"tx"}
+		o.Access.Settings[AllowIfNoACLSetting] = "true"
+	}
+	uncopied := func(o *Observed) {
+		o.Access.copyRule(allowRule("User:app", acl.Write, acl.Topic, "t"))
+		o.Access.Source = append(o.Access.Source, id, allowRule("User:stays", acl.Write, acl.TransactionalID, "other"))
+		o.Access.TransactionalIDs = []string{"other", "tx"}
+	}
+	limited := func(o *Observed) {
+		uncopied(o)
+		o.Access.Source, o.Access.Here = append(o.Access.Source, deny), o.Access.Here.With(id)
+	}
+	exclude := func(o *Observed) { o.Mirror.Settings[ACLsExclude] = "tx" }
+	checkMissing(t, []missingCase{
+		{"--allow USER --op write --txn-id tx", listed, grant(id)},
+		{"the transactional id tx", listed, exclude},
+		{"--allow User:app --op Write --txn-id tx", uncopied, grant(id)},
+		{"is not copied", uncopied, exclude},
+		{"--deny User:app", limited, grant(deny)},
+	})
+}
+
+func TestMissingIsEmptyWithALeastPrivilegeLogin(t *testing.T) {
+	o := plainMove()
+	o.Access.Settings, o.Groups.All = nil, []ObservedGroup{{ID: "g", Topics: []string{"t"}}}
+	for _, b := range append(adminRules(),
+		allowRule("User:mirror", acl.Read, acl.Topic, "*"), allowRule("User:mirror", acl.Describe, acl.Group, "*"),
+		allowRule("User:app", acl.Write, acl.Topic, "t"), allowRule("User:app", acl.Write, acl.TransactionalID, "tx"),
+	) {
+		o.Access.copyRule(b)
+	}
+	if got := Missing(o); len(got) > 0 {
+		t.Error(got)
+	}
+}
+
+func TestMissingHiddenTopicDoesNotWait(t *testing.T) {
+	o := plainMove()
+	o.Hidden = []HiddenTopic{{Name: "pay"}}
+	if got := Missing(o); len(got) != 1 || got[0].Waits || !strings.Contains(got[0].Command, "exclude=__.*,pay") {
+		t.Error(got)
+	}
 }
 
 func TestMissingTopicsGroupsAndSchemasEndWithTheirCures(t *testing.T) {

@@ -43,10 +43,10 @@ func hideMissing(all []private.Missing, who caller) []private.Missing {
 	}
 	shown := []private.Missing{}
 	for _, m := range all {
-		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) {
+		if hides(acl.Topic, m.Topics) || hides(acl.Group, m.Groups) || hides(acl.TransactionalID, m.TransactionalIDs) {
 			m = private.Missing{
 				Kind: m.Kind, Unknown: m.Unknown, Waits: m.Waits,
-				Text: "something about a topic or group that you may not describe", Advice: "ask as a user who may",
+				Text: "something about a resource that you may not describe", Advice: "ask as a user who may",
 			}
 		}
 		shown = append(shown, m)

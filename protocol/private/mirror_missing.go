@@ -9,6 +9,8 @@ type Missing struct {
 	Count  int64    `json:"count,omitempty"` // of MissingJobs
 	Text   string   `json:"text"`
 	Advice string   `json:"advice"`
+	// TransactionalIDs has the ids that the entry takes from the source's list of transactions.
+	TransactionalIDs []string `json:"transactional_ids,omitempty"`
 	// Command carries out the end of the advice. The user replaces its words in capitals.
 	Command string `json:"command,omitempty"`
 	Unknown bool   `json:"unknown,omitempty"` // the source does not tell whether it is missing

@@ -60,6 +60,12 @@ func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirro
 		sampling.Go(func() { o.Schemas, o.SchemasErr = s.sampleSchemas(ctx, source, topics) })
 	}
 	s.o.Extras.Observe(ctx, source.client, found.broker, &o)
+	if o.Whole && !m.State.Ended() {
+		o.Hidden, o.HiddenErr = source.hiddenTopics(ctx, m, found)
+		if errors.Is(o.HiddenErr, errACLsDenied) { // unread ACLs have their own entry
+			o.HiddenErr = nil
+		}
+	}
 	sampling.Wait()
 	return o
 }

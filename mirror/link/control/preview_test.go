@@ -176,6 +176,14 @@ func TestTopicsThatAnACLHidesAreNamed(t *testing.T) {
 	hide("hr-", kmsg.ACLResourcePatternTypePrefixed, "hr-karst-mirror-probe")
 	hide("of-another-user", kmsg.ACLResourcePatternTypeLiteral, "unrelated")
 	r.wantNotes(r.preview(nil).Skipped, "a topic pay,", "begin with hr-,", "!a topic of-another-user")
+	listed := func(settings map[string]string) (notes []private.MirrorNote) {
+		for _, m := range r.preview(settings).Missing {
+			notes = append(notes, m.Note(""))
+		}
+		return notes
+	}
+	r.wantNotes(listed(nil), "a topic pay,", "begin with hr-,")
+	r.wantNotes(listed(map[string]string{"topics.include": "t,hr-eu-.*"}), "!lacks Describe")
 	r.wantNotes(r.preview(map[string]string{"topics.include": ".*-eu"}).Skipped, "!a topic pay,", "begin with hr-,")
 	for name, value := range map[string]string{"topics.exclude": "pay,hr-.*", "topics.include": "t.*"} {
 		r.wantNotes(r.preview(map[string]string{name: value}).Skipped, "!lacks Describe")

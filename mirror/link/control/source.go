@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,8 +37,9 @@ type source struct {
 	id       string // the cluster id that the source must have; "" while a mirror is being created
 	settings mirror.Settings
 	origins  *mirror.Origins // the source's last answer; nil until it has given one
-	// hiddenByACLs is the result of aclWarnings for the ACLs in probedACLs.
-	hiddenByACLs []private.MirrorNote
+	probing  sync.Mutex      // guards the next two fields
+	// hiddenByACLs is the result of hiddenTopics for the ACLs in probedACLs.
+	hiddenByACLs []mirror.HiddenTopic
 	probedACLs   []acl.Binding
 }
 

@@ -99,10 +99,24 @@ func fixedPrefix(p string) (prefix string, isPattern bool) {
 	return prefix, true
 }
 
-// aclWarnings warns of the selected names and prefixes in the source's ACLs that the mirror's user
+var errACLsDenied = errors.New("that user needs Describe on the cluster at the source")
+
+// aclWarnings returns the result of hiddenTopics as notes.
+func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceListing,
+) (notes []private.MirrorNote, _ error) {
+	hidden, err := s.hiddenTopics(ctx, m, l)
+	for _, h := range hidden {
+		notes = append(notes, h.Missing().Note(private.NoteWarning))
+	}
+	return notes, err
+}
+
+// hiddenTopics returns the selected names and prefixes in the source's ACLs that the mirror's user
 // may not describe. The source logs each refusal, so it is asked again only when its ACLs have
-// changed. With an error, the warnings are those of the last call.
-func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceListing) ([]private.MirrorNote, error) {
+// changed. With an error, the result is that of the last call.
+func (s *source) hiddenTopics(ctx context.Context, m *metadata.Mirror, l sourceListing) ([]mirror.HiddenTopic, error) {
+	s.probing.Lock()
+	defer s.probing.Unlock()
 	patterns := slices.DeleteFunc(mirror.SplitPatterns(cmp.Or(m.Settings[mirror.TopicsInclude], ".*")),
 		func(p string) bool { _, isPattern := fixedPrefix(p); return !isPattern })
 	if len(patterns) == 0 { // unlistedTopics finds them all
@@ -114,18 +128,20 @@ func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceLi
 	case errors.Is(err, kerr.SecurityDisabled), errors.Is(err, kerr.UnsupportedVersion):
 		return nil, nil
 	case errors.Is(err, kerr.ClusterAuthorizationFailed):
-		return s.hiddenByACLs, errors.New("that user needs Describe on the cluster at the source")
+		return s.hiddenByACLs, errACLsDenied
 	case err != nil || slices.Equal(acls, s.probedACLs):
 		return s.hiddenByACLs, err
 	}
-	suspects := map[string]string{} // by the name to ask for
+	suspects := map[string]mirror.HiddenTopic{} // by the name to ask for
 	for _, b := range acls {
 		switch _, listed := l.topic(b.Name); {
 		case b.Type != acl.Topic || metadata.CheckTopicName(b.Name) != nil:
-		case b.Pattern == acl.Prefixed && s.maySelect(patterns, b.Name):
-			suspects[b.Name+probeSuffix] = "topics that begin with " + b.Name
+		case b.Pattern == acl.Prefixed:
+			for _, prefix := range s.selectedPrefixes(patterns, b.Name) {
+				suspects[prefix+probeSuffix] = mirror.HiddenTopic{Name: prefix, Prefixed: true}
+			}
 		case !listed && s.settings.Selects(b.Name):
-			suspects[b.Name] = "a topic " + b.Name
+			suspects[b.Name] = mirror.HiddenTopic{Name: b.Name}
 		}
 	}
 	denied, err := s.deniedTopics(ctx, slices.Collect(maps.Keys(suspects)))
@@ -134,20 +150,22 @@ func (s *source) aclWarnings(ctx context.Context, m *metadata.Mirror, l sourceLi
 	}
 	s.probedACLs, s.hiddenByACLs = acls, nil
 	for _, name := range denied {
-		n := warningf("the source may have %s, which the mirror leaves behind because its user lacks Describe there; "+
-			"change the source's ACLs, or %s", suspects[name], mirror.TopicsExclude)
-		n.Topic = strings.TrimSuffix(name, probeSuffix)
-		s.hiddenByACLs = append(s.hiddenByACLs, n)
+		s.hiddenByACLs = append(s.hiddenByACLs, suspects[name])
 	}
 	return s.hiddenByACLs, nil
 }
 
-// maySelect reports whether the patterns of topics.include may select a topic with a prefix.
-func (s *source) maySelect(patterns []string, prefix string) bool {
-	return !s.settings.Topics.Excludes(prefix+probeSuffix) && slices.ContainsFunc(patterns, func(p string) bool {
-		fixed, _ := fixedPrefix(p)
-		return strings.Contains(p, "|") || strings.HasPrefix(fixed, prefix) || strings.HasPrefix(prefix, fixed)
-	})
+// selectedPrefixes narrows a prefix to the topics that the patterns of topics.include may select.
+func (s *source) selectedPrefixes(patterns []string, prefix string) (selected []string) {
+	for _, p := range patterns {
+		switch fixed, _ := fixedPrefix(p); {
+		case strings.Contains(p, "|"), strings.HasPrefix(prefix, fixed):
+			selected = append(selected, prefix)
+		case strings.HasPrefix(fixed, prefix):
+			selected = append(selected, fixed)
+		}
+	}
+	return slices.DeleteFunc(selected, func(p string) bool { return s.settings.Topics.Excludes(p + probeSuffix) })
 }
 
 func topicNames(topics []mirror.SourceTopic) (names []string) {

@@ -56,6 +56,9 @@ func (s *Service) Observe(ctx context.Context, source *kgo.Client, broker int32,
 	if a.Answer == mirror.ACLsListed {
 		a.Settings, a.Err = remote.Authorization(ctx, source, broker)
 	}
+	if a.Config.Enabled {
+		a.TransactionalIDs, a.TransactionsErr = remote.TransactionalIDs(ctx, source)
+	}
 	a.Err, o.Access = cmp.Or(r.err, a.Err), a
 }
 

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strconv"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -63,6 +64,28 @@ func Authorization(ctx context.Context, source *kgo.Client, broker int32) (map[s
 		}
 	}
 	return shown, nil
+}
+
+// TransactionalIDs returns the ids that the mirror's user may describe, sorted. It returns none if
+// the source lacks or refuses the request.
+func TransactionalIDs(ctx context.Context, source *kgo.Client) (ids []string, failure error) {
+	if offered, err := Offers(ctx, source); !offered.Has(kmsg.ListTransactions) {
+		return nil, err
+	}
+	for _, shard := range source.RequestSharded(ctx, kmsg.NewPtrListTransactionsRequest()) {
+		err := shard.Err
+		if resp, ok := shard.Resp.(*kmsg.ListTransactionsResponse); ok {
+			err = cmp.Or(err, kerr.ErrorForCode(resp.ErrorCode))
+			for _, t := range resp.TransactionStates {
+				ids = append(ids, t.TransactionalID)
+			}
+		}
+		if !errors.Is(err, kerr.ClusterAuthorizationFailed) && !errors.Is(err, kerr.TransactionalIDAuthorizationFailed) {
+			failure = cmp.Or(failure, err)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), failure
 }
 
 // Quotas reads the source's quotas. skipped has a sentence for each entity that Karst cannot have.
