@@ -34,12 +34,16 @@ type Copied struct {
 func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, warn func(string),
 ) (ops.Change, Copied, error) {
 	c = c.within(timeout)
-	source, err := from.read(ctx, timeout)
+	source, err := from.read(ctx, timeout, warn)
 	if err != nil {
 		return ops.Change{}, Copied{}, err
 	}
 	if len(source.subjects) == 0 {
 		warn("the source lists no subject; if it has some, check the URL and the permissions of the login")
+	}
+	if n := source.absentIDs(); n > 0 {
+		warn("the source shows no schema for " + humanize.Count(n, "id") + " below its highest; such schemas may be " +
+			"permanently deleted, or hidden and left behind: the login needs to read all subjects")
 	}
 	p, err := c.compareWith(ctx, source, warn)
 	if err != nil {

@@ -48,6 +48,12 @@ func planCopy(ctx context.Context, source, here *contents) *copyPlan {
 	for _, name := range slices.Sorted(maps.Keys(source.settings)) { // last: an alias diverts writes
 		p.addSettings(ctx, name)
 	}
+	for setting, value := range members(source.global) {
+		if !slices.Equal(value, members(here.global)[setting]) {
+			p.note("the settings of "+globalContext+" are not copied, so set them with `kctl schema config` if new "+
+				"contexts are to inherit them", setting+"="+string(value))
+		}
+	}
 	for at, v := range here.versions {
 		if _, shared := source.settings[at.subject]; shared && !v.Deleted && source.versions[at].ID == 0 {
 			p.note("versions that the source does not have stay here", at.String())

@@ -43,6 +43,28 @@ type contents struct {
 	// settings has each subject's own settings. For a context it has those in force, because
 	// registries differ in what a context inherits. The default context is "".
 	settings map[string]state.Config
+	global   state.Config // the own settings of globalContext
+}
+
+// globalContext has the settings that all contexts inherit.
+const globalContext = ":.__GLOBAL:"
+
+// absentIDs counts the ids below the highest of each context that no version has.
+func (c *contents) absentIDs() (n int) {
+	const hostedBase = 100000 // Confluent Cloud's ids begin above it
+	byContext := map[string][]int{}
+	for at, v := range c.versions {
+		name := Beside(at.subject, "")
+		byContext[name] = append(byContext[name], int(v.ID))
+	}
+	for _, ids := range byContext {
+		ids = sortedSet(ids)
+		n += max(0, ids[len(ids)-1]-len(ids))
+		if ids[0] > hostedBase {
+			n -= hostedBase
+		}
+	}
+	return n
 }
 
 func isContext(name string) bool { return name == Beside(name, "") }
@@ -59,7 +81,11 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 		names = append(names, subject, Beside(subject, ""))
 	}
 	names = sortedSet(names)
-	found := &contents{subjects, map[place]state.Version{}, map[string]state.Config{}}
+	global, err := c.readSettings(ctx, globalContext)
+	if err != nil && Code(err) == 0 { // registries without that context refuse its name in many ways
+		return nil, err
+	}
+	found := &contents{subjects, map[place]state.Version{}, map[string]state.Config{}, global}
 	var mu sync.Mutex
 	var size int
 	keep := func(bytes int, add func()) error {
@@ -143,7 +169,7 @@ func allPages[T any](ctx context.Context, c *Client, uri string) (all []T, _ err
 }
 
 func (c *Client) readSettings(ctx context.Context, name string) (state.Config, error) {
-	uri := settingPath("/config", name) + flag("defaultToGlobal", isContext(name))
+	uri := settingPath("/config", name) + flag("defaultToGlobal", isContext(name) && name != globalContext)
 	a, err := call[routes.ConfigUpdate](ctx, c, http.MethodGet, uri, nil)
 	if statusOf(err) == http.StatusNotFound {
 		err = nil

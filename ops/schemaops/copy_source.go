@@ -23,10 +23,11 @@ type Source struct {
 	URL   *url.URL // without a user and a password
 	Login http.Header
 	TLS   *tls.Config
+	Next  *Source // another server of the same registry, for when this one does not answer
 }
 
 // read returns all that the source has. The timeout is for one call with its repetitions.
-func (s Source) read(ctx context.Context, timeout time.Duration) (*contents, error) {
+func (s Source) read(ctx context.Context, timeout time.Duration, warn func(string)) (*contents, error) {
 	client := &http.Client{CheckRedirect: s.checkRedirect, Transport: &http.Transport{
 		Proxy: http.ProxyFromEnvironment, TLSClientConfig: s.TLS, MaxIdleConnsPerHost: readers,
 	}}
@@ -34,6 +35,10 @@ func (s Source) read(ctx context.Context, timeout time.Duration) (*contents, err
 	found, err := Over(func(ctx context.Context, q private.SchemaCall) (private.SchemaAnswer, error) {
 		return s.send(ctx, client, q)
 	}).within(timeout).readContents(ctx, nil)
+	if err != nil && s.Next != nil && ctx.Err() == nil && (Code(err) == 0 || isBusy(statusOf(err))) {
+		warn(fmt.Sprintf("cannot read the registry at %s, so %s is asked: %v", s.URL.Host, s.Next.URL.Host, err))
+		return s.Next.read(ctx, timeout, warn)
+	}
 	if err != nil {
 		return nil, &fault.Error{Text: "cannot read the registry at " + s.URL.Host, Err: err, Advice: sourceAdvice(err)}
 	}

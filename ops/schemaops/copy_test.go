@@ -157,7 +157,7 @@ func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
 	m := newMove(t)
 	for _, status := range []string{ops.Planned, ops.Done} {
 		got, _ := m.run(status, `defaultRuleSet, so it is not copied: "contract"`, `encryption rules: "contract"`)
-		if got != (Copied{Subjects: 10, Versions: 13, Added: 13, Settings: 4}) || strings.Count(m.said, "\n") != 3 {
+		if got != (Copied{Subjects: 10, Versions: 13, Added: 13, Settings: 4}) || strings.Count(m.said, "\n") != 5 {
 			t.Errorf("%+v\n%s", got, m.said)
 		}
 	}
@@ -305,4 +305,31 @@ func TestTheLoginIsNotSentToAnotherServer(t *testing.T) {
 func TestAnEmptySourceIsNamed(t *testing.T) {
 	m := &move{T: t, source: newScratch(nil), here: newScratch(nil)}
 	m.run(ops.Unchanged, "lists no subject")
+}
+
+func TestWhatMayStayBehindIsNamedUntilItIsMended(t *testing.T) {
+	for _, base := range []int32{0, 100000} {
+		m := &move{T: t, source: newScratch(nil), here: newScratch(nil)}
+		m.source.put(fixed("a", 1, base+2), fixed("b", 1, base+2), fixed(":.test:a", 1, base+1))
+		m.source.set("CONFIG", globalContext, `{"compatibilityLevel":"FULL"}`)
+		m.run(ops.Done, "no schema for 1 id below", `inherit them: compatibilityLevel="FULL"`)
+		m.source.put(fixed("hidden", 1, base+1))
+		m.here.set("CONFIG", globalContext, `{"compatibilityLevel":"FULL"}`)
+		m.run(ops.Done)
+		if strings.TrimSpace(m.said) != "<nil>" {
+			t.Error(m.said)
+		}
+	}
+}
+
+func TestTheNextURLIsReadIfOneFails(t *testing.T) {
+	server := httptest.NewServer(newMove(t))
+	defer server.Close()
+	host, warnings := server.Listener.Addr().String(), 0
+	live := Source{URL: &url.URL{Scheme: "http", Host: host}, Login: http.Header{"Authorization": {"Bearer canary"}}}
+	dead := Source{URL: &url.URL{Scheme: "https", Host: host}, Next: &live} // the server has no TLS
+	found, err := dead.read(t.Context(), time.Minute, func(string) { warnings++ })
+	if err != nil || len(found.versions) != 13 || warnings != 1 {
+		t.Errorf("after %d warnings: %v", warnings, err)
+	}
 }

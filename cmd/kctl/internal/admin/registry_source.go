@@ -68,19 +68,34 @@ func RegistrySource(s *ui.Session, file string, pairs []string, address string) 
 		}
 		values[name] = value
 	}
-	if from.URL, err = parseRegistryURL(cmp.Or(address, values[registryURL])); err != nil {
+	return p.registryAt(strings.ReplaceAll(cmp.Or(address, values[registryURL]), ", ", ","))
+}
+
+// registryAt returns the source for a list of URLs. It reads each file once: it may be a pipe.
+func (p *Properties) registryAt(list string) (from schemaops.Source, _ error) {
+	p.Values[dial.Protocol] = "SSL"
+	basic, basicErr := p.secret(basicLogin)
+	token, tokenErr := p.secret(bearerToken)
+	secure, tlsErr := p.TLSConfig()
+	err := cmp.Or(basicErr, tokenErr, RefuseEmpty(p.Values), tlsErr)
+	if err != nil {
 		return from, err
 	}
-	if from.Login, err = p.registryLogin(from.URL.User); err != nil {
-		return from, err
+	for at := &from; ; at = at.Next {
+		first, rest, more := strings.Cut(list, ",http") // a password may have a comma
+		if at.URL, err = parseRegistryURL(first); err != nil {
+			return from, err
+		}
+		if at.URL.Scheme == "http" && slices.ContainsFunc(slices.Collect(maps.Keys(p.Values)), isTLSProperty) {
+			return from, exit.Usagef("the ssl.* properties need a URL that begins with https://")
+		}
+		at.Login, err = p.registryLogin(basic, token, at.URL.User)
+		at.URL.User, at.TLS = nil, secure
+		if err != nil || !more {
+			return from, err
+		}
+		list, at.Next = "http"+rest, new(schemaops.Source)
 	}
-	from.URL.User = nil
-	if from.URL.Scheme == "http" && slices.ContainsFunc(slices.Collect(maps.Keys(values)), isTLSProperty) {
-		return from, exit.Usagef("the ssl.* properties need a URL that begins with https://")
-	}
-	values[dial.Protocol] = "SSL"
-	from.TLS, err = p.TLSConfig()
-	return from, cmp.Or(RefuseEmpty(values), err)
 }
 
 // readRegistryFile returns the registry's properties in a client's file. If the file also names
@@ -123,16 +138,14 @@ func readRegistryFile(s *ui.Session, file string) (map[string]string, error) {
 	return values, nil
 }
 
-// parseRegistryURL takes the first of a list of URLs. No error quotes one, since it may hold a
-// password.
-func parseRegistryURL(list string) (*url.URL, error) {
-	first, _, _ := strings.Cut(strings.ReplaceAll(list, ", ", ","), ",http")
-	u, err := url.Parse(first)
+// parseRegistryURL quotes the URL in no error, since it may hold a password.
+func parseRegistryURL(text string) (*url.URL, error) {
+	u, err := url.Parse(text)
 	switch {
-	case list == "":
+	case text == "":
 		return nil, exit.Usagef("the source has no address; give --from URL, or schema.registry.url in a file")
 	case err != nil || u.Hostname() == "" || u.Scheme != "http" && u.Scheme != "https" ||
-		strings.ContainsAny(first, "?#") || strings.Contains(u.Path, "@"):
+		strings.ContainsAny(text, "?#") || strings.Contains(u.Path, "@"):
 		return nil, exit.Usagef("the source's address must be a URL such as https://registry1:8081")
 	case strings.Contains(u.Path, "/contexts/"):
 		return nil, exit.Usagef("give the source's URL without /contexts/NAME; all contexts are copied")
@@ -140,12 +153,7 @@ func parseRegistryURL(list string) (*url.URL, error) {
 	return u, nil
 }
 
-func (p *Properties) registryLogin(inURL *url.Userinfo) (http.Header, error) {
-	basic, basicErr := p.secret(basicLogin)
-	token, tokenErr := p.secret(bearerToken)
-	if err := cmp.Or(basicErr, tokenErr); err != nil {
-		return nil, err
-	}
+func (p *Properties) registryLogin(basic, token string, inURL *url.Userinfo) (http.Header, error) {
 	if inURL != nil {
 		password, _ := inURL.Password()
 		basic = inURL.Username() + ":" + password

@@ -15,6 +15,7 @@ func TestTheLoginOfARegistry(t *testing.T) {
 	for _, tt := range []struct{ file, pairs, address, want string }{
 		{address: "https://u:canary@r.invalid", want: address + " map[Authorization:[" + basic},
 		{file: "schema.registry.url=" + address + ",https://s.invalid", want: address + " map[] false"},
+		{address: address + ", https://u:canary@s.invalid", want: "then https://s.invalid map[Authorization:[" + basic},
 		{file: "schema.registry.basic.auth.user.info=${env:LOGIN}", address: address, want: basic},
 		{file: "basic.auth.user.info=a:b", pairs: "basic.auth.user.info=env:LOGIN", address: address, want: basic},
 		{pairs: "basic.auth.user.info=u:canary", address: address, want: "visible to others"},
@@ -42,6 +43,9 @@ func TestTheLoginOfARegistry(t *testing.T) {
 		got := fmt.Sprint(err, warnings)
 		if err == nil {
 			got = fmt.Sprint(from.URL, from.Login, from.TLS.RootCAs != nil, warnings)
+		}
+		if err == nil && from.Next != nil {
+			got += fmt.Sprint(" then ", from.Next.URL, from.Next.Login)
 		}
 		if !strings.Contains(got, tt.want) || strings.Contains(got, "canary") {
 			t.Errorf("%+v: %s", tt, got)
