@@ -19,6 +19,9 @@ import (
 // credentials of the process that makes it, such as a broker's role.
 const IAM = "AWS_MSK_IAM"
 
+// ErrNoRegion means that neither a broker's host name nor the environment gives an AWS region.
+var ErrNoRegion = errors.New("set the variable AWS_REGION, for a mirror on all brokers")
+
 // keysTimeout is below the time that a broker waits for a mirror's source, so that a user learns
 // that the credentials are the cause.
 const keysTimeout = 4 * time.Second
@@ -86,7 +89,7 @@ func (keys AWSKeys) Authenticate(ctx context.Context, addr string) (sasl.Session
 	}
 	session, login, err := auth.AsManagedStreamingIAMMechanism().Authenticate(ctx, addr)
 	if err != nil { // only the region can be lacking
-		return nil, nil, fmt.Errorf("%s: %w; set the variable AWS_REGION, for a mirror on all brokers", IAM, err)
+		return nil, nil, fmt.Errorf("%s: %w; %w", IAM, err, ErrNoRegion)
 	}
 	return session, login, nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/hostedtest"
 	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/security/dial"
 )
 
 func TestLoginsWorkOrNameWhatIsUnsupported(t *testing.T) {
@@ -71,5 +72,18 @@ func TestAFoundFileGetsNoAWSCredentials(t *testing.T) {
 	env["KCTL_TRUST"] = ".kctl.yaml"
 	if _, said, status := settle.Run(t, env, "settle"); status != exit.OK || iam.Issued() != 1 {
 		t.Errorf("trusted, after %d keys: %s", iam.Issued(), said)
+	}
+}
+
+func TestAdviceForAMissingRegionNamesIt(t *testing.T) {
+	hostedtest.StartIAM(t).Enter(t)
+	t.Setenv("AWS_REGION", "")
+	keys, err := dial.Settings{dial.Username: "AKIA1", dial.Password: "hunter2"}.AWSKeys()
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, _, err = keys.Authenticate(t.Context(), "a.invalid:9098")
+	if advice := new(Client).SecurityAdvice(err); !strings.Contains(advice, "AWS_REGION") {
+		t.Errorf("%v: %q", err, advice)
 	}
 }

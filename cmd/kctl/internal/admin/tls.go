@@ -115,6 +115,8 @@ func (p *Properties) readStore(inline string, files ...string) (data []byte, fro
 func (l *Client) SecurityAdvice(err error) string {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
+	case errors.Is(err, dial.ErrNoRegion):
+		return "name the cluster's region, as in AWS_REGION=eu-west-1"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
 		return "name the authority that signed the broker's certificate: -X ssl.ca.location=FILE"
 	case errors.As(err, new(x509.HostnameError)):
