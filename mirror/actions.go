@@ -2,6 +2,7 @@ package mirror
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -181,9 +182,21 @@ func (t Target) Alter(values map[string]string) (Action, error) {
 			a.note(mt.Name, "topic %s is no longer selected, so it is paused; delete it or fail it over", mt.Name)
 		}
 	})
+	t.noteLateFilters(&a, values)
 	head := t.Mirror.MirrorHead
 	head.Settings, a.Change.Head = values, &head
 	return a, nil
+}
+
+// noteLateFilters says where new filters have no effect, because the copy has ended.
+func (t Target) noteLateFilters(a *Action, values map[string]string) {
+	changes := func(name string) bool { return values[name] != t.Mirror.Settings[name] }
+	switch ended := len(t.Topics) - len(t.topicsNotEnded()); {
+	case t.Mirror.State.Ended() && slices.ContainsFunc(slices.Collect(maps.Keys(filterDefaults)), changes):
+		a.note("", "the mirror has ended, so the new filters copy nothing")
+	case ended > 0 && (changes(GroupsInclude) || changes(GroupsExclude)):
+		a.note("", "the new filters copy no offsets in %s whose copy has ended", humanize.Count(ended, "topic"))
+	}
 }
 
 // Cutover starts a cut-over: it stores the deadline, whether to freeze the source, and which

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 )
 
@@ -53,6 +54,9 @@ func FilterFaults(settings map[string]string) (faults []FilterFault) {
 			faults = append(faults, FilterFault{name, name + " is empty"})
 		case i >= 0:
 			text := fmt.Sprintf("%s has the unresolved reference %.100q", name, patterns[i])
+			if !strings.Contains(patterns[i], "{") && strings.HasPrefix(name, "groups.") { // such as $Default of Event Hubs
+				text += fmt.Sprintf(" (for a group of that name, write %.100s)", humanize.ShellWord(`\`+patterns[i]))
+			}
 			faults = append(faults, FilterFault{name, text})
 		}
 	}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // FreezeRefusals has, by topic, why the source does not let it be frozen.
@@ -65,4 +66,35 @@ func patternsFor(names, avoided []string) (patterns []string) {
 		patterns = append(patterns, p)
 	}
 	return slices.Compact(patterns)
+}
+
+// CheckFrozen refuses a freeze of topics whose copy has ended without one, since only a running
+// cut-over freezes. lifted are the topics that the source shows as no longer frozen.
+func (t Target) CheckFrozen(lifted []string) error {
+	for _, mt := range t.topicsInState(metadata.MirrorStopped) {
+		if !t.isDeletedLocally(mt) && (!mt.Frozen || slices.Contains(lifted, mt.Name)) {
+			return refused("topic %s is not frozen at the source, and its copy has ended; leave it out with --topics, "+
+				"and to make its producers fail, set %s=%s on it there", mt.Name, MaxMessageBytes, FrozenBytes)
+		}
+	}
+	return nil
+}
+
+// hiddenLimits names the topics that were frozen before this mirror could copy their size limit.
+func (o Observed) hiddenLimits() []private.Missing {
+	names := slices.DeleteFunc(slices.Clone(o.Topics), func(name string) bool {
+		mt, known := o.Mirror.Topic(name)
+		return !o.Frozen[name] || known && (mt.Freeze || mt.Frozen) ||
+			o.View.Image.Configs(topicResource(name))[MaxMessageBytes] != ""
+	})
+	if len(names) == 0 {
+		return nil
+	}
+	return []private.Missing{{
+		Kind: private.MissingSettings, Topics: names, Unknown: true,
+		Text: "an earlier freeze at the source hides the real " + MaxMessageBytes + " of " + named("topic", names) +
+			", so it is unknown, and this cluster's default applies",
+		Advice: "restore the setting at the source as the deletion of the earlier mirror has printed it, " +
+			"or set it here after the cut-over",
+	}}
 }

@@ -37,6 +37,8 @@ type Observed struct {
 	Hidden    []HiddenTopic
 	HiddenErr error
 
+	Frozen map[string]bool // whether the source shows a topic as frozen
+
 	Groups ObservedGroups
 	Access *ObservedAccess
 	// Schemas has, by topic, the schemas that a sample of its records names. SchemasErr says why
@@ -55,7 +57,7 @@ func Missing(o Observed) (all []private.Missing) {
 	}
 	for _, some := range [][]private.Missing{
 		o.missingGroups(), o.repeatedJobs(), o.missingPermissions(), o.idleACLs(), o.missingSchemas(),
-		o.hiddenTopics(), o.droppedTopics(),
+		o.hiddenTopics(), o.droppedTopics(), o.hiddenLimits(),
 	} {
 		if more := len(some) - maxMissing; more > 0 {
 			some = append(some[:maxMissing], private.Missing{

@@ -19,6 +19,7 @@ func TestEmptyOrUnresolvedFiltersAreRefused(t *testing.T) {
 		{TopicsExclude, "a, ${env:X}", `unresolved reference "${env:X}"`},
 		{TopicsExclude, "pii-${STAGE}", "unresolved"},
 		{GroupsExclude, "$GROUPS", "unresolved"},
+		{GroupsInclude, "a,$Default", `write '\$Default'`},
 		{PropertiesExclude, "{{ .Values.keep }}", "unresolved"},
 		{GroupsExclude, "", ""}, // it replaces nothing
 		{ACLsInclude, "", ""},

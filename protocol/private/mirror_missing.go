@@ -27,8 +27,9 @@ const (
 	MissingPermissions MissingKind = "permissions" // those that no copied ACL carries over
 	MissingACLs        MissingKind = "acls"        // the effect of copied ACLs that match nothing here
 	MissingSchemas     MissingKind = "schemas"
-	MissingTopics      MissingKind = "topics" // those that nobody has chosen to leave out
-	MissingAnswer      MissingKind = "answer" // nothing could be checked
+	MissingTopics      MissingKind = "topics"   // those that nobody has chosen to leave out
+	MissingSettings    MissingKind = "settings" // size limits that an earlier freeze hides
+	MissingAnswer      MissingKind = "answer"   // nothing could be checked
 )
 
 // String returns the whole entry as one line.

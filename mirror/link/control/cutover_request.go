@@ -50,6 +50,13 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 		stored, unconfirmed := t.CheckDeletions(q.Deletions, deletions)
 		stored, repeatsJobs := s.guardJobs(q, observed, stored)
 		a, err := t.Cutover(deadline, q.Freeze, stored)
+		if unfrozen := t.CheckFrozen(seen.lifted); q.Freeze && unfrozen != nil {
+			if q.DryRun || !slices.ContainsFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return mt.State.Fetches() }) {
+				err = cmp.Or(err, unfrozen)
+			} else { // the other topics are still cut over, and kctl fails afterwards
+				a.Answer.Notes = append(a.Answer.Notes, private.MirrorNote{Text: unfrozen.Error()})
+			}
+		}
 		shortfalls, keepsLess := t.Shortfalls(q.Deletions, progress)
 		if q.DryRun {
 			unconfirmed = cmp.Or(unconfirmed, keepsLess)
@@ -112,6 +119,7 @@ type sourceNow struct {
 	starts map[mirror.PartitionName]int64
 	polled []metadata.MirrorTopic // the mirror's entries that the source's settings change
 	notes  []private.MirrorNote   // about the trial of the freeze
+	lifted []string               // the stopped topics that are no longer frozen
 }
 
 // prepareCutover adds the source's newest topics to the mirror. It returns an error if a topic of a
@@ -126,8 +134,10 @@ func (s *Service) prepareCutover(ctx context.Context, q private.ChangeMirrorRequ
 		return seen, nil // the cut-over itself waits for the source, and reports that it is unreachable
 	}
 	defer source.client.Close()
+	lifted := source.liftedFreezes(ctx, m)
+	seen.lifted = mirror.Names(lifted)
 	if !q.DryRun {
-		s.recordThaw(ctx, m.Name, source.liftedFreezes(ctx, m))
+		s.recordThaw(ctx, m.Name, lifted)
 	}
 	reading, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()

@@ -1,6 +1,7 @@
 package control_test
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -107,7 +108,42 @@ func TestFrozenIsWhatTheSourceShowsNow(t *testing.T) {
 	r.source.With(func(st *linktest.State) { delete(st.Topics["t"].Settings, mirror.MaxMessageBytes) })
 	await("no freeze", false, false)
 	testkit.Eventually(t, "a repeated cut-over to notice", func() bool {
-		r.change(withFreeze)
-		return !r.status().Topics[0].Frozen
+		_, err := r.try(withFreeze)
+		return err != nil && !r.status().Topics[0].Frozen
 	})
+}
+
+func TestEndedMirrorPromisesNoFreezeAndNoCopy(t *testing.T) {
+	r, q := newRig(t).mirror(), withFreeze
+	r.change(private.ChangeMirrorRequest{Action: private.MirrorCutover})
+	r.awaitState(private.Stopped)
+	for _, q.DryRun = range []bool{true, false} {
+		_, err := r.try(q)
+		r.wantRefusal(err, "t is not frozen")
+	}
+	q = private.ChangeMirrorRequest{Action: private.MirrorAlter, Settings: map[string]string{mirror.GroupsInclude: "g"}}
+	r.wantNotes(r.change(q).Notes, "the new filters copy nothing")
+}
+
+func TestLimitBehindAnEarlierFreezeIsMissingUntilItIsRestored(t *testing.T) {
+	r := newRig(t)
+	setLimit := func(value string) {
+		r.source.With(func(st *linktest.State) { st.Topics["t"].Settings[mirror.MaxMessageBytes] = value })
+	}
+	await := func(what string, want bool) {
+		testkit.Eventually(t, what, func() bool {
+			list, err := r.service.Missing(t.Context(), "m", nil)
+			isLimit := func(m private.Missing) bool { return m.Kind == private.MissingSettings }
+			return err == nil && slices.ContainsFunc(list, isLimit) == want
+		})
+	}
+	setLimit(mirror.FrozenBytes)
+	r.mirror()
+	await("the entry", true)
+	setLimit("5000000")
+	await("its end", false)
+	r.change(withFreeze)
+	r.awaitState(private.Stopped)
+	await("no entry for the mirror's own freeze", false)
+	r.wantNotes(r.change(private.ChangeMirrorRequest{Action: private.MirrorDelete}).Notes, "max.message.bytes=5000000")
 }

@@ -56,6 +56,8 @@ func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirro
 		View: s.o.Cluster.View(), Mirror: m, Topics: topicNames(topics), Whole: len(patterns) == 0, Others: found.others,
 	}
 	var sampling sync.WaitGroup
+	var frozen map[string]bool
+	sampling.Go(func() { frozen = source.freezes(ctx, topicNames(topics)) })
 	if s.o.Schemas != nil && !mirror.CopiesSchemas(o.View, found.topics) {
 		sampling.Go(func() { o.Schemas, o.SchemasErr = s.sampleSchemas(ctx, source, topics) })
 	}
@@ -67,6 +69,7 @@ func (s *Service) observe(ctx context.Context, source *source, m *metadata.Mirro
 		}
 	}
 	sampling.Wait()
+	o.Frozen = frozen
 	return o
 }
 

@@ -97,22 +97,33 @@ func (j Job) Run(ctx context.Context, wait time.Duration) ([]Row, error) {
 }
 
 // Changes describes the settings, offsets, ACLs and quotas that one side has changed or removed
-// since the copy ended, and what cannot be compared. It reads no records and does not wait.
-func (j Job) Changes(ctx context.Context) (texts []string) {
+// since the copy ended, and the finished jobs that the source would run again. unknown says what
+// cannot be compared. It reads no records and does not wait.
+func (j Job) Changes(ctx context.Context) (changes, unknown []string) {
 	over := make(chan struct{})
 	close(over)
 	subjects, found := j.compareSubjects(ctx, over, j.newOffsetCheck())
+	all := j.lookAtFinishedJobs(ctx)
 	for _, s := range subjects {
-		for _, f := range found[s] {
-			if f.Topic != "" {
-				f.Text = "topic " + f.Topic + ": " + f.Text
-			}
-			if f.Kind != private.FindingIntended {
-				texts = append(texts, f.Text)
-			}
+		all = append(all, found[s]...)
+	}
+	return splitChanges(all)
+}
+
+func splitChanges(found []finding) (changes, unknown []string) {
+	for _, f := range found {
+		if f.Topic != "" {
+			f.Text = "topic " + f.Topic + ": " + f.Text
+		}
+		switch f.Kind {
+		case private.FindingIntended:
+		case private.FindingUnknown, private.FindingIncomplete:
+			unknown = append(unknown, f.Text)
+		default:
+			changes = append(changes, f.Text)
 		}
 	}
-	return texts
+	return changes, unknown
 }
 
 // compareSubjects compares all but the records. It returns the subjects that the source has.

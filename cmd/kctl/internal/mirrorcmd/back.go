@@ -139,12 +139,16 @@ func runMirrorBack(s *ui.Session, c *cli.Context, b *bothSides) (rows []backRow,
 	return rows, err
 }
 
-// warnOfChanges lists the settings, offsets, ACLs and quotas in which the source differs from this
-// cluster, and will still differ after the way back.
+// warnOfChanges lists the settings, offsets, finished jobs, ACLs and quotas in which the source
+// differs from this cluster, and will still differ after the way back.
 func warnOfChanges(ctx context.Context, s *ui.Session, b *bothSides, topics []private.MirrorTopic) {
 	comparison := b.comparison()
 	comparison.Mirror.Topics = topics
-	if changes := comparison.Changes(ctx); len(changes) > 0 {
+	changes, unknown := comparison.Changes(ctx)
+	for _, text := range unknown {
+		s.Warn("%s", text)
+	}
+	if len(changes) > 0 {
 		s.Warn("the way back does not carry these over; change the source where it matters, before the clients start:")
 		for _, text := range changes {
 			s.Warn("%s", text)

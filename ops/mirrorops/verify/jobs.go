@@ -1,0 +1,46 @@
+package verify
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/mirror"
+	"github.com/karstlog/karst/mirror/link/remote"
+	"github.com/karstlog/karst/ops/mirrorops/rawlog"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// lookAtFinishedJobs finds the jobs that this cluster's share groups have finished above their
+// start offsets. The way back can give the source only those offsets.
+func (j Job) lookAtFinishedJobs(ctx context.Context) []finding {
+	var groups remote.Groups
+	if err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
+		return remote.WithAllCoordinators(ctx, j.Local.Kafka, func() error {
+			groups = j.groupQuery().Read(ctx, j.Local.Kafka)
+			return groups.Err
+		})
+	}); err != nil {
+		return []finding{failure("the finished jobs of share groups", err)}
+	}
+	return finishedJobs(groups.All)
+}
+
+func finishedJobs(groups []*remote.Group) (found []finding) {
+	for _, g := range groups {
+		name := fmt.Sprintf("share group %.200q", g.ID)
+		if g.IsShare() && g.Err != nil {
+			found = append(found, failure("the finished jobs of "+name, g.Err))
+		}
+		for _, jobs := range mirror.RepeatedJobs(g.ID, g.Finished) {
+			f := private.FindingChanged.Finding("%s would run about %s again at the source; to avoid that, first let its "+
+				"workers finish the remaining jobs here", name, humanize.Count(jobs.Count, "finished job"))
+			if jobs.Unknown {
+				f = private.FindingUnknown.Finding("not compared: the finished jobs of %s, whose lag is unknown", name)
+			}
+			f.Topic = jobs.Topics[0]
+			found = append(found, finding{MirrorFinding: f})
+		}
+	}
+	return found
+}
