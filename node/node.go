@@ -46,6 +46,7 @@ import (
 	"github.com/karstlog/karst/security/audit"
 	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/storage"
+	"github.com/karstlog/karst/storage/diskqueue"
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
@@ -93,6 +94,7 @@ type Node struct {
 	quorum      *quorum.Quorum
 	agreement   *agreement.Service
 	dirs        *storage.Dirs
+	devices     diskqueue.Devices
 	departures  *replica.Departures
 	set         *replica.Set
 	cluster     *cluster.Cluster
@@ -277,6 +279,9 @@ func (n *Node) openQuorum() error {
 	o.OnTopics = n.departures.Observe
 	if !n.o.Memory {
 		o.Dir = n.raftDir()
+		// The directory exists only by the first write.
+		queue := sync.OnceValue(func() *diskqueue.Queue { return n.devices.Of(n.o.FS, n.raftDir()) })
+		o.Writing = func() func() { return queue().Urgent() }
 	}
 	n.watchDeletedTopics(&o)
 	n.watchApplied(&o)

@@ -37,7 +37,7 @@ func (n *Node) openLogs(ctx context.Context, parts *stages) error {
 		FS: n.o.FS, Paths: n.o.Config.LogDirs, ClusterID: n.clusterID.String(), NodeID: int32(n.id),
 		Existing: existing, Incarnation: n.incarnation, Registered: registered,
 		DataDir: n.o.Config.Data, Wall: n.agreement.Stamp, Cutoff: n.agreement.Cutoff,
-		Logger: n.log, Registerer: n.registry, Failures: n.failures,
+		Logger: n.log, Registerer: n.registry, Failures: n.failures, Devices: &n.devices,
 		RecoveryThreads: c.RecoveryThreads, RetentionInterval: c.RetentionCheckInterval, DirsLimits: dirsLimits(c),
 		OnSynced:              func(l *commitlog.Log, _ int64) { n.set.Synced(l) },
 		OnDamaged:             func(l *commitlog.Log, d commitlog.Damage) { n.set.Damaged(l, d) },

@@ -5,7 +5,6 @@ import (
 	"io"
 	"io/fs"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -28,9 +28,10 @@ type directory struct {
 	lock           io.Closer
 	disk           vfs.Disk // nil if the file system cannot be synced as a whole; opened before any log
 	id             uuid.UUID
-	root           fs.FileInfo // what path led to at the start
-	device         string      // see vfs.Device
-	offlineHandled atomic.Bool // takeOffline has done its work
+	root           fs.FileInfo      // what path led to at the start
+	device         string           // see vfs.Device
+	queue          *diskqueue.Queue // nil if the directory was offline at the start
+	offlineHandled atomic.Bool      // takeOffline has done its work
 
 	scanned    bool // the directory was readable at start, so its partitions are known
 	clean      bool // the last run ended with a clean shutdown
@@ -85,7 +86,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir := &directory{env: &d.env, path: path, key: key, watch: w, fs: watchedFS{inner: d.o.FS, w: w}}
 	dir.checkpoints = checkpointer{env: &d.env, dir: dir, stale: map[files.TopicPartition]checkpointSet{}}
 	dir.checkpoints.seed = maphash.MakeSeed()
-	dir.syncs = syncScheduler{env: &d.env, dir: dir, steps: commitlog.NewSyncSteps(syncStepBytes, max(1, runtime.GOMAXPROCS(0)/2))}
+	dir.syncs = syncScheduler{env: &d.env, dir: dir}
 	dir.preallocator = preallocator{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.preallocator.mu.watched = map[*slot]*writeRate{}
 	w.notify = func() { d.failures <- dir } // never blocks: the channel has room for every directory
@@ -94,11 +95,13 @@ func newDirectory(d *Dirs, path string) *directory {
 		leave: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
 	}
 	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1), used: make(chan struct{}, 1)}
+	dir.journal.bypass.wake = make(chan struct{}, 1)
 	dir.tight, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
 	dir.total.Store(-1)
 	dir.free.Store(-1)
 	dir.checkpoints.progress.wake = make(chan struct{}, 1)
 	dir.syncs.queue.wake = make(chan struct{}, d.o.SyncWorkers)
+	dir.syncs.backlogs.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.syncs.flushes.wake = make(chan struct{}, 1)
 	dir.trims.wake, dir.scrubs.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	dir.reaper.wake = make(chan struct{}, 1)

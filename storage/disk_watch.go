@@ -322,6 +322,10 @@ func (f *watchedFile) SyncPrefix(n int64) (supported bool, err error) {
 	return supported, err
 }
 
+func (f *watchedFile) WriteBack(off, n int64) error {
+	return f.sync(func() error { return f.File.WriteBack(off, n) })
+}
+
 // sync runs a sync of the file. An error takes the directory offline, because the kernel may have
 // dropped the pages.
 func (f *watchedFile) sync(do func() error) error {

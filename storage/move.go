@@ -232,6 +232,7 @@ func (mv *mover) moveOne(ctx context.Context, j moveJob) error {
 		Pace:      func(n int64) error { return mv.throttle(ctx, n) },
 		Throttled: mv.limiter.Limits,
 		Progress:  mv.setProgress,
+		Queue:     j.to.queue,
 	})
 	if err == nil {
 		err = mv.complete(ctx, j, l, m, tmp)

@@ -68,6 +68,11 @@ func (d *Dirs) OpenAll(ctx context.Context, rs []OpenRequest, each func(files.To
 		}
 		seen[r.TopicPartition] = true
 	}
+	if fresh > 0 {
+		for _, dir := range d.dirs {
+			defer dir.queue.Urgent()()
+		}
+	}
 	workers := min(len(rs), max(d.o.SyncWorkers, d.o.RecoveryThreads*len(d.dirs)))
 	tasks.Each(workers, len(jobs), func(i int) { d.prepareLogDir(ctx, &jobs[i], fresh >= d.o.ManyLogs) })
 	d.syncNewDirEntries(jobs)
@@ -257,7 +262,7 @@ func (d *Dirs) logOptions(s *slot, c commitlog.Config) commitlog.Options {
 	return s.hint.Apply(commitlog.Options{
 		FS: watchedFS{inner: dir.fs.inner, w: dir.watch, slot: s}, Dir: s.path(),
 		Topic: s.tp.Topic, Partition: s.tp.Partition, TopicID: s.id, Config: c,
-		Cache: d.cache, Configs: &d.configs, Steps: dir.syncs.steps, Space: &dir.watch.space, Stalled: &dir.watch.stalled,
+		Cache: d.cache, Configs: &d.configs, Queue: dir.queue, Space: &dir.watch.space, Stalled: &dir.watch.stalled,
 		Wall: d.o.Wall, Cutoff: d.o.Cutoff, Logger: d.o.Logger,
 		OnSynced:       d.o.OnSynced,
 		BeforeTruncate: func(_ *commitlog.Log, to int64) error { return s.dir.checkpoints.beforeTruncate(s, to) },

@@ -16,6 +16,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/diskqueue"
 )
 
 // DirsOptions configure the log directories.
@@ -25,6 +26,8 @@ type DirsOptions struct {
 	// DataDir is the node's data directory. A log directory that fails is marked there, since its own disk may accept
 	// nothing any more. It may be empty.
 	DataDir string
+	// Devices has the disks' queues, which the metadata log shares. It may be nil.
+	Devices *diskqueue.Devices
 
 	ClusterID string // a directory of another cluster is refused
 	NodeID    int32  // a directory of another node is refused
@@ -56,7 +59,7 @@ type DirsOptions struct {
 	// JournalLogs is the number of logs that must be synced within a second, for their small
 	// appends to go to a journal (karst.journal.min.partitions); 0 is never.
 	JournalLogs           int
-	SyncWorkers           int           // most syncs at a time in one directory; 0 is 8
+	SyncWorkers           int           // most small, and most large syncs at a time in one directory; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
 	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
@@ -126,6 +129,7 @@ func (o *DirsOptions) setDefaults() {
 	if o.FS == nil {
 		o.FS = vfs.OS()
 	}
+	o.Devices = cmp.Or(o.Devices, new(diskqueue.Devices))
 	if o.Wall == nil {
 		o.Wall = time.Now
 	}

@@ -139,7 +139,8 @@ func TestNoSpaceIsReservedDuringALargeSync(t *testing.T) {
 			if op.Kind == vfs.Reserve && syncing.Load() {
 				t.Errorf("%s during a sync", op)
 			}
-			if op.Kind == vfs.Sync && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
+			whole := op.Len == 0 || int64(op.Len)+100_000 > l.Size() // not one of the steps before the sync
+			if op.Kind == vfs.Sync && whole && op.Path == files.SegmentPath(l.Dir(), 0, files.SuffixLog) {
 				time.Sleep(time.Millisecond) // a review of the same instant may finish
 				syncing.Store(true)
 				time.Sleep(470 * time.Millisecond)

@@ -17,11 +17,12 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}
 	var wg sync.WaitGroup
 	for range d.o.SyncWorkers {
-		wg.Go(func() { dir.syncs.runWorker(ctx) })
+		wg.Go(func() { dir.syncs.runWorker(ctx, &dir.syncs.queue) })
+		wg.Go(func() { dir.syncs.runWorker(ctx, &dir.syncs.backlogs) })
 	}
 	for _, work := range []func(context.Context){
 		dir.syncs.runFlusher, dir.journal.runCommits, dir.journal.runRetirements, dir.preallocator.run,
-		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks,
+		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks, dir.journal.runBypass,
 	} {
 		wg.Go(func() { work(ctx) })
 	}

@@ -3,12 +3,14 @@ package storage
 import (
 	"container/heap"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/diskqueue/turns"
 )
 
 // syncScheduler decides when the logs of one directory are synced, and runs the syncs. A sync is
@@ -20,19 +22,42 @@ import (
 // a sync queues another one, because the running sync may miss its records. If ManyLogs logs are
 // waiting, one sync of the whole file system serves them all. While many logs need syncs, the
 // journalScheduler gets the requests first.
+//
+// A log with a backlog may take seconds to sync, so such logs have their own queue and workers. In
+// each queue, the syncs that were asked for go before those of the flusher.
 type syncScheduler struct {
 	*env
-	dir     *directory
-	queue   syncQueue
-	flushes dirtyStack
-	steps   *commitlog.SyncSteps // a step keeps a processor busy, so at most half the processors run steps
+	dir      *directory
+	queue    syncQueue
+	backlogs syncQueue
+	flushes  dirtyStack
 }
 
-// syncStepBytes is the size of one step of a large sync. Smaller steps cost the disk much more of its bandwidth.
-const syncStepBytes = 8 << 20
+const (
+	// backlogBytes is how many unsynced bytes make a backlog.
+	backlogBytes = 1 << 20
+	// catchUpBytes is how far a replica may copy ahead of its syncs while the disk is behind.
+	catchUpBytes = 8 << 20
+)
 
 // syncState tracks a partition's queued or running sync.
-type syncState struct{ at atomic.Int32 }
+type syncState struct {
+	at      atomic.Int32
+	awaited atomic.Bool  // a caller has asked for the next sync
+	covered atomic.Int64 // slot.grown when the last sync began
+}
+
+// uncovered returns the bytes that wait for the next sync of the slot's log.
+func (s *slot) uncovered() int64 { return s.grown.Load() - s.syncing.covered.Load() }
+
+// beginSync marks the slot's sync as running. It returns how many bytes are new, and whether a
+// caller has asked for it.
+func (s *slot) beginSync() (bytes int64, awaited bool) {
+	awaited = s.syncing.awaited.Swap(false)
+	s.syncing.at.Store(syncRunning)
+	grown := s.grown.Load()
+	return grown - s.syncing.covered.Swap(grown), awaited
+}
 
 const (
 	syncIdle    = iota
@@ -47,6 +72,7 @@ type syncQueue struct {
 	mu struct {
 		sync.Mutex
 		waiting []*slot
+		awaited int  // so many at the front of waiting were asked for
 		sharing bool // a sync of many logs is in flight
 	}
 	wake chan struct{}
@@ -54,7 +80,14 @@ type syncQueue struct {
 
 func (q *syncQueue) push(slots ...*slot) {
 	q.mu.Lock()
-	q.mu.waiting = append(q.mu.waiting, slots...)
+	for _, s := range slots {
+		at := len(q.mu.waiting)
+		if s.syncing.awaited.Load() {
+			at = q.mu.awaited
+			q.mu.awaited++
+		}
+		q.mu.waiting = slices.Insert(q.mu.waiting, at, s)
+	}
 	q.mu.Unlock()
 	for range slots {
 		select {
@@ -63,6 +96,24 @@ func (q *syncQueue) push(slots ...*slot) {
 			return
 		}
 	}
+}
+
+// withdraw takes a sync of the flusher out of the queue, and reports whether it was there.
+func (q *syncQueue) withdraw(s *slot) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	i := slices.Index(q.mu.waiting, s)
+	if i < q.mu.awaited {
+		return false
+	}
+	q.mu.waiting = slices.Delete(q.mu.waiting, i, i+1)
+	return true
+}
+
+func (q *syncQueue) empty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.mu.waiting) == 0
 }
 
 // takeAll empties the queue, so that one sync of the whole file system can serve all waiting logs.
@@ -75,7 +126,7 @@ func (q *syncQueue) takeAll(many int) []*slot {
 		return nil
 	}
 	all := q.mu.waiting
-	q.mu.waiting, q.mu.sharing = nil, true
+	q.mu.waiting, q.mu.awaited, q.mu.sharing = nil, 0, true
 	return all
 }
 
@@ -95,7 +146,7 @@ func (q *syncQueue) pop(many int) *slot {
 	}
 	s := q.mu.waiting[0]
 	q.mu.waiting[0] = nil
-	q.mu.waiting = q.mu.waiting[1:]
+	q.mu.waiting, q.mu.awaited = q.mu.waiting[1:], max(0, q.mu.awaited-1)
 	return s
 }
 
@@ -108,16 +159,53 @@ func (d *Dirs) RequestSync(l *commitlog.Log) {
 }
 
 func (s *slot) requestSync() {
+	sc, first := &s.dir.syncs, !s.syncing.awaited.Swap(true)
+	if s.markSyncWanted() ||
+		first && (sc.queue.withdraw(s) || sc.backlogs.withdraw(s) || s.dir.journal.bypass.withdraw(s)) {
+		sc.enqueue(s)
+	}
+}
+
+// Outruns reports whether a replica that is catching up should pause, because it copies faster than
+// its disk syncs. A sync that ends the pause is then on its way.
+func (d *Dirs) Outruns(l *commitlog.Log) bool {
+	s := d.table.slotOf(l)
+	if s == nil || s.uncovered() < catchUpBytes || !s.dir.queue.Behind() {
+		return false
+	}
 	if s.markSyncWanted() {
 		s.dir.syncs.enqueue(s)
 	}
+	return true
 }
 
 // enqueue schedules the syncs for which markSyncWanted has returned true.
 func (sc *syncScheduler) enqueue(slots ...*slot) {
 	if len(slots) > 0 && !sc.dir.journal.offer(slots) {
-		sc.queue.push(slots...)
+		sc.toWorkers(slots)
 	}
+}
+
+// toWorkers queues the logs for syncs of their segments.
+func (sc *syncScheduler) toWorkers(slots []*slot) {
+	var small, large []*slot
+	for _, s := range slots {
+		if sc.hasBacklog(s) {
+			large = append(large, s)
+		} else {
+			small = append(small, s)
+		}
+	}
+	sc.queue.push(small...)
+	sc.backlogs.push(large...)
+}
+
+func (sc *syncScheduler) hasBacklog(s *slot) bool {
+	if s.uncovered() < backlogBytes {
+		return false
+	}
+	l := sc.table.logOf(s)
+	return l != nil && !l.Config().Fsync
 }
 
 // markSyncWanted records that a sync is wanted and reports whether the caller has to put the slot
@@ -139,28 +227,30 @@ func (s *slot) markSyncWanted() bool {
 	}
 }
 
-// runWorker syncs the queued logs of one log directory until ctx ends.
-func (sc *syncScheduler) runWorker(ctx context.Context) {
+// runWorker syncs the logs of a queue until ctx ends.
+func (sc *syncScheduler) runWorker(ctx context.Context, q *syncQueue) {
 	many := sc.dir.sharedSyncThreshold()
 	for ctx.Err() == nil {
-		if all := sc.queue.takeAll(many); all != nil {
+		if all := q.takeAll(many); all != nil {
 			sc.syncMany(all)
-			sc.queue.endSharedSync()
+			q.endSharedSync()
 			continue
 		}
-		if s := sc.queue.pop(many); s != nil {
+		if s := q.pop(many); s != nil {
 			sc.syncOne(s)
 			continue
 		}
 		select {
 		case <-ctx.Done():
-		case <-sc.queue.wake:
+		case <-q.wake:
 		}
 	}
 }
 
 func (sc *syncScheduler) syncOne(s *slot) {
-	s.syncing.at.Store(syncRunning)
+	if _, awaited := s.beginSync(); awaited && s.wrote.Load() <= turns.MinStep { // a larger sync takes turns
+		defer sc.dir.queue.Urgent()()
+	}
 	l := sc.table.logOf(s)
 	if l != nil {
 		_ = sc.syncSegments(s, l) // afterSync schedules the retry

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -39,11 +40,13 @@ type journalScheduler struct {
 	dir              *directory
 	wake             chan struct{} // logs are waiting
 	used             chan struct{} // the journal may have a file
+	bypass           syncQueue     // see shortage
 
 	mu struct {
 		sync.Mutex
-		demand  syncDemand
-		waiting []*slot
+		demand   syncDemand
+		shortage shortage
+		waiting  []*slot
 	}
 }
 
@@ -101,7 +104,7 @@ func (js *journalScheduler) offer(slots []*slot) bool {
 	if !js.mu.demand.add(slots, js.o.Mono(), js.o.JournalLogs) {
 		return false
 	}
-	js.mu.waiting = append(js.mu.waiting, slots...)
+	js.mu.waiting = append(js.mu.waiting, js.divertLocked(slots, js.o.Mono())...)
 	tick.Wake(js.wake)
 	return true
 }
@@ -131,29 +134,47 @@ func (js *journalScheduler) runCommits(ctx context.Context) {
 // commit makes the logs durable by the journal, or queues them for a sync of their own.
 func (js *journalScheduler) commit(slots []*slot) {
 	began := js.o.Mono()
-	requests, owners := make([]journal.Request, 0, len(slots)), make([]*slot, 0, len(slots))
+	type owner struct {
+		*slot
+		bytes   int64
+		awaited bool
+	}
+	requests, owners := make([]journal.Request, 0, len(slots)), make([]owner, 0, len(slots))
 	for _, s := range slots {
-		s.syncing.at.Store(syncRunning)
+		bytes, awaited := s.beginSync()
 		if l := js.table.logOf(s); l != nil {
-			requests, owners = append(requests, journal.Request{Log: l, Name: s.tp.String()}), append(owners, s)
+			requests = append(requests, journal.Request{Log: l, Name: s.tp.String()})
+			owners = append(owners, owner{s, bytes, awaited})
 		} else {
 			s.afterSync(nil)
 		}
+	}
+	if slices.ContainsFunc(owners, func(o owner) bool { return o.awaited }) {
+		defer js.dir.queue.Urgent()()
 	}
 	// After an error the logs' own syncs take over, and report what is wrong with the disk.
 	err := js.Sync(requests)
 	js.metrics.observeSync(js.o.Mono().Sub(began), err != nil && js.dir.offline() != nil)
 	var refused []*slot
+	var avoidable int64
 	for i, s := range owners {
 		if requests[i].Stored {
+			if couldBypass(s.bytes, s.awaited) {
+				avoidable += s.bytes
+			}
 			js.reportSync(requests[i].Log, nil)
 			s.afterSync(requests[i].Log)
 		} else {
+			s.syncing.covered.Add(-s.bytes)
+			s.syncing.awaited.CompareAndSwap(false, s.awaited)
 			s.syncing.at.Store(syncQueued)
-			refused = append(refused, s)
+			refused = append(refused, s.slot)
 		}
 	}
-	js.dir.syncs.queue.push(refused...)
+	js.mu.Lock()
+	js.mu.shortage.committed(avoidable, began, js.o.Mono())
+	js.mu.Unlock()
+	js.dir.syncs.toWorkers(refused)
 	tick.Wake(js.used)
 }
 

@@ -3,6 +3,7 @@ package storage
 import (
 	"math"
 
+	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -31,8 +32,10 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	var members []member // one for each log that takes part in the sync
 	var alone []*slot
 	var total int64
+	urgent := false
 	for _, s := range slots {
-		s.syncing.at.Store(syncRunning)
+		_, awaited := s.beginSync()
+		urgent = urgent || awaited
 		var share *commitlog.SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {
@@ -48,7 +51,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 		shares = append(shares, share)
 	}
 	if len(shares) > 0 {
-		err := sc.dir.preallocator.trackSync(total, func() error { return commitlog.SyncTogether(sc.dir.disk, shares) })
+		err := sc.dir.preallocator.trackSync(total, func() error { return sc.syncTogether(shares, urgent) })
 		sc.metrics.observeSync(sc.o.Mono().Sub(began), err != nil)
 		for _, share := range shares {
 			share.Finish(err)
@@ -65,6 +68,17 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	for _, s := range alone {
 		sc.syncOne(s)
 	}
+}
+
+// syncTogether syncs the file system. Unless a client waits for that, the records go first, in turns.
+func (sc *syncScheduler) syncTogether(shares []*commitlog.SharedSync, urgent bool) error {
+	if !urgent && sc.dir.queue.Contended() {
+		err := tasks.UntilError(sc.o.SyncWorkers, len(shares), func(i int) error { return shares[i].WriteBack() })
+		if err != nil {
+			return err
+		}
+	}
+	return commitlog.SyncTogether(sc.dir.disk, shares)
 }
 
 // syncAllOf syncs a directory's dirty logs with one shared sync, if there are enough of them.

@@ -7,33 +7,120 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
-func TestSyncOvertakesAnotherLogsBacklog(t *testing.T) {
+// slowSyncs sets the time that each sync or write-back takes.
+func (r *rig) slowSyncs(segment, journal time.Duration) {
+	r.f.SetHook(func(op vfs.Op) *vfs.Fault {
+		if op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
+			time.Sleep(segment)
+		} else if op.Kind == vfs.Sync && strings.Contains(op.Path, "karst.journal") {
+			time.Sleep(journal)
+		}
+		return nil
+	})
+}
+
+func appendToEach(t *testing.T, logs []*commitlog.Log, bytes int) {
+	t.Helper()
+	for _, l := range logs {
+		l.SetConfig(commitlog.DefaultConfig())
+		mustAppend(t, l, fixture.Spec{Size: bytes})
+	}
+}
+
+func TestARequestedSyncOvertakesOtherLogs(t *testing.T) {
+	for _, bytes := range []int{100, 2 * backlogBytes} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			d := r.start()
+			others, l := r.many(d, 10), r.logOfSize(d, clicks, 1<<30)
+			defer r.run(d)()
+			const step = 100 * time.Millisecond
+			r.slowSyncs(step, 0)
+			appendToEach(t, others, bytes)
+			after(step / 4)
+			r.fill(l, 1)
+			after(r.o.FlushInterval/2 + step/4) // the flusher has queued l last
+			d.RequestSync(l)
+			after(2 * step)
+			if l.SyncedEnd() != 1 {
+				t.Errorf("the sync waits behind logs with %d bytes", bytes)
+			}
+		})
+	}
+}
+
+func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, 1)
+		r.o.FlushInterval = 0 // the pause must end without the flusher
 		d := r.start()
-		behind, other := r.logOfSize(d, orders, 1<<30), r.logOfSize(d, clicks, 1<<30)
+		logs := r.many(d, 2)
 		defer r.run(d)()
-		const step = 100 * time.Millisecond
-		r.f.SetHook(func(op vfs.Op) *vfs.Fault {
-			if op.Kind == vfs.Sync && strings.HasSuffix(op.Path, files.SuffixLog) {
-				time.Sleep(step)
-			}
-			return nil
-		})
-		mustAppend(t, behind, fixture.Spec{Size: 2 * syncStepBytes}) // three steps
-		after(step / 2)
-		mustAppend(t, other, fixture.Spec{Size: syncStepBytes / 2})
-		after(r.o.FlushInterval/2 + 2*step)
-		if behind.SyncedEnd() != 0 || other.SyncedEnd() != 1 {
-			t.Errorf("after two steps the logs are synced up to %d and %d, want 0 and 1", behind.SyncedEnd(), other.SyncedEnd())
+		r.slowSyncs(time.Second, 0)
+		appendToEach(t, logs, catchUpBytes)
+		if d.Outruns(logs[1]) {
+			t.Error("a pause on an idle disk")
 		}
-		after(2 * step)
-		if behind.SyncedEnd() != 1 {
-			t.Error("the backlog is not synced after four steps")
+		d.RequestSync(logs[0])
+		for _, want := range []bool{true, false} {
+			after(700 * time.Millisecond)
+			if got := d.Outruns(logs[1]); got != want {
+				t.Errorf("pauses: %t, want %t", got, want)
+			}
 		}
 	})
+}
+
+func TestTheJournalIsBypassedOnlyWhereThatIsCheaper(t *testing.T) {
+	for name, c := range map[string]struct {
+		segment, journal time.Duration
+		bytes            int
+		bypassed         int // of 100 logs
+	}{
+		"short of bytes":    {time.Millisecond, costlyCommit, 20_000, 100},
+		"short of requests": {190 * time.Millisecond, costlyCommit, 20_000, 2 * bypassWorkers},
+		"small appends":     {time.Millisecond, costlyCommit, 12_000, 0},
+		"fast disk":         {time.Millisecond, time.Millisecond, 20_000, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			r := newRig(t, 1)
+			r.o.JournalLogs = 10
+			d := r.start()
+			logs := r.many(d, 100)
+			defer r.run(d)()
+			r.slowSyncs(c.segment, c.journal)
+			for range 2 {
+				appendToEach(t, logs, c.bytes)
+				after(r.o.FlushInterval)
+			}
+			var synced, bypassed int64
+			for _, l := range logs {
+				synced, bypassed = synced+l.SyncedEnd()/2, bypassed+l.RecoveryPoint()/2
+			}
+			if synced != 100 || bypassed != int64(c.bypassed) {
+				t.Errorf("%s: %d logs are synced, %d in their segments", name, synced, bypassed)
+			}
+		})
+	}
+}
+
+func TestAShortageOfRequestsCountsLongerAsItRecurs(t *testing.T) {
+	now := time.Unix(1e9, 0)
+	s := shortage{bytesUntil: now.Add(never)}
+	for i, want := range []bool{true, false, true} {
+		now = now.Add(time.Hour)
+		if i == 2 {
+			s.roundEnded(now)
+		}
+		s.late(now)
+		s.roundEnded(now)
+		if s.bypasses(now) || s.bypasses(now.Add(time.Second)) != want || !s.bypasses(now.Add(shortageLasts)) {
+			t.Errorf("round %d: the journal takes all logs for %v", i, s.requestsUntil.Sub(now))
+		}
+	}
 }

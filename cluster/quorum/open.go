@@ -40,7 +40,7 @@ func (q *Quorum) open() error {
 	path := filepath.Join(q.o.Dir, boltName)
 	q.log = &logStore{
 		watch: watchdog{path: path, timeout: q.o.StoreTimeout, fatal: q.fail, logger: q.o.Logger},
-		path:  path, stored: q.metrics.observeWrite, added: q.flushAppends,
+		path:  path, stored: q.metrics.observeWrite, added: q.flushAppends, writing: q.o.Writing,
 		trimmer: trimmer{least: spanBytes, due: make(chan struct{}, 1)},
 		jobs:    make(chan *storeJob), done: make(chan struct{}), exited: make(chan struct{}),
 	}

@@ -80,6 +80,8 @@ type Options struct {
 	// StallLimit is how long one write may take before it is fatal. 0: 60 s. Neither counts time in which the process did not run.
 	StallLimit time.Duration
 	Random     io.Reader // nil: crypto/rand
+	// Writing is called before each write of entries, and its result after it. It may be nil.
+	Writing func() (done func())
 	// OnTopics sees every change of topics after the snapshot that Open has restored, including
 	// changes that a Subscription would merge with later ones. It must not block. It may be nil.
 	OnTopics func([]metadata.TopicChange)

@@ -26,6 +26,8 @@ type logStore struct {
 	added  func() // called after entries were written; may be nil
 	closer func() error
 
+	writing func() (done func()) // see Options.Writing
+
 	jobs    chan *storeJob // carries writes to the goroutine of runWriter
 	done    chan struct{}
 	exited  chan struct{}
@@ -182,6 +184,9 @@ func (s *logStore) storeWithChecksums(logs []*raft.Log) error {
 		c := *l
 		c.Extensions = checksum(l)
 		out[i] = &c
+	}
+	if s.writing != nil {
+		defer s.writing()()
 	}
 	return s.LogStore.StoreLogs(out)
 }

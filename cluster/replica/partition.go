@@ -161,6 +161,7 @@ type env struct {
 	powerCut    bool          // see partition.LeaderOptions
 	confirmer   leadershipConfirmer
 	requestSync func(*commitlog.Log)
+	outruns     func(*commitlog.Log) bool // see storage.Dirs.Outruns
 	// propose queues an ISR change without blocking. Partition.proposalDone receives the outcome.
 	propose func(*Partition, *partition.Proposal)
 	// synced is called after each sync of a follower's log, to report the sync to the leader.

@@ -47,6 +47,7 @@ func newBenchOn(t testing.TB, fs vfs.FS, fsync bool) *bench {
 	b.Partition = newPartition(partitionOptions{topic: top, log: log, env: &env{
 		self: 1, incarnation: func() uuid.UUID { return uuid.UUID{1} }, mono: func() time.Time { return testTime },
 		maxLag: 30 * time.Second, requestSync: func(*commitlog.Log) { b.syncs.Add(1) },
+		outruns: func(*commitlog.Log) bool { return false },
 	}})
 	b.Become(led(1, 5))
 	return b

@@ -183,6 +183,7 @@ func (s *Set) initReplication(o Options) {
 	o.Fetch.setDefaults()
 	s.env = &env{
 		self: o.BrokerID, incarnation: o.Incarnation, mono: o.Mono, began: o.Mono(), maxLag: o.MaxLag,
+		outruns:     s.dirs.Outruns,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
 	start := s.dirs.Start()

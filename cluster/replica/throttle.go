@@ -172,13 +172,17 @@ func (p *Partition) isThrottledFollower() bool {
 }
 
 // fetchDelay charges n fetched bytes to the throttles that apply. It returns how long this broker,
-// as a throttled follower outside the ISR, must wait before it fetches the partition again, or 0.
+// as a follower outside the ISR, must wait for them or for its disk before it fetches the partition
+// again, or 0.
 func (p *Partition) fetchDelay(n int) (pause time.Duration) {
 	if p.isThrottledFollower() {
 		pause = throttlePause(&p.env.followerThrottle, n, p.env.mono())
 	}
 	if p.isThrottledMove(p.env.self) {
 		pause = max(pause, throttlePause(&p.env.moveThrottles.following, n, p.env.mono()))
+	}
+	if !slices.Contains(p.role.Load().meta.ISR, p.env.self) && p.env.outruns(p.log) {
+		pause = max(pause, shortestPause)
 	}
 	return pause
 }

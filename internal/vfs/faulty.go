@@ -425,6 +425,14 @@ func (f *faultyFile) SyncPrefix(n int64) (bool, error) {
 	return f.File.SyncPrefix(n)
 }
 
+// WriteBack is an operation of the kind Sync whose Len is n, and loses the same pages if it fails.
+func (f *faultyFile) WriteBack(off, n int64) error {
+	if err := f.beforeSync(n); err != nil {
+		return err
+	}
+	return f.File.WriteBack(off, n)
+}
+
 func (f *faultyFile) beforeSync(n int64) error {
 	err := f.f.faultFor(Op{Kind: Sync, Path: f.Name(), Len: int(n)})
 	if l, ok := f.File.(interface{ loseDirty() }); ok && err != nil && !errors.Is(err, ErrCrashed) {

@@ -282,10 +282,17 @@ func (f *memFile) SyncPrefix(n int64) (bool, error) {
 	return true, nil
 }
 
+// WriteBack makes nothing durable: the bytes may be in the disk's cache when the power fails.
+func (f *memFile) WriteBack(_, _ int64) error { return f.check("sync_file_range", os.O_WRONLY) }
+
 // DropCache replaces the pages that a failed sync left in the cache with what the disk holds.
 func (f *memFile) DropCache(off int64) { f.Evict(off, math.MaxInt64-off) }
 
 func (f *memFile) Cached(int64) bool { return true }
+
+func (f *memFile) CachedUntil(_, end int64) int64 { return end }
+
+func (f *memFile) Prefetch(_, _ int64) {}
 
 // Evict is DropCache for a range.
 func (f *memFile) Evict(off, n int64) {

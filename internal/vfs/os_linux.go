@@ -2,8 +2,10 @@ package vfs
 
 import (
 	"cmp"
+	"errors"
 	"math"
 	"os"
+	"slices"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
@@ -37,6 +39,22 @@ func (f *osFile) SyncPrefix(n int64) (supported bool, err error) {
 		return cmp.Or(ignoringEINTR(func() error { return unix.Msync(b, unix.MS_SYNC) }), unix.Munmap(b))
 	})
 	return supported, err
+}
+
+// WriteBack is sync_file_range. Some sandboxes lack or forbid that call, and have then written
+// nothing.
+func (f *osFile) WriteBack(off, n int64) error {
+	return f.control("sync_file_range", func(fd int) error {
+		// An empty set of flags does nothing, so its error cannot be that of a write.
+		if refused := unix.SyncFileRange(fd, off, n, 0) != nil; refused {
+			return nil
+		}
+		err := ignoringEINTR(func() error { return unix.SyncFileRange(fd, off, n, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT) })
+		if errors.Is(err, unix.ENOSYS) {
+			return nil
+		}
+		return err
+	})
 }
 
 // fsType is the magic number of the file's file system, or 0 if it is unknown.
@@ -86,19 +104,37 @@ func (f *osFile) Evict(off, n int64) {
 	_ = f.control("fadvise", func(fd int) error { return unix.Fadvise(fd, off, n, unix.FADV_DONTNEED) })
 }
 
-// Cached reports whether a byte is in the page cache, using mincore on a mapping that is never
-// touched.
-func (f *osFile) Cached(off int64) bool {
-	resident := [1]byte{1}
+func (f *osFile) Cached(off int64) bool { return f.CachedUntil(off, off+1) > off }
+
+// CachedUntil uses mincore on a mapping that is never touched.
+func (f *osFile) CachedUntil(off, end int64) int64 {
+	page := int64(os.Getpagesize())
+	first := off - off%page
 	_ = f.control("mincore", func(fd int) error {
-		b, err := unix.Mmap(fd, off-off%int64(os.Getpagesize()), 1, unix.PROT_READ, unix.MAP_SHARED)
+		b, err := unix.Mmap(fd, first, int(end-first), unix.PROT_READ, unix.MAP_SHARED)
 		if err != nil {
 			return err
 		}
-		_, _, _ = unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&b[0])), 1, uintptr(unsafe.Pointer(&resident)))
+		resident := make([]byte, (end-first+page-1)/page)
+		_, _, errno := unix.Syscall(unix.SYS_MINCORE,
+			uintptr(unsafe.Pointer(&b[0])), uintptr(len(b)), uintptr(unsafe.Pointer(&resident[0])))
+		if i := slices.IndexFunc(resident, func(r byte) bool { return r&1 == 0 }); i >= 0 && errno == 0 {
+			end = max(off, first+int64(i)*page)
+		}
 		return unix.Munmap(b)
 	})
-	return resident[0]&1 != 0
+	return end
+}
+
+// Prefetch asks in pieces, because the kernel cuts each request to the device's read-ahead.
+func (f *osFile) Prefetch(off, n int64) {
+	const piece = 128 << 10
+	_ = f.control("fadvise", func(fd int) (err error) {
+		for end := off + n; off < end && err == nil; off += piece {
+			err = unix.Fadvise(fd, off, min(piece, end-off), unix.FADV_WILLNEED)
+		}
+		return err
+	})
 }
 
 func (f *osFile) Writev(bufs [][]byte, off int64) (int, error) {

@@ -22,11 +22,17 @@ func (*osFile) Sendfile() *os.File { return nil }
 
 func (*osFile) SyncPrefix(int64) (bool, error) { return false, nil }
 
+func (*osFile) WriteBack(_, _ int64) error { return nil }
+
 func (*osFile) DropCache(int64) {}
 
 func (*osFile) Evict(_, _ int64) {}
 
 func (*osFile) Cached(int64) bool { return true }
+
+func (*osFile) CachedUntil(_, end int64) int64 { return end }
+
+func (*osFile) Prefetch(_, _ int64) {}
 
 func (*osFile) GainsFromReserve() bool { return false }
 

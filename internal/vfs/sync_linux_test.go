@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func openOS(t *testing.T, name string, flag int) File {
@@ -40,4 +42,26 @@ func TestSyncPrefixLeavesNoDirtyPage(t *testing.T) {
 	if pages.Dirty+pages.Writeback > 0 {
 		t.Errorf("pages of the prefix: %+v", pages)
 	}
+}
+
+func TestWriteBackAndPrefetchKeepToTheirRange(t *testing.T) {
+	const n = 4 << 20
+	f := openOS(t, filepath.Join(t.TempDir(), "f"), os.O_RDWR)
+	if !f.GainsFromReserve() {
+		t.Skip("needs ext4 or XFS")
+	}
+	if _, err := f.WriteAt(make([]byte, 2*n), 0); err != nil {
+		t.Fatal(err)
+	}
+	if err := f.WriteBack(n, n); err != nil {
+		t.Fatal(err)
+	}
+	var pages unix.Cachestat_t
+	_ = unix.Cachestat(uint(f.Sendfile().Fd()), &unix.CachestatRange{Off: n}, &pages, 0) // needs Linux 6.5
+	if pages.Dirty+pages.Writeback > 0 {
+		t.Errorf("pages of the range: %+v", pages)
+	}
+	testkit.Eventually(t, "the eviction", func() bool { f.Evict(n, n); return f.CachedUntil(1, 2*n) == n && !f.Cached(n+n/4) })
+	f.Prefetch(n, n/4)
+	testkit.Eventually(t, "the prefetch", func() bool { return f.CachedUntil(1, 2*n) == n+n/4 })
 }

@@ -68,6 +68,9 @@ type File interface {
 	Sync() error
 	// SyncPrefix is Sync for the first n bytes only. Where that is not possible, it does nothing and reports false.
 	SyncPrefix(n int64) (supported bool, err error)
+	// WriteBack hands the n > 0 bytes from off on to the disk, and waits until it has taken them. They are not durable
+	// yet. Where that is not possible, it does nothing. An error is that of a failed Sync, and no Sync repeats it.
+	WriteBack(off, n int64) error
 	// DropCache evicts the clean cached pages from off on, so that the next read shows what the disk holds. It is advice,
 	// which a file system may ignore.
 	DropCache(off int64)
@@ -75,6 +78,10 @@ type File interface {
 	Evict(off, n int64)
 	// Cached reports whether the byte at off is in the page cache. It says yes if it cannot know.
 	Cached(off int64) bool
+	// CachedUntil is the first position in [off, end) that is not Cached, or end.
+	CachedUntil(off, end int64) int64
+	// Prefetch starts to load n bytes from off on into the page cache, and no more. It is advice.
+	Prefetch(off, n int64)
 	// Reserve allocates n bytes from off on without changing the size. It is a hint, and Truncate releases the space.
 	Reserve(off, n int64) error
 	// GainsFromReserve reports whether appends should go to reserved space. btrfs would store them uncompressed there.

@@ -148,7 +148,7 @@ func (p *compactionPass) visitBatches(s *segment, from int64, visit func(batch.B
 		return asErrReplaced(err)
 	}
 	defer s.file.release()
-	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
+	sc := newScan(s.dir.queue.Upkeep(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	for {
 		if err := p.ctx.Err(); err != nil {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -145,9 +146,8 @@ type Options struct {
 	Configs *ConfigPool // shared by the logs of a process; may be nil
 	// Limits the open files of a process's logs; nil gives this log its own cache.
 	Cache *FileCache
-	// Steps splits large syncs, and is shared by the logs of a directory. If it is nil, syncs are not
-	// split.
-	Steps   *SyncSteps
+	// Queue gives background work its turns on the log's disk. It may be nil.
+	Queue   *diskqueue.Queue
 	Space   *Space                            // says which appends are refused with FullError; nil refuses none
 	Stalled *atomic.Pointer[files.StallError] // set while the disk is stalled: appends and truncations are refused with it
 	Wall    func() time.Time                  // nil is time.Now

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/producer"
 )
@@ -29,6 +30,8 @@ type Move struct {
 	tmp      string // the temporary directory that receives the copy
 	copied   map[*segment]int64
 	throttle func(n int64) error // limits the rate of the copy; nil for no limit
+
+	reads, writes *diskqueue.Queue // of the two disks, during Copy
 }
 
 // moveRounds limits the attempts to catch up with a growing log before appends are blocked.
@@ -53,14 +56,15 @@ type MoveHooks struct {
 	Pace      func(bytes int64) error // returns when more may be copied
 	Throttled func() bool
 	Progress  func(lagOffsets, copiedBytes int64)
+	Queue     *diskqueue.Queue // of the new directory's disk; may be nil
 }
 
 // Copy copies the log until at most finalCopyBytes are missing or moveRounds have passed. A
 // throttled move ignores moveRounds and copies until it has caught up. A segment that is deleted
 // meanwhile is no error.
 func (m *Move) Copy(ctx context.Context, h MoveHooks) error {
-	m.throttle = h.Pace
-	defer func() { m.throttle = nil }() // Complete must not be throttled, because appends wait for it
+	m.throttle, m.reads, m.writes = h.Pace, m.l.dir().queue, h.Queue
+	defer func() { m.throttle, m.reads, m.writes = nil, nil, nil }() // appends wait for Complete
 	for i := 0; i < moveRounds || h.Throttled(); i++ {
 		h.Progress(m.lag(), m.l.Size()-m.missingBytes())
 		err := m.copyMissingBytes(ctx)
@@ -117,7 +121,8 @@ func (m *Move) copySegment(ctx context.Context, s *segment) error {
 	if err != nil {
 		return err
 	}
-	err = m.copyRange(ctx, from, to, have, size)
+	to = m.writes.Upkeep(to)
+	err = m.copyRange(ctx, m.reads.Upkeep(from), to, have, size)
 	if err == nil {
 		err = to.Truncate(size)
 	}

@@ -13,8 +13,8 @@ import (
 // though they need no disk: by its interrupts, and in a virtual machine by the work of the host.
 //
 // The log only recognizes a replay, and returns no more bytes than the caller allows. The rate
-// limit and all waiting are the caller's. Storage must not sleep while it sends a response, because
-// a slow response runs into the client's timeout.
+// limit and all waiting are the caller's. While it sends a response, storage waits only for its
+// turns on the disk, because a slow response runs into the client's timeout.
 
 // tailReadTimeout is how long reads of uncached records stay rate-limited after a client has read
 // the newest records of any log.

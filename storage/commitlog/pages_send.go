@@ -3,6 +3,8 @@ package commitlog
 import (
 	"io"
 	"runtime"
+
+	"github.com/karstlog/karst/storage/diskqueue/turns"
 )
 
 // coldChunkBytes is how much is sent at a time to a reader of records that come from the disk.
@@ -19,9 +21,18 @@ func (s *Slice) writeCold(w io.Writer) (sent int64, err error) {
 	for sent < int64(s.n) && err == nil {
 		piece := Slice{file: s.file, pos: s.pos + sent, n: min(coldChunkBytes, s.n-int(sent))}
 		yieldProcessor()
+		s.load(sent, piece.n)
 		var n int64
 		n, err = piece.WriteTo(w)
 		sent += n
 	}
 	return sent, err
+}
+
+// load lets a reader of old records wait for its turn on the disk, before it uses the n bytes from
+// index at on.
+func (s *Slice) load(at int64, n int) {
+	if s.cold {
+		s.queue.Load(turns.Replay, s.file.v, s.pos+at, int64(n))
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -19,7 +20,7 @@ type partitionDir struct {
 	space *Space
 
 	// These fields are copied from Options, and each may be nil.
-	steps          *SyncSteps
+	queue          *diskqueue.Queue
 	stalled        *atomic.Pointer[files.StallError]
 	beforeTruncate func(l *Log, to int64) error
 	leaveJournal   func(*Log) error
@@ -30,7 +31,7 @@ type partitionDir struct {
 func newPartitionDir(l *Log, o *Options) *partitionDir {
 	d := &partitionDir{
 		fs: o.FS, cache: o.Cache, log: l,
-		steps: o.Steps, space: o.Space, stalled: o.Stalled,
+		queue: o.Queue, space: o.Space, stalled: o.Stalled,
 		beforeTruncate: o.BeforeTruncate, leaveJournal: o.LeaveJournal, trimmed: o.OnTrimmed, offline: o.Offline,
 	}
 	if d.space == nil {

@@ -144,7 +144,7 @@ func (r *reader) slice(segs []*segment, b locatedBatch, limit, before int64, o R
 	if n == limit-b.pos { // the read took all there is, so the next read will begin at this position
 		r.hints.put(s, before, limit)
 	}
-	return Slice{file: s.file, pos: b.pos, n: int(n), cold: cold, available: available}, nil
+	return Slice{file: s.file, pos: b.pos, n: int(n), queue: s.dir.queue, cold: cold, available: available}, nil
 }
 
 // readLimitPos returns the position in segment i at which a read must stop: the end of the last

@@ -83,7 +83,7 @@ func (s *segment) scrub(end int64, w ScrubHooks) (*Damage, error) {
 		return nil, err
 	}
 	defer s.file.release()
-	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
+	sc := newScan(s.dir.queue.Upkeep(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	sum, from := newSum(s.base), int64(0)
 	for {

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -27,7 +28,7 @@ func syncIfDirty(dirty *atomic.Bool, do func() error) error {
 // sync makes the log file durable, and its transaction index.
 func (s *segment) sync() error { return s.syncInSteps(nil) }
 
-func (s *segment) syncInSteps(steps *SyncSteps) error {
+func (s *segment) syncInSteps(queue *diskqueue.Queue) error {
 	if s.unsynced.Load() {
 		f, err := s.file.acquire() // acquire before the unsynced flag is reset, or the cache could close the file unsynced
 		if err != nil {
@@ -36,7 +37,7 @@ func (s *segment) syncInSteps(steps *SyncSteps) error {
 		defer s.file.release()
 		s.unsynced.Store(false)
 		size := s.size.Load()
-		if err := cmp.Or(steps.sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.auxSyncs.failure()); err != nil {
+		if err := cmp.Or(queue.Sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.auxSyncs.failure()); err != nil {
 			return err
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"math"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 )
 
 // Slice is a range of bytes in a segment's file, as a read returns it. It holds the file open: a
@@ -18,7 +19,8 @@ type Slice struct {
 	view   *mapping            // the mapping that Mapped has acquired, or nil
 	pos    int64
 	n      int
-	cold   bool // the bytes are probably not in the page cache
+	queue  *diskqueue.Queue // of the file's disk; may be nil
+	cold   bool             // the bytes are probably not in the page cache
 
 	available int32
 }

@@ -38,6 +38,7 @@ func (s *Slice) ReadAt(p []byte, at int64) (int, error) {
 	if want <= 0 {
 		return 0, io.EOF
 	}
+	s.load(at, want)
 	n, err := s.file.v.ReadAt(p[:want], s.pos+at)
 	switch {
 	case n == len(p):

@@ -20,6 +20,7 @@ const tlsChunkBytes = 256 << 10
 // caller uses ReadAt. The Slice must not be copied or extended afterwards.
 func (s *Slice) Mapped() []byte {
 	if s.view == nil && s.file != nil && s.n > 0 {
+		s.load(0, s.n)
 		s.view = s.file.cache.maps.acquire(s.file, s.pos, s.n)
 	}
 	if s.view == nil {

@@ -107,7 +107,7 @@ func (s *segment) sum(ctx context.Context, sum *Sum, limit int64) error {
 		return err
 	}
 	defer s.file.release()
-	sc := newScan(f, s.path, b.pos, limit, s.base, recoverChunk)
+	sc := newScan(s.dir.queue.Upkeep(f), s.path, b.pos, limit, s.base, recoverChunk)
 	defer sc.close()
 	sc.sparse = true
 	for {

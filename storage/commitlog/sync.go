@@ -13,7 +13,7 @@ import (
 // waits for the disk. It then finishes rolls, syncs the segments from the recovery point on, and
 // writes the epoch file. Only after all that does the recovery point move to the noted end, because
 // recovery trusts everything below it without reading it. When to sync is mostly the caller's
-// decision; see also SharedSync, JournalSync and SyncSteps.
+// decision; see also SharedSync, JournalSync and package diskqueue.
 type syncer struct {
 	*state
 	writer       *writer
@@ -122,16 +122,17 @@ func (sy *syncer) keepUnsynced(since int64) {
 
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
 func (st *state) syncSegments(segs []*segment) error {
-	steps := st.dir().steps
+	queue := st.dir().queue
 	if st.config.Load().acksAwaitSync() {
-		steps = nil
+		defer queue.Urgent()()
+		queue = nil
 	}
 	for _, s := range segs[segmentOf(segs, st.synced.Load()):] {
 		// Not fatal: the index stays in memory, and recovery can rebuild it.
 		if err := s.flushIndex(); err != nil {
 			st.o.Logger.Warn("index not written", "segment", s.stem, "err", err)
 		}
-		if err := s.syncInSteps(steps); err != nil {
+		if err := s.syncInSteps(queue); err != nil {
 			return err
 		}
 		if err := s.syncIndex(); err != nil {

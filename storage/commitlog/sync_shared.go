@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue/turns"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -21,6 +22,16 @@ type SharedSync struct {
 	snapshot []byte
 	epochs   bool  // a new epoch file waits under its temporary name
 	err      error // the error that keeps the recovery point from moving
+	dirty    []dirtyRange
+}
+
+// minWriteBack is the size below which a write of its own would cost more than it spares others.
+const minWriteBack = 32 << 10
+
+// dirtyRange is an estimate of a segment's unsynced bytes.
+type dirtyRange struct {
+	s        *segment
+	from, to int64
 }
 
 // NewSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
@@ -71,7 +82,10 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		}
 		// Clear the dirty flags before the sync, so that a concurrent write sets them again.
 		s.unsynced.Store(false)
-		s.unsyncedBytes.Store(0)
+		size, n := s.size.Load(), s.unsyncedBytes.Swap(0)
+		if n >= minWriteBack {
+			p.dirty = append(p.dirty, dirtyRange{s, max(0, size-n), size})
+		}
 		s.abortedDirty.Store(false)
 		if s.mem.Load() == nil {
 			s.indexDirty.Store(false)
@@ -88,6 +102,23 @@ func (sy *syncer) postpone(p *SharedSync) {
 		sy.writer.mu.epochsDirty = true
 		sy.writer.mu.Unlock()
 	}
+}
+
+// WriteBack writes the log's records to the disk in turns, before SyncTogether would write those of
+// all logs at once. An error is that of a failed sync, and goes to Finish.
+func (p *SharedSync) WriteBack() error {
+	for _, r := range p.dirty {
+		f, err := r.s.file.acquire()
+		if err != nil {
+			continue // SyncTogether needs no descriptor
+		}
+		err = r.s.dir.queue.WriteBack(turns.Sync, f, r.from, r.to)
+		r.s.file.release()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // renameEpochs puts the new epoch file, whose content is durable, in its place.

@@ -166,7 +166,7 @@ func (t *Table) batches(i int, end int64, visit func(batch.Batch) error) (err er
 		}
 		defer s.file.release()
 	}
-	sc := newScan(f, s.path, 0, s.size.Load(), s.base, recoverChunk)
+	sc := newScan(s.dir.queue.Upkeep(f), s.path, 0, s.size.Load(), s.base, recoverChunk)
 	defer sc.close()
 	for {
 		b, err := sc.verifiedBatch()

@@ -115,7 +115,7 @@ func (l Source) verify(s *segment, pos, limit int64, o ReadOptions, visit func(b
 	if err != nil {
 		return Slice{}, err
 	}
-	sc := newScan(f, s.path, pos, limit, s.base, recoverChunk)
+	sc := newScan(s.dir.queue.Upkeep(f), s.path, pos, limit, s.base, recoverChunk)
 	defer sc.close()
 	for next := o.From; err == nil && sc.pos-pos < int64(o.MaxBytes); next = sc.next {
 		var b batch.Batch

@@ -8,16 +8,17 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 )
 
 func TestCrashAtEveryStepOfASync(t *testing.T) {
 	testkit.Slow(t)
-	crashPadded(t, 500, func(o *Options) { o.Steps = NewSyncSteps(128, 1) })
+	crashPadded(t, 500, func(o *Options) { o.Queue = diskqueue.New(128) })
 }
 
-func inSteps(o *Options) { o.Steps, o.Config.SegmentBytes = NewSyncSteps(10_000, 1), 1<<30 }
+func inSteps(o *Options) { o.Queue, o.Config.SegmentBytes = diskqueue.New(10_000), 1<<30 }
 
 func isLogSync(op vfs.Op) bool {
 	return op.Kind == vfs.Sync && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog)
@@ -37,14 +38,14 @@ func (wholeSyncFile) SyncPrefix(int64) (bool, error) { return false, nil }
 
 func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 	for name, c := range map[string]struct {
-		bytes, steps int
+		bytes, steps int // steps are write-backs and syncs
 		change       func(*Options)
 	}{
 		"small":       {1000, 1, inSteps},
-		"large":       {45_000, 5, inSteps},
-		"far behind":  {950_000, maxSyncSteps, inSteps},
+		"large":       {45_000, 5 + 5, inSteps},
+		"far behind":  {950_000, 96 + 16, inSteps},
 		"fsync":       {45_000, 1, with(func(c *Config) { c.Fsync = true })},
-		"unsupported": {45_000, 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
+		"unsupported": {45_000, 5 + 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {
@@ -75,7 +76,7 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 }
 
 func TestFailedStepTakesTheLogOffline(t *testing.T) {
-	for failing := range 5 {
+	for failing := range 10 {
 		disk, left := vfs.NewFaulty(fixture.NewDisk(1)), failing
 		l := openTest(t, disk, inSteps)
 		mustAppend(t, l, fixture.Spec{Size: 45_000})

@@ -1,0 +1,135 @@
+// Package diskqueue keeps a disk's queue short, so that what a client waits for goes first.
+//
+// One sync of a large backlog would put all its bytes into the queue at once, and a commit of the
+// metadata log would wait behind them. The kernel's I/O priorities do not help, because the queue
+// of a rented volume lies beyond the kernel. So background work takes turns here, in small steps.
+// Package turns has the rules. What a client waits for takes no turn, and only announces itself.
+//
+// A Queue runs no goroutine between calls.
+package diskqueue
+
+import (
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/diskqueue/turns"
+)
+
+// Devices has one Queue for each device. The zero value is ready for use.
+type Devices struct{ queues sync.Map }
+
+// Of returns the Queue of the device that holds a directory. If the device is unknown, the
+// directory has a Queue of its own.
+func (d *Devices) Of(fsys vfs.FS, dir string) *Queue {
+	key := dir
+	if info, err := fsys.Stat(dir); err == nil && vfs.Device(info) != "" {
+		key = vfs.Device(info)
+	}
+	q, _ := d.queues.LoadOrStore(key, New(turns.MaxStep))
+	return q.(*Queue)
+}
+
+// Queue gives the background work on one device its turns. A nil Queue delays nothing and reads no
+// clock.
+type Queue struct {
+	flushBytes int64
+	unflushed  atomic.Int64 // bytes that were written back since the last sync
+
+	mu struct {
+		sync.Mutex
+		disk    turns.Disk
+		waiting [turns.Classes][]waiter
+		retry   *time.Timer // runs only while a turn waits for a time
+	}
+}
+
+type waiter struct {
+	turns.Request
+	granted chan turns.Turn
+}
+
+// New returns a Queue that flushes the disk's own cache after every flushBytes. A disk may serve
+// nothing else during a flush, so much must not gather there either.
+func New(flushBytes int64) *Queue {
+	q := &Queue{flushBytes: flushBytes}
+	q.mu.disk = turns.New(max(1, runtime.GOMAXPROCS(0)/2))
+	return q
+}
+
+// Urgent announces I/O for which a client waits. The caller calls done when that has ended.
+func (q *Queue) Urgent() (done func()) {
+	if q == nil {
+		return func() {}
+	}
+	began := time.Now()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.disk.ClientBegins()
+	return func() { q.change(func(now time.Time) { q.mu.disk.ClientEnds(began, now) }) }
+}
+
+// Behind reports whether the syncs need all of the disk's time.
+func (q *Queue) Behind() bool { return q.is((*turns.Disk).Behind) }
+
+// Contended reports whether clients have waited for the disk lately, or the syncs are behind.
+func (q *Queue) Contended() bool { return q.is((*turns.Disk).Contended) }
+
+func (q *Queue) is(state func(*turns.Disk, time.Time) bool) bool {
+	if q == nil {
+		return false
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return state(&q.mu.disk, time.Now())
+}
+
+// begin waits for a turn. The caller passes it to end, and waits only for the disk meanwhile.
+func (q *Queue) begin(r turns.Request) turns.Turn {
+	w := waiter{r, make(chan turns.Turn, 1)}
+	q.change(func(time.Time) { q.mu.waiting[r.Class] = append(q.mu.waiting[r.Class], w) })
+	return <-w.granted
+}
+
+func (q *Queue) transferred(t turns.Turn) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.disk.Transferred(t, time.Now())
+}
+
+func (q *Queue) end(t turns.Turn) { q.change(func(now time.Time) { q.mu.disk.End(t, now) }) }
+
+// change applies an event under the lock, and then grants all turns that may begin.
+func (q *Queue) change(event func(now time.Time)) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	now := time.Now()
+	event(now)
+	var soonest time.Duration
+	for class := range turns.Classes {
+		if retry := q.grantLocked(class, now); retry > 0 && (soonest == 0 || retry < soonest) {
+			soonest = retry
+		}
+	}
+	if q.mu.retry != nil {
+		q.mu.retry.Stop()
+		q.mu.retry = nil
+	}
+	if soonest > 0 {
+		q.mu.retry = time.AfterFunc(soonest, func() { q.change(func(time.Time) {}) })
+	}
+}
+
+func (q *Queue) grantLocked(class turns.Class, now time.Time) time.Duration {
+	for line := &q.mu.waiting[class]; len(*line) > 0; *line = (*line)[1:] {
+		first := (*line)[0]
+		t, retry, ok := q.mu.disk.Begin(first.Request, now)
+		if !ok {
+			return retry
+		}
+		first.granted <- t
+	}
+	return 0
+}

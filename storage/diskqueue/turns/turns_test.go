@@ -1,0 +1,48 @@
+package turns
+
+import (
+	"testing"
+	"time"
+)
+
+var start = time.Unix(1e9, 0)
+
+func TestAHungClientHoldsATurnBackOnlyBriefly(t *testing.T) {
+	d, r := New(1), Request{Class: Sync, Bytes: 1}
+	d.ClientBegins()
+	if _, retry, ok := d.Begin(r, start); ok || retry != longestYield {
+		t.Fatalf("granted %t, retry after %v", ok, retry)
+	}
+	_, earned, _ := d.Begin(r, start.Add(longestYield))
+	if _, _, ok := d.Begin(r, start.Add(longestYield+earned)); !ok || earned != longestYield/yieldShare {
+		t.Error("the turn still waits")
+	}
+}
+
+func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
+	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: restFactor * time.Millisecond} {
+		d, r, now := New(1), Request{Class: Upkeep, Bytes: 1}, start.Add(syncing)
+		d.Begin(Request{Class: Sync, Bytes: 1}, start)
+		turn, _, ok := d.Begin(r, now)
+		now = now.Add(time.Millisecond)
+		d.End(turn, now)
+		if _, rest, _ := d.Begin(r, now); !ok || rest != want {
+			t.Errorf("after %v of syncs: granted %t, then rests %v, want %v", syncing, ok, rest, want)
+		}
+	}
+}
+
+func TestTheTargetFollowsOnlyALastingLatency(t *testing.T) {
+	var w window
+	w.probed(time.Millisecond, start)
+	w.probed(time.Microsecond, start) // the bytes were on the disk already
+	for range w.probes {
+		if got := w.target(); got != 2*time.Millisecond+delayBudget {
+			t.Fatalf("target %v", got)
+		}
+		w.probed(time.Second, start)
+	}
+	if got := w.target(); got < 2*time.Second {
+		t.Errorf("target %v on a disk that has become slow", got)
+	}
+}
