@@ -113,7 +113,7 @@ var padding [128 << 10]byte
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
 	pos, block := s.size.Load(), s.prealloc.block.Load()
 	end := pos + int64(len(p))
-	limit := int64(s.dir.log.config.Load().SegmentBytes)
+	limit := s.dir.log.segmentBytes()
 	if block == 0 || end <= s.prealloc.padded.Load() || roundUp(end, block) > limit-min(limit/8, unpaddedEnd) {
 		return f.WriteAt(p, pos)
 	}

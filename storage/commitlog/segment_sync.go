@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/diskqueue"
+	"github.com/karstlog/karst/storage/diskqueue/turns"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -36,14 +37,35 @@ func (s *segment) syncInSteps(queue *diskqueue.Queue) error {
 		}
 		defer s.file.release()
 		s.unsynced.Store(false)
-		size := s.size.Load()
-		if err := cmp.Or(queue.Sync(f, max(0, size-s.unsyncedBytes.Swap(0)), size), s.auxSyncs.failure()); err != nil {
+		r := s.takeDirtyRange()
+		if err := cmp.Or(queue.Sync(f, r.from, r.to), s.auxSyncs.failure()); err != nil {
 			return err
 		}
 	}
 	return syncIfDirty(&s.abortedDirty, func() error {
 		return errors.Join(files.Sync(s.dir.fs, s.stem+files.SuffixTxn), s.dir.fs.SyncDir(s.dir.path))
 	})
+}
+
+// dirtyRange is an estimate of the bytes of a segment that are not written to the disk yet.
+type dirtyRange struct {
+	s        *segment
+	from, to int64
+}
+
+func (s *segment) takeDirtyRange() dirtyRange {
+	size := s.size.Load()
+	return dirtyRange{s, max(0, size-s.unsyncedBytes.Swap(0)), size}
+}
+
+// writeBack writes the bytes in turns, before a sync. If the file cannot be opened, it leaves them
+// to that sync.
+func (r dirtyRange) writeBack() error {
+	if f, err := r.s.file.acquire(); err == nil {
+		defer r.s.file.release()
+		return r.s.dir.queue.WriteBack(turns.Sync, f, r.from, r.to)
+	}
+	return nil
 }
 
 // syncIndex syncs the index files of a closed segment, if they have changed. That must happen

@@ -95,3 +95,28 @@ func TestFailedStepTakesTheLogOffline(t *testing.T) {
 		}
 	}
 }
+
+// XFS writes all of a file's unsynced bytes at once when it is truncated.
+func TestARolledSegmentIsWrittenBackBeforeItIsTruncated(t *testing.T) {
+	disk := vfs.NewFaulty(fixture.NewDisk(1))
+	l := openTest(t, disk, inSteps, with(func(c *Config) { c.Delete, c.RetentionBytes = true, 4<<20 })) // rolls at 1 MiB
+	l.segments.active().prealloc.block.Store(64 << 10)
+	var written, atTruncation int
+	disk.SetHook(func(op vfs.Op) *vfs.Fault {
+		if isLogSync(op) {
+			written++
+		} else if op.Kind == vfs.Truncate && op.Path == files.SegmentPath(fixture.Dir, 0, files.SuffixLog) {
+			atTruncation = written
+			if written == 0 {
+				t.Error("the segment is truncated with all its bytes unsynced")
+			}
+		}
+		return nil
+	})
+	for range 12 {
+		mustAppend(t, l, fixture.Spec{Size: 100_000})
+	}
+	if err := l.Sync(); err != nil || atTruncation < 100 {
+		t.Errorf("truncated after %d steps: %v", atTruncation, err)
+	}
+}

@@ -63,6 +63,9 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	}
 	sy.syncingSince.Store(since)
 	defer sy.syncingSince.Store(0)
+	if err := sy.writeBackRolled(segs); err != nil {
+		return false, sy.syncFailed(since, err)
+	}
 	if err := sy.finishRolls(segs); err != nil {
 		return false, sy.markUnsyncedAgain(since, err)
 	}
@@ -77,6 +80,23 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	}
 	sy.moveRecoveryPoint(end, snapshot)
 	return true, nil
+}
+
+// writeBackRolled writes newly closed segments to the disk in turns. finishRolls truncates them, for
+// which XFS would write all their bytes at once.
+func (sy *syncer) writeBackRolled(segs []*segment) error {
+	if sy.dir().queue == nil || sy.config.Load().acksAwaitSync() {
+		return nil
+	}
+	for _, s := range unfinishedRolls(segs) {
+		if !s.prealloc.used.Load() {
+			continue
+		}
+		if err := s.takeDirtyRange().writeBack(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // logEnd is where a log ended when a sync began.

@@ -4,7 +4,6 @@ import (
 	"errors"
 
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/diskqueue/turns"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -27,12 +26,6 @@ type SharedSync struct {
 
 // minWriteBack is the size below which a write of its own would cost more than it spares others.
 const minWriteBack = 32 << 10
-
-// dirtyRange is an estimate of a segment's unsynced bytes.
-type dirtyRange struct {
-	s        *segment
-	from, to int64
-}
 
 // NewSharedSync prepares a log for a shared sync: it writes its indexes and epochs. dir is the
 // partition directory in which the caller expects the log. The result is nil if the log needs no
@@ -82,9 +75,8 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		}
 		// Clear the dirty flags before the sync, so that a concurrent write sets them again.
 		s.unsynced.Store(false)
-		size, n := s.size.Load(), s.unsyncedBytes.Swap(0)
-		if n >= minWriteBack {
-			p.dirty = append(p.dirty, dirtyRange{s, max(0, size-n), size})
+		if r := s.takeDirtyRange(); r.to-r.from >= minWriteBack {
+			p.dirty = append(p.dirty, r)
 		}
 		s.abortedDirty.Store(false)
 		if s.mem.Load() == nil {
@@ -108,13 +100,7 @@ func (sy *syncer) postpone(p *SharedSync) {
 // all logs at once. An error is that of a failed sync, and goes to Finish.
 func (p *SharedSync) WriteBack() error {
 	for _, r := range p.dirty {
-		f, err := r.s.file.acquire()
-		if err != nil {
-			continue // SyncTogether needs no descriptor
-		}
-		err = r.s.dir.queue.WriteBack(turns.Sync, f, r.from, r.to)
-		r.s.file.release()
-		if err != nil {
+		if err := r.writeBack(); err != nil {
 			return err
 		}
 	}
