@@ -169,7 +169,8 @@ func (q GroupQuery) fetchShareStarts(ctx context.Context, source *kgo.Client, gr
 // addFinished counts a partition that has some offsets above the group's start. Kafka before 4.2
 // gives a lag of -1. A count is more use than an unknown, so it wins.
 func (g *Group) addFinished(topic string, above, lag int64) {
-	switch sum := g.Finished[topic]; {
+	sum := g.Finished[topic]
+	switch {
 	case lag >= 0 && above > lag:
 		g.Finished[topic] = max(0, sum) + above - lag
 	case lag < 0 && above > 0:
