@@ -67,9 +67,10 @@ func UnenforcedACLs() private.Missing {
 	}
 }
 
-// hasOnlyACLs reports whether the source's authorizer is one of Kafka's, which know no roles.
+// hasOnlyACLs reports whether the source's authorizer is Karst's or Kafka's, which know no roles.
 func (a *ObservedAccess) hasOnlyACLs() bool {
-	return strings.HasPrefix(strings.TrimPrefix(a.Settings[AuthorizerSetting], "org.apache."), "kafka.")
+	class := a.Settings[AuthorizerSetting]
+	return class == "karst" || strings.HasPrefix(strings.TrimPrefix(class, "org.apache."), "kafka.")
 }
 
 func (o Observed) missingPermissions() (all []private.Missing) {
