@@ -30,6 +30,7 @@ type move struct {
 	// Each write from number failAt on fails. The one at loseAt only seems to succeed.
 	writes, failAt, loseAt int
 	said                   string
+	err                    error // of the last run
 }
 
 func fixed(subject string, version, id int32, references ...place) state.Version {
@@ -106,7 +107,7 @@ func (m *move) send(ctx context.Context, q private.SchemaCall) (private.SchemaAn
 }
 
 // run copies, and wants a status, and some texts among the warnings, the losses and the error.
-func (m *move) run(want string, texts ...string) (Copied, error) {
+func (m *move) run(want string, texts ...string) Copied {
 	m.Helper()
 	server := httptest.NewServer(m)
 	defer server.Close()
@@ -134,7 +135,8 @@ func (m *move) run(want string, texts ...string) (Copied, error) {
 	if status != ops.Done && m.failAt+m.loseAt == 0 && m.writes > 0 {
 		m.Errorf("%s after %d writes", status, m.writes)
 	}
-	return copied, err
+	m.err = err
+	return copied
 }
 
 func (m *move) wantEqual() {
@@ -156,7 +158,7 @@ func (m *move) wantEqual() {
 func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
 	m := newMove(t)
 	for _, status := range []string{ops.Planned, ops.Done} {
-		got, _ := m.run(status, `defaultRuleSet, so it is not copied: "contract"`, `encryption rules: "contract"`)
+		got := m.run(status, `defaultRuleSet, so it is not copied: "contract"`, `encryption rules: "contract"`)
 		if got != (Copied{Subjects: 10, Versions: 13, Added: 13, Settings: 4}) || strings.Count(m.said, "\n") != 5 {
 			t.Errorf("%+v\n%s", got, m.said)
 		}
@@ -285,8 +287,9 @@ func TestARefusedReadEndsTheCopy(t *testing.T) {
 			}
 			return r.URL.Path == path
 		}
-		if _, err := m.run(ops.Failed, "403 Forbidden to "+path); !errors.Is(err, fault.ErrDenied) {
-			t.Error(err)
+		m.run(ops.Failed, "403 Forbidden to "+path)
+		if !errors.Is(m.err, fault.ErrDenied) {
+			t.Error(m.err)
 		}
 	}
 }

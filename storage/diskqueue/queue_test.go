@@ -159,7 +159,8 @@ func TestReadsTakeTurnsOnlyAfterAClientHasWaited(t *testing.T) {
 
 func TestDirectoriesOfOneDeviceShareAQueue(t *testing.T) {
 	var d Devices
-	if d.Of(vfs.OS(), t.TempDir()) != d.Of(vfs.OS(), t.TempDir()) {
+	a, b := t.TempDir(), t.TempDir()
+	if d.Of(vfs.OS(), a) != d.Of(vfs.OS(), b) {
 		t.Error("one device has two queues")
 	}
 	if mem := vfs.NewMem(1); d.Of(mem, "/a") == d.Of(mem, "/b") {

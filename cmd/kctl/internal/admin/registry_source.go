@@ -174,7 +174,7 @@ func (p *Properties) registryLogin(basic, token string, inURL *url.Userinfo) (ht
 	case basic != "":
 		return nil, exit.Usagef("%s: want USER:PASSWORD", basicLogin)
 	case source != "URL":
-		return nil, exit.Usagef("the credentials source %.24s gives kctl no login; set %s or %s",
+		return nil, exit.Usagef("the credentials source %.24s gives no login here; set %s or %s",
 			source, basicLogin, bearerToken)
 	}
 	return login, nil

@@ -32,7 +32,7 @@ func TestTheLoginOfARegistry(t *testing.T) {
 		{pairs: "canary==", address: address, want: "want KEY=VALUE"},
 		{pairs: "bearer.auth.token=env:NONE", address: address, want: "has no NONE"},
 		{file: "basic.auth.user.info=canary", address: address, want: "want USER:PASSWORD"},
-		{file: "bearer.auth.credentials.source=OAUTHBEARER", address: address, want: "OAUTHBEARER gives kctl no login"},
+		{file: "bearer.auth.credentials.source=OAUTHBEARER", address: address, want: "OAUTHBEARER gives no login here"},
 		{file: "bearer.auth.token=canary", address: "https://u:canary@r.invalid", want: "not both"},
 		{address: "https://u:1/canary@r.invalid", want: "must be a URL"},
 		{address: "u:canary@r.invalid", want: "must be a URL"},
