@@ -77,6 +77,9 @@ func TestChangesGiveTheStatusesAndJSONOfReleases(t *testing.T) {
 	proc.EachReleaseFrom(t, 4, compareChanges)
 }
 
+// addedKey matches the one key that the releases lack, if it comes last in its object.
+var addedKey = regexp.MustCompile(`,\s+"missing": \[(?:\s+\{[^{}]*\},?)*\s*\](\s+\})`)
+
 func compareChanges(t *testing.T, released string, _ int) {
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]
 	old, current := scriptedKctl(t, released), scriptedKctl(t, proc.Binary(t))
@@ -89,7 +92,8 @@ func compareChanges(t *testing.T, released string, _ int) {
 			continue
 		}
 		for _, flag := range []string{" --dry-run", "", " --yes", " --yes"} {
-			if want, got := old(line+flag, input), current(line+flag, input); got != want {
+			want, got := old(line+flag, input), addedKey.ReplaceAllString(current(line+flag, input), "$1")
+			if got != want {
 				t.Errorf("kctl %s gives %s\nbut the release gives %s", line+flag, got, want)
 			}
 		}
