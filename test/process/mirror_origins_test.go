@@ -61,3 +61,26 @@ func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
 	b.SetBinary(released)
 	demandText(t, b.Refuse(), "newer release")
 }
+
+func TestMoveGoesOnThroughAnUpgradeAndBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	released, current := proc.ReleasedAt(t, 5), proc.Binary(t)
+	source, here := mirrorSites(t, 1, 3, proc.Options{Binary: released})
+	source.topic("t", 1)
+	here.mirror(0, "create", "old", "--from", source.address())
+	var values []string
+	follows := func() {
+		values = append(values, "v")
+		source.write("t", "v")
+		source.commitAt("t", int64(len(values)))
+		testkit.Eventually(t, "the copy has the group's offset", func() bool {
+			return here.groupOffset("t") == int64(len(values))
+		})
+		here.mirror(0, "status", "old", "--wait")
+	}
+	here.restartAs(current, follows)
+	here.restartAs(released, follows)
+	here.restartAs(current, func() {})
+	demandText(t, here.mirror(0, "cutover", "old", "--freeze", "-o", "jsonl"), `"missing":[]`)
+	here.demandValues("t", strings.Join(values, " "))
+}
