@@ -79,6 +79,7 @@ func (x *PbEndTurn) GetMember() []byte {
 type PbTurnEnded struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	HasSession    bool                   `protobuf:"varint,1,opt,name=has_session,json=hasSession,proto3" json:"has_session,omitempty"` // the member fetches from the called broker
+	UnusedMs      int64                  `protobuf:"varint,2,opt,name=unused_ms,json=unusedMs,proto3" json:"unused_ms,omitempty"`       // the age of an earlier call that the member has not needed yet
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -120,6 +121,13 @@ func (x *PbTurnEnded) GetHasSession() bool {
 	return false
 }
 
+func (x *PbTurnEnded) GetUnusedMs() int64 {
+	if x != nil {
+		return x.UnusedMs
+	}
+	return 0
+}
+
 var File_turns_proto protoreflect.FileDescriptor
 
 const file_turns_proto_rawDesc = "" +
@@ -128,10 +136,11 @@ const file_turns_proto_rawDesc = "" +
 	"karst.wire\"9\n" +
 	"\tPbEndTurn\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x16\n" +
-	"\x06member\x18\x02 \x01(\fR\x06member\".\n" +
+	"\x06member\x18\x02 \x01(\fR\x06member\"K\n" +
 	"\vPbTurnEnded\x12\x1f\n" +
 	"\vhas_session\x18\x01 \x01(\bR\n" +
-	"hasSessionB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
+	"hasSession\x12\x1b\n" +
+	"\tunused_ms\x18\x02 \x01(\x03R\bunusedMsB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
 
 var (
 	file_turns_proto_rawDescOnce sync.Once

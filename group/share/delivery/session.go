@@ -42,7 +42,7 @@ type session struct {
 	// Guarded by Service.mu.
 	epoch      int32                  // expected next
 	partitions []share.TopicPartition // replaced, never changed in place
-	fetches    int
+	front      rotation
 	holds      map[share.TopicPartition]struct{} // where the member may have locks
 	conn       context.Context
 	unhook     func() bool
@@ -114,12 +114,29 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	}
 	ss.interrupt()
 	x.waiting, ss.interrupt = context.WithCancel(x.Conn)
-	first := ss.fetches % max(1, len(partitions)) // each partition takes its turn at the front
+	acks := slices.ContainsFunc(x.Partitions, func(p PartitionAcks) bool { return len(p.Acks) > 0 })
+	first := ss.front.next(s.now(), acks) % max(1, len(partitions))
 	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
-	ss.fetches++
 	ss.turns.noteFetchLocked(s.now(), x.Fetch)
 	return nil
+}
+
+// rotation lets each partition of a session be the first that a fetch reads.
+type rotation struct {
+	moves   int
+	movedAt time.Duration
+}
+
+// frontStay is how long a partition stays first while the fetches carry acknowledgements. Those and
+// the new locks then concern the same partition, and one write of its state covers both.
+const frontStay = 100 * time.Millisecond
+
+func (r *rotation) next(now time.Duration, acks bool) int {
+	if !acks || r.moves == 0 || now-r.movedAt >= frontStay {
+		r.moves, r.movedAt = r.moves+1, now
+	}
+	return r.moves - 1
 }
 
 func (s *Service) removeLocked(ss *session) {

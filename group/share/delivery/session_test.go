@@ -7,6 +7,7 @@ import (
 	"math"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
@@ -125,4 +126,26 @@ func TestSessionEndsWithTheConnectionThatOpenedItLast(t *testing.T) {
 			s.send("a", int32(i+1), nil, want)
 		}
 	})
+}
+
+func TestFirstPartitionStaysOnlyBrieflyAndForAcknowledgements(t *testing.T) {
+	var r rotation
+	for i, fetch := range []struct {
+		at   time.Duration
+		acks bool
+		want int
+	}{{0, true, 0}, {0, false, 1}, {frontStay - 1, true, 1}, {frontStay, true, 2}, {frontStay + 1, true, 2}} {
+		if got := r.next(fetch.at, fetch.acks); got != fetch.want {
+			t.Errorf("fetch %d begins with partition %d, want %d", i, got, fetch.want)
+		}
+	}
+}
+
+func TestCallsCountAsUnusedUntilOneEndsAWait(t *testing.T) {
+	member := turns{ended: make(signal, 1)}
+	first, _, third := member.endLocked(1), member.endLocked(2), member.endLocked(5)
+	<-member.ended
+	if next := member.endLocked(6); first != 0 || third != 4 || next != 0 {
+		t.Errorf("unused for %d, %d and %d, want 0, 4 and 0", first, third, next)
+	}
 }

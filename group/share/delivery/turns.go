@@ -21,6 +21,7 @@ import (
 // A member passes over a broker that has yet to confirm its acknowledgements, and can thereby use up
 // a call without coming back. So the call is repeated, but only a few times for each request here:
 // it cannot make a member spin, and an idle group causes no call. A lost call costs only the wait.
+// A broker where the member has long had no wait to end is called less often.
 
 const (
 	// headStart is how long new records are left to the fetches that wait at this broker.
@@ -29,6 +30,9 @@ const (
 	firstRepeat, lastRepeat = 5 * time.Millisecond, 135 * time.Millisecond
 	// turnCallPause is the time limit of a call, and the pause after one that was of no use.
 	turnCallPause = time.Second
+	// After a needless call, the pause is one part in unusedShare of the time for which calls have
+	// been needless. It is at most lastRepeat, so that a repetition still gets through.
+	unusedShare = 16
 )
 
 // turns is the part of a session that concerns its member's other brokers.
@@ -37,15 +41,26 @@ type turns struct {
 	acked signal // this broker has answered a ShareAcknowledge
 
 	// Guarded by Service.mu.
-	taken  bool                                // the member seems to fetch from one broker at a time
-	dueAt  time.Duration                       // a member that comes back later has waited elsewhere
-	paused map[metadata.BrokerID]time.Duration // until when a broker is not called
+	taken   bool                                // the member seems to fetch from one broker at a time
+	dueAt   time.Duration                       // a member that comes back later has waited elsewhere
+	endedAt time.Duration                       // since when ended is set
+	paused  map[metadata.BrokerID]time.Duration // until when a broker is not called
 }
 
 // noteFetchLocked finds out whether the member takes turns. It also says so of one that is only
 // slow, for which a few more calls do not matter.
 func (t *turns) noteFetchLocked(now time.Duration, f *Fetch) {
 	t.taken = t.taken || f.Exact || t.dueAt > 0 && now > t.dueAt
+}
+
+// endLocked ends the member's current or next wait. It returns for how long that was already due.
+func (t *turns) endLocked(now time.Duration) (unused time.Duration) {
+	select {
+	case t.ended <- struct{}{}:
+		t.endedAt = now
+	default:
+	}
+	return now - t.endedAt
 }
 
 // callBack follows the answer to a request. It returns at the latest with the session's next fetch.
@@ -154,22 +169,24 @@ func (s *Service) endTurnAt(ctx context.Context, broker metadata.BrokerID, ss *s
 	ctx, cancel := context.WithTimeout(ctx, turnCallPause)
 	defer cancel()
 	req := &wire.PbEndTurn{Group: []byte(ss.key.group), Member: []byte(ss.key.member)}
-	if resp, err := wire.EndTurn.Call(ctx, s.o.TurnPeers, broker, req); err != nil || !resp.GetHasSession() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		ss.turns.paused[broker] = s.now() + turnCallPause
+	pause := turnCallPause
+	if resp, err := wire.EndTurn.Call(ctx, s.o.TurnPeers, broker, req); err == nil && resp.GetHasSession() {
+		pause = min(time.Duration(resp.GetUnusedMs()/unusedShare)*time.Millisecond, lastRepeat)
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ss.turns.paused[broker] = s.now() + pause
 }
 
 // TurnAPI returns the route on the cluster port with which other brokers end a member's turn.
 func (s *Service) TurnAPI() protocol.API {
 	return wire.EndTurn.Route(func(c *protocol.Call, req *wire.PbEndTurn) {
+		resp := &wire.PbTurnEnded{}
 		s.mu.Lock()
-		ss := s.sessions[sessionKey{string(req.GetGroup()), string(req.GetMember())}]
-		s.mu.Unlock()
-		if ss != nil {
-			tick.Wake(ss.turns.ended)
+		if ss := s.sessions[sessionKey{string(req.GetGroup()), string(req.GetMember())}]; ss != nil {
+			resp.HasSession, resp.UnusedMs = true, ss.turns.endLocked(s.now()).Milliseconds()
 		}
-		wire.EndTurn.Reply(c, &wire.PbTurnEnded{HasSession: ss != nil})
+		s.mu.Unlock()
+		wire.EndTurn.Reply(c, resp)
 	})
 }
