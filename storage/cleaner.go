@@ -141,6 +141,9 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	})
 	c.metrics.observeCompaction(stats, c.o.Mono().Sub(began), err)
 	freed, s := stats.Before-stats.After, c.table.slotOf(l)
+	if s != nil && l.Trash().Pending() {
+		s.dir.compacted.add(l)
+	}
 	if errors.As(err, new(*files.FullError)) && freed > 0 {
 		return // the next pass has more room for what this one has passed over
 	}

@@ -103,6 +103,27 @@ func TestCleanerWorksThroughTheLogs(t *testing.T) {
 	})
 }
 
+func TestCompactedSegmentsAreUnlinkedAfterTheirDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.o.Cleaner, r.o.RetentionInterval = CleanerOptions{Threads: 1}, time.Hour
+		d := r.start()
+		stop := r.run(d)
+		after(time.Minute) // the first round of retention
+		l := r.compactedLog(d, orders, 50)
+		after(16 * time.Second)
+		if !l.Trash().Pending() {
+			t.Error("no replaced segment waits for its delay")
+		}
+		after(l.Config().FileDeleteDelay + unlinkInterval)
+		if l.Trash().Pending() {
+			t.Error("the replaced segments wait for the next round of retention")
+		}
+		stop()
+		r.close(d)
+	})
+}
+
 // log.cleaner.io.max.bytes.per.second holds for all threads together.
 func TestCleanerIsThrottled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

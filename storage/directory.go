@@ -63,6 +63,7 @@ type directory struct {
 	strays       strayList
 	losses       lossList
 	trims        logQueue // need retention; see commitlog.Options.OnTrimmed
+	compacted    logQueue // have replaced segments to unlink
 	scrubs       logQueue // see Dirs.ScrubSoon
 	hooks        logHooks
 	createMu     sync.Mutex // held from the check that a name is free until its directory is made
@@ -104,7 +105,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.syncs.backlogs.wake = make(chan struct{}, d.o.SyncWorkers)
 	dir.syncs.flushes.wake = make(chan struct{}, 1)
 	dir.trims.wake, dir.scrubs.wake = make(chan struct{}, 1), make(chan struct{}, 1)
-	dir.reaper.wake = make(chan struct{}, 1)
+	dir.reaper.wake, dir.compacted.wake = make(chan struct{}, 1), make(chan struct{}, 1)
 	return dir
 }
 

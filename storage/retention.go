@@ -90,6 +90,12 @@ func (dir *directory) runRetention(ctx context.Context) {
 			}
 		case <-dir.trims.wake:
 			apply(dir.trims.take())
+		case <-dir.compacted.wake:
+			for _, l := range dir.compacted.take() {
+				if !failed[l] {
+					waiting[l] = true
+				}
+			}
 		case <-retry:
 			retry = nil
 			apply(slices.Collect(maps.Keys(failed)))
