@@ -355,19 +355,23 @@ func twoReplicas(s *Snapshot) []Finding {
 	return append(out, s.hiddenPartitions()...)
 }
 
-// hiddenPartitions reports the partitions that the brokers count and the user may not describe. The
-// checks of topics pass over them.
+const mayNotDescribe = "you may not describe their topics"
+
+// hiddenPartitions reports the partitions that the brokers count and do not list. The checks of
+// topics pass over them.
 func (s *Snapshot) hiddenPartitions() []Finding {
 	hidden := s.unlisted()
 	if hidden <= 0 || len(s.Live) == 0 { // without Live, the topics were not gathered
 		return nil
 	}
-	return []Finding{HiddenPartitions(hidden)}
+	// The count and the list come from two requests, and a slow disk delays only the list.
+	why := mayNotDescribe + ", or those are being created or deleted"
+	return []Finding{Gap{What: humanize.Count(hidden, "partition"), Why: why, Excused: true}.Finding()}
 }
 
 // HiddenPartitions is the finding that n partitions were not checked for lack of permissions.
 func HiddenPartitions(n int) Finding {
-	return Gap{What: humanize.Count(n, "partition"), Why: "you may not describe their topics", Excused: true}.Finding()
+	return Gap{What: humanize.Count(n, "partition"), Why: mayNotDescribe, Excused: true}.Finding()
 }
 
 // unlisted counts the partitions that the brokers count and Topics lacks.
