@@ -58,6 +58,27 @@ func (l *ledger) intendsAlert(labels map[string]string) bool {
 	})
 }
 
+// compactionExplains reports whether the sites may differ in so many offsets of a partition. The
+// manual allows that in a topic that no longer compacts, up to the first record written since.
+func (t *topic) compactionExplains(partition int32, differences int64) bool {
+	for _, w := range t.writes {
+		if w.Partition.Index == partition && w.Outcome == check.OK && !t.compactedSince(w.sent) &&
+			w.Offset >= 0 && w.Offset < differences {
+			return false
+		}
+	}
+	return !t.policy().compact && t.compactedSince(time.Time{})
+}
+
+func TestEarlierCompactionExplainsNoLaterDifference(t *testing.T) {
+	topic := written(policy{compact: true}, "a", "a", "a")
+	topic.policies = append(topic.policies, reign{})
+	topic.noteCopy(at(1))
+	if !topic.compactionExplains(0, 1) || topic.compactionExplains(0, 3) {
+		t.Error("only the first of three records may differ")
+	}
+}
+
 func TestIntendedAlarmsHaveASubjectAndAnEnd(t *testing.T) {
 	l := &ledger{topics: map[string]*topic{jobs: written(policy{}), clicks: written(policy{retention: time.Second})}}
 	for _, c := range []struct{ id, intended, other string }{

@@ -220,8 +220,7 @@ func (w *world) verification(flags ...string) []string {
 	return append([]string{"mirror", "verify", w.live.name, "--mirror-config", w.login(w.live), "-o", "json"}, flags...)
 }
 
-// verify compares the sites. The manual lets them differ in a topic that no longer compacts.
-// Such a topic keeps its records here, so that ends only when it is created again.
+// verify compares the sites.
 func (w *world) verify() error {
 	a := w.run(w.other, w.verification()...)
 	if a.status != unhealthyStatus {
@@ -229,11 +228,16 @@ func (w *world) verify() error {
 	}
 	type row struct {
 		Topic, Result string
+		Partition     *int32
+		Differences   int64
 		Notes         []string
 	}
-	for _, r := range decode[[]row](w, a) {
+	rows := decode[[]row](w, a)
+	w.Lock()
+	defer w.Unlock()
+	for _, r := range rows {
 		t := w.topics[r.Topic]
-		excused := t != nil && !t.policy().compact && t.compactedSince(time.Time{})
+		excused := t != nil && r.Partition != nil && t.compactionExplains(*r.Partition, r.Differences)
 		if r.Result != "equal" && r.Result != "empty" && r.Result != "missing" && !excused {
 			return fmt.Errorf("`kctl mirror verify` keeps finding %+v", r)
 		}
