@@ -19,7 +19,6 @@ func (q *Queue) Sync(f vfs.File, from, to int64) error {
 	if q == nil || to-from <= min(turns.MinStep, q.flushBytes) {
 		return f.Sync()
 	}
-	// The sync ends here, because a plain Sync would also write all that is appended meanwhile.
 	size, err := f.Size()
 	if err == nil {
 		err = q.WriteBack(turns.Sync, f, from, to)
@@ -28,8 +27,11 @@ func (q *Queue) Sync(f vfs.File, from, to int64) error {
 		return err
 	}
 	q.unflushed.Store(0)
-	if supported, err := f.SyncPrefix(size); supported || err != nil {
-		return err
+	// A plain Sync takes less processor time, but also writes all that was appended meanwhile.
+	if grown, err := f.Size(); err != nil || grown-to > min(turns.MinStep, q.flushBytes) {
+		if supported, err := f.SyncPrefix(size); supported || err != nil {
+			return err
+		}
 	}
 	return f.Sync()
 }
@@ -42,7 +44,7 @@ func (q *Queue) WriteBack(class turns.Class, f vfs.File, from, to int64) error {
 	}
 	w := writeBack{q: q, f: f, end: to, flushAt: max(q.flushBytes, (to-from)/maxFlushes)}
 	w.next.Store(from)
-	if min(to-from, q.flushBytes) <= 2*turns.MinStep {
+	if min(to-from, q.flushBytes) <= turns.MaxStep/8 {
 		return w.run(class)
 	}
 	// With two steps in flight, the disk does not idle between them.
@@ -80,7 +82,8 @@ func (w *writeBack) step(t turns.Turn) error {
 	if n == t.Bytes {
 		w.q.transferred(t)
 	}
-	if w.q.unflushed.Add(n) < w.flushAt || from+n == w.end {
+	// Near the end of the range, the caller's sync is about to flush anyway.
+	if w.q.unflushed.Add(n) < w.flushAt || w.end-(from+n) < w.flushAt {
 		return nil
 	}
 	w.q.unflushed.Store(0)

@@ -141,6 +141,8 @@ func (d *Disk) fit(r Request, now time.Time) (Turn, bool) {
 	step := room / 2
 	if t.probe {
 		step = MinStep
+	} else if w.nearby() {
+		step = room
 	}
 	t.Bytes = min(r.Bytes, max(MinStep, step-step%MinStep), MaxStep)
 	t.inFlight = others + t.Bytes

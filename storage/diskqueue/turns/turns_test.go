@@ -32,6 +32,17 @@ func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
 	}
 }
 
+func TestOnlyADistantDiskNeedsTwoStepsInFlight(t *testing.T) {
+	for latency, want := range map[time.Duration]bool{time.Millisecond / 5: false, 2 * time.Millisecond: true} {
+		d, r := New(1), Request{Class: Sync, Bytes: MaxStep}
+		d.windows[Sync].probed(latency, start)
+		d.Begin(r, start)
+		if _, _, ok := d.Begin(r, start); ok != want {
+			t.Errorf("a latency of %v: a second step begins: %t", latency, ok)
+		}
+	}
+}
+
 func TestTheTargetFollowsOnlyALastingLatency(t *testing.T) {
 	var w window
 	w.probed(time.Millisecond, start)

@@ -38,6 +38,13 @@ type window struct {
 // target goes by the fastest recent probe, because any one may have waited for a processor.
 func (w *window) target() time.Duration { return 2*slices.Min(w.probes[:]) + delayBudget }
 
+// nearby reports whether the disk answers so soon that it hardly idles between two steps. One large
+// step then takes less processor time than two small ones side by side.
+func (w *window) nearby() bool {
+	latency := slices.Min(w.probes[:])
+	return latency > 0 && 8*latency <= w.target()
+}
+
 func (w *window) probeDue(now time.Time) bool {
 	return w.untilProbe <= 0 && now.Sub(w.probedAt) >= probeTargets*w.target()
 }
