@@ -42,8 +42,8 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 		change       func(*Options)
 	}{
 		"small":       {1000, 1, inSteps},
-		"large":       {45_000, 5 + 5, inSteps},
-		"far behind":  {950_000, 96 + 16, inSteps},
+		"large":       {45_000, 5 + 4, inSteps},
+		"far behind":  {950_000, 96 + 15, inSteps},
 		"fsync":       {45_000, 1, with(func(c *Config) { c.Fsync = true })},
 		"unsupported": {45_000, 5 + 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
 	} {
@@ -75,8 +75,28 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 	}
 }
 
+func TestSyncOfAPrefixSurvivesAPowerCut(t *testing.T) {
+	for seed := range uint64(10) {
+		mem := fixture.NewDisk(seed)
+		disk := vfs.NewFaulty(mem)
+		l := openTest(t, disk, inSteps)
+		end := mustAppend(t, l, fixture.Spec{Size: 45_000}).End
+		disk.SetHook(func(op vfs.Op) *vfs.Fault {
+			if isLogSync(op) {
+				mustAppend(t, l, fixture.Spec{Size: 20_000}) // too much for the sync to take along
+			}
+			return nil
+		})
+		err := l.Sync()
+		mem.PowerCut()
+		if got := openTest(t, mem, inSteps).End(); err != nil || got < end {
+			t.Fatalf("seed %d: the log ends at %d, but was synced up to %d (%v)", seed, got, end, err)
+		}
+	}
+}
+
 func TestFailedStepTakesTheLogOffline(t *testing.T) {
-	for failing := range 10 {
+	for failing := range 5 + 4 {
 		disk, left := vfs.NewFaulty(fixture.NewDisk(1)), failing
 		l := openTest(t, disk, inSteps)
 		mustAppend(t, l, fixture.Spec{Size: 45_000})
