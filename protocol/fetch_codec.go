@@ -6,8 +6,6 @@ import (
 	"slices"
 	"sync"
 	"time"
-
-	"github.com/karstlog/karst/internal/uuid"
 )
 
 var fetchRequests = sync.Pool{New: func() any { return new(FetchRequest) }}
@@ -95,9 +93,9 @@ func (d *decoder) fetchPartitions(version int16, into []FetchPartition) {
 		if b == nil {
 			return
 		}
+		*p = FetchPartition{} // it is reused, and an absent tag must not keep another partition's value
 		p.CurrentEpoch, p.LastFetchedEpoch, p.LogStart, p.HighWatermark, p.SyncedEnd = -1, -1, -1, math.MaxInt64, -1
-		p.Index, p.MaxBytes, p.DirectoryID = int32(be.Uint32(b)), int32(be.Uint32(b[size-4:])), uuid.UUID{}
-		p.Grant = FetchGrant{}
+		p.Index, p.MaxBytes = int32(be.Uint32(b)), int32(be.Uint32(b[size-4:]))
 		at := 4
 		if version >= 9 {
 			p.CurrentEpoch, at = int32(be.Uint32(b[at:])), at+4

@@ -51,14 +51,24 @@ func TestFollowerFetchIsWhatKmsgReads(t *testing.T) {
 	}
 }
 
+// A request is reused, and the next may come from a release that sends fewer tags.
 func TestFollowerFetchIsWhatTheLeaderDecodes(t *testing.T) {
-	want := followerFetch()
-	var got FetchRequest
-	if err := got.decodeBody(FollowerFetchVersion, AppendFollowerFetch(nil, 42, want)[4+11:], &interner{}); err != nil {
-		t.Fatal(err)
+	tagged := followerFetch()
+	for _, topic := range tagged.Topics {
+		for i := range topic.Partitions {
+			p := &topic.Partitions[i]
+			p.AgreedStart, p.Grant, p.SyncedEnd = AgreedStart{3, true}, FetchGrant{1, 2, 3}, 5
+		}
 	}
-	if d := cmp.Diff(want, &got, cmpopts.IgnoreUnexported(FetchRequest{}), cmpopts.EquateEmpty()); d != "" {
-		t.Error(d)
+	var got FetchRequest
+	for _, want := range []*FetchRequest{tagged, followerFetch()} {
+		body := AppendFollowerFetch(nil, 42, want)[4+11:]
+		if err := got.decodeBody(FollowerFetchVersion, body, &interner{}); err != nil {
+			t.Fatal(err)
+		}
+		if d := cmp.Diff(want, &got, cmpopts.IgnoreUnexported(FetchRequest{}), cmpopts.EquateEmpty()); d != "" {
+			t.Error(d)
+		}
 	}
 }
 

@@ -1,6 +1,7 @@
 package process
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -42,6 +43,8 @@ type upgrade struct {
 	c      *proc.Cluster
 	plain  *workload.Load
 	ledger *ledger
+	// trimmed writes to a topic whose log starts keep rising, which must move those of no other.
+	trimmed *workload.Load
 }
 
 func beginUpgrade(t *testing.T, released string) *upgrade {
@@ -49,8 +52,9 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: released, Settings: quickCleaner} })
 	c.Start()
 	c.AwaitHealth()
-	c.MustKctl("topic", "create", "t", "-p", "3", "-r", "3")
+	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
 	u := &upgrade{t: t, c: c, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
+	u.trimmed = drive(t, c, "trimmed", 3, 50)
 	u.ledger.Start()
 	u.progress()
 	return u
@@ -58,9 +62,25 @@ func beginUpgrade(t *testing.T, released string) *upgrade {
 
 func (u *upgrade) progress() {
 	u.t.Helper()
+	u.trimmed.Progress(3)
+	u.trim()
 	u.plain.Progress(50)
 	u.ledger.AwaitCommits(3)
 	u.ledger.DemandNoErrors()
+}
+
+func (u *upgrade) trim() {
+	u.t.Helper()
+	var ends kadm.Offsets
+	for p := range int32(3) {
+		ends.AddOffset("trimmed", p, -1, -1)
+	}
+	cl := u.trimmed.Client()
+	defer cl.Close()
+	testkit.Await(u.t, func() error {
+		deleted, err := kadm.NewClient(cl).DeleteRecords(u.t.Context(), ends)
+		return cmp.Or(err, deleted.Error())
+	})
 }
 
 func (u *upgrade) restart(id int, binary string) {
