@@ -41,6 +41,9 @@ type Action struct {
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
+	// Doubted says that the leader may have lost the records below LogStart. That start then does not
+	// become agreed, or a later leader that still has them would adopt it.
+	Doubted bool
 	// Inherit describes the tombstones and markers that the leader's compaction has removed. The
 	// caller must store it in the log before an Append writes anything, and also if the Append has no
 	// records.

@@ -95,6 +95,7 @@ func (c StartCheck) Review(action Action, a FetchResponse, log LogState) Action 
 	case c.StayedInISR || c.StayedEligible && a.AgreedStart.Reported:
 		return Action{Kind: TakeOver}
 	case action.Kind != Wait:
+		action.Doubted = true
 		keep := &action.Keep
 		keep.Range = mark.Range{From: lacked.From, To: log.End}
 		if keep.Loss == (mark.Loss{}) && !c.OftenTrimmed {

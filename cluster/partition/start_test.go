@@ -91,7 +91,7 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 		x.a.To = f.NextFetch(x.log)
 		got := x.Review(f.HandleResponse(x.a, x.log, nil), x.a, x.log)
 		kept, told := got.Keep.Range == mark.Range{To: 100}, got.Keep.Loss != mark.Loss{}
-		if got.Kind != c.want || got.LogStart != c.start || kept != c.kept || told != c.told {
+		if got.Kind != c.want || got.LogStart != c.start || kept != c.kept || told != c.told || got.Doubted != kept {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

@@ -170,7 +170,7 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 		_, err = write(log, int32(d.machine.Epoch), records)
 	}
 	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
-		return errors.Join(err, d.p.raiseLogStart(a.LogStart))
+		return errors.Join(err, d.p.followLogStart(a))
 	}
 	if err != nil {
 		return err

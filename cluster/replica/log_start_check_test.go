@@ -107,6 +107,17 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 	}
 }
 
+func TestFollowerPassesOnNoStartThatItDoubts(t *testing.T) {
+	for doubted, agreed := range map[bool]int64{false: 5, true: 0} {
+		_, p := tenRecords(t, nil, 2, 1)
+		a := partition.Action{HighWatermark: 10, LogStart: 5, Doubted: doubted}
+		if err := p.adoptLeaderOffsets(partition.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
+			p.front().Agreed() != agreed {
+			t.Errorf("doubted %t: it starts at %d, agreed %d: %v", doubted, p.log.Start(), p.front().Agreed(), err)
+		}
+	}
+}
+
 func TestOnlyAnEligibleFollowerTakesOver(t *testing.T) {
 	name := controller.Partition{Topic: "t"}
 	for minInsync, eligible := range map[string]bool{"1": false, "2": true} {

@@ -78,6 +78,13 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	}
 	p.mu.Unlock()
 	wakeAll(woken)
+	return p.followLogStart(a)
+}
+
+func (p *Partition) followLogStart(a partition.Action) error {
+	if a.Doubted {
+		return p.front().Raise(a.LogStart)
+	}
 	return p.raiseLogStart(a.LogStart)
 }
 

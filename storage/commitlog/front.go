@@ -38,6 +38,17 @@ func (f Front) Sync() error {
 	return f.l.dir().sync()
 }
 
+// Raise raises the start, at most to the high watermark. Unlike Log.AdvanceStart, it leaves Agreed.
+func (f Front) Raise(to int64) error {
+	if err := f.l.readyToWrite(); err != nil {
+		return err
+	}
+	f.l.writer.mu.Lock()
+	defer f.l.writer.mu.Unlock()
+	f.l.writer.raiseStartLocked(min(to, f.l.hw.Load()))
+	return nil
+}
+
 // DropArchived raises the start to the local start, as Archive.Dropped allows. Only a leader's is
 // agreed, since a follower may have kept fewer local records.
 func (f Front) DropArchived(leads bool) error {

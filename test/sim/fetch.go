@@ -280,7 +280,9 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			r.changeMark(mark.Mark.CaughtUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
-		if err == nil && a.LogStart > r.agreedStart().Offset {
+		if err == nil && a.Doubted {
+			r.raiseStart(commitlog.FrontOf(r.log).Raise, a.LogStart)
+		} else if err == nil && a.LogStart > r.agreedStart().Offset {
 			r.advanceStart(a.LogStart)
 		}
 	case partition.Truncate:

@@ -114,8 +114,10 @@ func (r *replica) String() string {
 }
 
 // advanceStart deletes what lies below an offset.
-func (r *replica) advanceStart(to int64) {
-	err := errors.Join(r.log.AdvanceStart(min(to, r.log.HighWatermark())), commitlog.FrontOf(r.log).Sync())
+func (r *replica) advanceStart(to int64) { r.raiseStart(r.log.AdvanceStart, to) }
+
+func (r *replica) raiseStart(raise func(int64) error, to int64) {
+	err := errors.Join(raise(min(to, r.log.HighWatermark())), commitlog.FrontOf(r.log).Sync())
 	if err != nil && !isRefusal(err) {
 		r.n.w.fail("%s: log start %d: %v", r, to, err)
 	}
