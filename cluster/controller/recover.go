@@ -44,6 +44,8 @@ func (e LogEnd) whole() bool { return !e.Unservable && !e.Causes.Lacks() }
 
 func (e LogEnd) hasHoles() bool { return e.Causes&mark.Repaired != 0 }
 
+func (e LogEnd) mayHideRecords() bool { return e.Unservable && (!e.Former || e.End > 0) }
+
 // outranks compares the last epochs, then the end offsets, then the marks. other may be nil.
 func (e LogEnd) outranks(other *LogEnd) bool {
 	return other == nil ||
@@ -167,8 +169,8 @@ func (b ballot) decide(waited time.Duration) (best *LogEnd, complete bool) {
 	switch {
 	case best != nil && !trusted && slices.ContainsFunc(b.members, best.covers):
 		return best, true
-	case member == nil: // a mount or a repair may bring their records back
-		return nil, false
+	case member == nil, !trusted && best.End == 0 && slices.ContainsFunc(b.members, LogEnd.mayHideRecords):
+		return nil, false // a mount or a repair may bring their records back
 	case member.End == 0 && (trusted || member.Causes&mark.NewDisk != 0) &&
 		(b.unseen || slices.ContainsFunc(b.others, hasRecords)): // the real disk may return
 		return nil, false

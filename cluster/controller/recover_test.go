@@ -51,3 +51,17 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 		}
 	}
 }
+
+// All three logs were damaged. Broker 1 noticed first, and began to copy its log again.
+func TestEmptiedReplicaDoesNotLeadBeforeDamagedOnes(t *testing.T) {
+	for damaged, leads := range map[LogEnd]bool{
+		{Unservable: true}:                        false,
+		{Unservable: true, Former: true, End: 10}: false,
+		{Unservable: true, Former: true}:          true,
+	} {
+		b := ballot{members: []LogEnd{{Epoch: -1, Causes: mark.Recopied}, damaged, damaged}}
+		if best, _ := b.decide(time.Hour); (best != nil) != leads {
+			t.Errorf("beside %+v, the leader is %+v", damaged, best)
+		}
+	}
+}
