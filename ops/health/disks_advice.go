@@ -133,7 +133,8 @@ func (d Crowded) deletion() (advice string, topics []string) {
 	}
 	for _, wanted := range []int64{max(d.above(diskAim), least+d.Total/20), 2 * least, least} {
 		if keep, freed, topics := d.retentionThatFrees(wanted); freed > 0 {
-			return fmt.Sprintf("`%s` frees %s here: it deletes the oldest records, read or not, and keeps %s a partition",
+			return fmt.Sprintf( // a follower frees less if its leader's segments end elsewhere
+				"`%s` frees up to %s here: it deletes the oldest records, read or not, and keeps %s a partition",
 				lowerRetention(topics, keep), humanize.Size(freed), humanize.Size(keep)), topics
 		}
 	}

@@ -23,7 +23,10 @@ func TestAdviceForAFullDiskFreesEnough(t *testing.T) {
 		others   []Disk
 		replicas []int32
 	}{
-		{"`kctl topic alter a -c retention.bytes=71932313600 --yes` frees 23", append(big, log("b", 2, gib, -1)...), nil, nil},
+		{
+			"`kctl topic alter a -c retention.bytes=71932313600 --yes` frees up to 23",
+			append(big, log("b", 2, gib, -1)...), nil, nil,
+		},
 		{"`kctl topic alter -c ", append(log("a", 45, gib, -1), log("-b", 45, gib, -1)...), nil, nil},
 		{"wait: retention.bytes", append(log("low", 45, gib, gib), log("a", 45, gib, -1)...), nil, nil},
 		{"`kctl topic trim a --before-offset 0:1 --yes` frees 2", log("a", 1, 2*gib, -1), nil, nil},
