@@ -92,6 +92,9 @@ func (w *world) createTopic(name string) {
 	w.configure(t, settings, args...)
 	w.Lock()
 	defer w.Unlock()
+	if old := w.topics[name]; old != nil && !atMain(w) && old.settings["remote.storage.enable"] != "" {
+		maps.Copy(t.settings, tiering) // the main site's topic is adopted, and keeps its own tiering
+	}
 	w.topics[name], t.reborn = t, true
 }
 
