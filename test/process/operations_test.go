@@ -130,6 +130,8 @@ func (m *machines) do(host, line string) {
 		m.start(host)
 	case line == "systemctl start karst":
 		m.start(host)
+	case line == "systemctl start --no-block karst":
+		m.launch(host)
 	case line == "systemctl restart karst":
 		m.stop(host, syscall.SIGTERM)
 		m.start(host)

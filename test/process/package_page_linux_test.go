@@ -71,7 +71,8 @@ func (p *packageSite) followPage() {
 		block  string
 		before func()
 	}{
-		{"karst_0.6.0", p.startLoad},
+		{"ssh $k sudo systemctl restart", p.startLoad},
+		{"karst_0.6.0", p.renewCertificates},
 		{"add_broker k4 4", p.checkUpgradeAndRefusedShrink},
 		{"decommission 4", func() { p.demandReplicasOn(4) }},
 		{"ssh k2 sudo systemctl restart", p.loseDisk},
@@ -120,6 +121,13 @@ func (p *packageSite) checkRecords() {
 	p.t.Log("records of kcat: ", p.sh(`touch stop; until [ -s status ]; do sleep 0.1; done
 		[ $(<status) = 0 ] || { cat kcat.log; exit 1; }
 		kcat -q -F kcat.conf -C -e -t kcat | tr -d ' ' | sort -n | diff - <(seq $(<sent)); cat sent`))
+}
+
+func (p *packageSite) renewCertificates() {
+	renewal, _, _ := strings.Cut(p.section("credentials.md", "Renew certificates"), "\n### ")
+	p.sh("cp certs/k1/listener.pem old.pem")
+	p.follow(renewal, func(string) {})
+	p.sh(`new=$(ssh k1 sudo cat /etc/karst/certs/listener.pem); test "$new" != "$(<old.pem)"; kctl check cert`)
 }
 
 func (p *packageSite) checkUpgradeAndRefusedShrink() {
