@@ -18,9 +18,10 @@ const (
 // tells a burst from a disk that is too slow: the delay itself stops growing when the kernel begins
 // to hold back writers. It needs no timer, because the controller's examinations take readings.
 type syncDelays struct {
-	mu     sync.Mutex
-	last   syncReading
-	behind map[string]lateSpell // by path
+	mu       sync.Mutex
+	last     syncReading
+	copiedAt time.Time            // of the last reading before which the broker had mostly copied
+	behind   map[string]lateSpell // by path
 }
 
 type syncReading struct {
@@ -43,6 +44,9 @@ func (s *syncDelays) observe(r syncReading, dirs []private.Directory) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	copies := 2*(r.copied-s.last.copied) > max(0, r.written-s.last.written)
+	if copies {
+		s.copiedAt = r.at
+	}
 	behind := map[string]lateSpell{}
 	for i, d := range dirs {
 		dirs[i].Syncs = &private.SyncDelay{}
@@ -51,7 +55,8 @@ func (s *syncDelays) observe(r syncReading, dirs []private.Directory) {
 		}
 		spell, goesOn := s.behind[d.Path]
 		if !goesOn || copies || r.at.Sub(s.last.at) > unwatchedAfter {
-			spell = lateSpell{r.at, copies}
+			// Copied records can become overdue only after the copy has ended.
+			spell = lateSpell{r.at, r.at.Sub(s.copiedAt) <= r.overdue[d.Path]+syncGrace}
 		}
 		behind[d.Path] = spell
 		dirs[i].Syncs = &private.SyncDelay{

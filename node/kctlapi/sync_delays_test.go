@@ -23,6 +23,10 @@ func TestLateSyncsLastOnlyWithoutABreakOrABacklog(t *testing.T) {
 		{"nobody has looked", 600, 2000, 400, 10, private.SyncDelay{OverdueMs: 2000}},
 		{"a replica catches up", 610, 2000, 500, 90, private.SyncDelay{OverdueMs: 2000, AfterCopy: true}},
 		{"the disk follows", 620, 2000, 500, 90, private.SyncDelay{OverdueMs: 2000, ForMs: 10_000, AfterCopy: true}},
+		{"a quick copy", 630, 0, 600, 190, private.SyncDelay{}},
+		{"it becomes overdue", 633, 2000, 601, 190, private.SyncDelay{OverdueMs: 2000, AfterCopy: true}},
+		{"it is synced", 640, 0, 602, 190, private.SyncDelay{}},
+		{"a later burst", 650, 2000, 700, 190, private.SyncDelay{OverdueMs: 2000}},
 	} {
 		dirs := []private.Directory{{Path: "/late"}, {Path: "/other"}}
 		overdue := map[string]time.Duration{"/late": time.Duration(step.overdueMs) * time.Millisecond}
