@@ -39,6 +39,7 @@ type delivery struct {
 type jobAnswer struct {
 	delivery
 	accepted        bool // or else released
+	repeated        bool // the job had been accepted before
 	sent, confirmed time.Time
 }
 
@@ -52,7 +53,7 @@ func (q *queue) waits(d delivery) (delay, pause time.Duration) {
 
 // judge lists what is wrong with a delivery.
 func (q *queue) judge(d delivery) (wrong []string) {
-	const rounding = 20 * time.Millisecond
+	const rounding, onItsWay = 20 * time.Millisecond, 100 * time.Millisecond
 	fail := func(what string, after time.Time) {
 		wrong = append(wrong, fmt.Sprintf("a job comes %s: offset %d of %s-%d, after %s",
 			what, d.offset, jobs, d.partition, d.got.Sub(after)))
@@ -66,6 +67,8 @@ func (q *queue) judge(d delivery) (wrong []string) {
 	// If the lock may have run out before the answer, the client may have fetched the job again by
 	// then. That excuse ends with the client.
 	case last.session == d.session && last.confirmed.Sub(d.written) > delay+locksLast-rounding:
+	// A lock also ends with its leader or connection. What the client has fetched then comes at once.
+	case last.session == d.session && last.accepted && !last.repeated && d.got.Sub(last.confirmed) < onItsWay:
 	case last.accepted:
 		fail("again although it is accepted", last.confirmed)
 	case d.got.Sub(last.sent) < pause-rounding:
@@ -130,7 +133,7 @@ func (s *session) noteAnswers(answers []jobAnswer, sent time.Time) {
 	s.w.Lock()
 	defer s.w.Unlock()
 	for _, a := range answers {
-		a.sent, a.confirmed = sent, time.Now()
+		a.sent, a.confirmed, a.repeated = sent, time.Now(), s.w.queue.answered[a.jobPlace].accepted
 		s.w.queue.answered[a.jobPlace] = a
 	}
 	s.w.tally.add(workHeading, s.name, len(answers))
@@ -166,5 +169,13 @@ func TestJobsComeNeitherEarlyNorAgain(t *testing.T) {
 			q.answered[jobPlace{}] = jobAnswer{accepted: c.accepted, sent: at(c.answered), confirmed: at(c.answered)}
 		}
 		wantWrong(t, what, q.judge(delivery{session: c.session, written: at(c.written), got: at(c.got)}), c.want)
+	}
+}
+
+func TestJobThatWasFetchedAheadComesOnlyOnceMore(t *testing.T) {
+	for repeated, want := range map[bool]string{false: "", true: "again"} {
+		q := newQueue()
+		q.answered[jobPlace{}] = jobAnswer{accepted: true, repeated: repeated, confirmed: at(1)}
+		wantWrong(t, "at once", q.judge(delivery{written: at(0), got: at(1)}), want)
 	}
 }
