@@ -14,13 +14,24 @@ import (
 // all those partitions describe their segments.
 func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64, keep int64,
 ) (freed int64, known bool) {
+	logs := LeaderSegments(ctx, c, topic, func(partition int32) bool { _, ok := starts[partition]; return ok })
+	for partition, l := range logs {
+		freed += l.Freed(starts[partition], keep)
+	}
+	return freed, len(logs) == len(starts)
+}
+
+// LeaderSegments returns the segments of some partitions of a topic. It leaves out those whose
+// leaders do not describe them.
+func LeaderSegments(ctx context.Context, c Client, topic string, wanted func(partition int32) bool,
+) map[int32]private.LogSegments {
 	described, err := c.Topics(ctx, []string{topic}, true)
 	if err != nil || len(described) == 0 {
-		return 0, false
+		return nil
 	}
 	leaders := map[int32]int32{}
 	for _, p := range described[0].Partitions {
-		if _, ok := starts[p.Partition]; ok {
+		if wanted(p.Partition) {
 			leaders[p.Partition] = p.Leader
 		}
 	}
@@ -29,15 +40,15 @@ func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]in
 		leader := Optional(c.Kafka.Broker(int(id)))
 		return private.DescribeSegments.Call(ctx, leader, private.SegmentsRequest{Topic: topic})
 	})
-	told := 0
+	logs := map[int32]private.LogSegments{}
 	for i, a := range answers {
 		for _, l := range a.Logs {
 			if leader, ok := leaders[l.Partition]; ok && leader == ids[i] {
-				freed, told = freed+l.Freed(starts[l.Partition], keep), told+1
+				logs[l.Partition] = l
 			}
 		}
 	}
-	return freed, told == len(starts)
+	return logs
 }
 
 // gatherLargest fetches what the advice for nearly full disks needs. A failure is no health.Gap:

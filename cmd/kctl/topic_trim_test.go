@@ -27,3 +27,11 @@ func TestTrimSaysWhatItFrees(t *testing.T) {
 	w.says("produce table --gen keys=1", 0)
 	w.says("topic trim table --before-offset end --yes", 0, "done")
 }
+
+func TestLowerRetentionCountsSmallOldRecordsInFull(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1, "segment.bytes", "1048576"))
+	w.fill("t", strings.Repeat("x", 5000), 100)
+	w.fill("t", strings.Repeat("x", 600_000), 3) // a segment each
+	w.commit("g", "t", 90)
+	w.says("topic alter t -c retention.bytes=1700000 --dry-run", 0, "up to 100 records", `not yet read by g \(10\)`)
+}

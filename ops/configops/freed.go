@@ -5,6 +5,7 @@ import (
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // noticeableBytes is the size from which it matters how much of a loss the disks get back.
@@ -28,4 +29,12 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, young map[ops.To
 		return "; how much space that frees is unknown"
 	}
 	return "; only whole segments go, so for now that frees " + humanize.Size(freed) + " per replica"
+}
+
+// firstKept returns the offset after the segments that a retention.bytes of keep deletes, or 0.
+func firstKept(l private.LogSegments, keep int64) (offset int64) {
+	for i, freed := 0, l.Freed(0, keep); freed > 0; i++ {
+		offset, freed = l.Ends[i], freed-l.Sizes[i]
+	}
+	return offset
 }

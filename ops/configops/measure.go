@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -18,6 +19,7 @@ import (
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/groupops"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // loss is what a cut, a trim or a deletion takes from one topic.
@@ -34,6 +36,7 @@ type loss struct {
 	records int64
 	size    int64
 	unsized bool
+	guessed bool  // records can be too few
 	err     error // why the records are unknown
 	unread  []string
 	// hiddenGroups says that groups which are not in unread may not have read the records either.
@@ -97,7 +100,8 @@ func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map
 	}
 }
 
-// count finds the offsets at stake. It takes the records of a partition to be of equal size.
+// count finds the offsets at stake. It takes the records of a partition to be of equal size, but
+// counts at least those of the segments that would go now.
 func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicPartition]int64, archived int64) error {
 	if l.unknown {
 		return errors.New("you may not see its settings")
@@ -113,6 +117,9 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 	if err != nil {
 		return err
 	}
+	segments := sync.OnceValue(func() map[int32]private.LogSegments {
+		return ops.LeaderSegments(ctx, c, l.topic, func(int32) bool { return true })
+	})
 	var all int64
 	for _, g := range logs {
 		all += g.End - g.Start
@@ -128,7 +135,9 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 		case l.bytes.set && !sized:
 			return errors.New("the brokers do not tell you its size")
 		case l.bytes.set && size > l.bytes.n:
-			lost = max(lost, held-fraction(held, l.bytes.n, size))
+			local, known := segments()[g.Partition]
+			lost = max(lost, held-fraction(held, l.bytes.n, size), firstKept(local, l.bytes.n)-g.Start)
+			l.guessed = l.guessed || !known || archived > 0
 		}
 		if lost == 0 {
 			continue
@@ -233,7 +242,11 @@ func (l *loss) String() string {
 	if l.unsized {
 		size = "size unknown"
 	}
-	text += fmt.Sprintf(": up to %s, %s", humanize.Count(int(l.records), "record"), size)
+	bound := "up to"
+	if l.guessed {
+		bound = "about"
+	}
+	text += fmt.Sprintf(": %s %s, %s", bound, humanize.Count(int(l.records), "record"), size)
 	if len(l.unread) > 0 {
 		text += "; not yet read by " + strings.Join(l.unread[:min(len(l.unread), mostLines)], ", ")
 	}
