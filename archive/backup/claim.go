@@ -7,6 +7,7 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/backup/points"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -66,7 +67,9 @@ func (t *term) reclaimStore(ctx context.Context, q private.ClaimRequest, a *priv
 		return err
 	}
 	t.mu.Lock()
-	t.mu.failed, t.mu.sweepError = nil, ""
+	t.setFailedLocked(nil)
+	t.mu.sweepError = ""
+	t.o.Failures.Report(failing.Work{Part: failing.Sweep, Owner: t}, nil)
 	t.mu.Unlock()
 	t.o.Logger.Info("claimed the object store", "generation", held.Generation, "partitions", len(plan.Adopt))
 	if q.OtherLosesStore {

@@ -130,6 +130,7 @@ func TestClusterWhoseRestoreHasFailedIsUnhealthy(t *testing.T) {
 		w.check(os.Remove(pieces[1]))
 
 		w = witnessOfOne(t, withStore(inDirectory(dir))...)
+		w.awaitStatus("backup status", exit.Unhealthy, "belongs to cluster") // a failure that the take-over ends
 		w.says("backup restore --take-over --owner-is-gone --yes", exit.Failed, `may refuse reads`)
 		for _, line := range []string{"cluster health", "doctor"} {
 			w.says(line, exit.Unhealthy, `restore-unfinished`,
