@@ -61,6 +61,8 @@ type term struct {
 	stale   atomic.Bool // the backups must be listed again
 	warned  atomic.Bool // the warning about unencrypted password hashes has been logged
 	key     stored.KeyCheck
+	// unclaimed says that the cluster had no claim on the store when a backup last failed.
+	unclaimed atomic.Bool
 
 	mu struct {
 		sync.Mutex
@@ -316,8 +318,19 @@ func (t *term) setFailedLocked(notes []private.Note) {
 	default: // The note names a topic, which only users with the Describe permission on it may see.
 		err = errors.New("the last backup is partial; `kctl backup status` names the partitions that lack records")
 	}
-	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: t}, err)
+	t.unclaimed.Store(err != nil && !t.hasClaim())
+	t.o.Failures.Report(failing.Work{Part: failing.Backups, Owner: failedBackup{t}}, err)
 }
+
+func (t *term) hasClaim() bool {
+	return metadata.ArchivesOf(t.o.Quorum.Image()).Claim().State != metadata.ClaimNone
+}
+
+// failedBackup owns the failure of a term's last backup.
+type failedBackup struct{ t *term }
+
+// Ended reports whether the term is over, or the cluster has taken the store over since.
+func (f failedBackup) Ended() bool { return f.t.Ended() || f.t.unclaimed.Load() && f.t.hasClaim() }
 
 // Ended reports whether the controller's Raft term is over.
 func (t *term) Ended() bool { return !t.isCurrent() }
