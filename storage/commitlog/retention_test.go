@@ -11,6 +11,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/internal/logtest"
+	"github.com/karstlog/karst/storage/producer"
 )
 
 // The active segment is rolled by time and then deleted; deletion stops at the high watermark, and
@@ -252,7 +253,14 @@ func TestReserveRefusesAppends(t *testing.T) {
 	if a, err := l.Append(fixture.Idempotent(0, 0, 1).Build(), inEpoch(0)); err != nil || !a.Duplicate {
 		t.Fatalf("a retry needs no room: %+v, %v", a, err)
 	}
+	next := fixture.Idempotent(0, 2, 1).Build()
+	if _, err := l.Append(next, inEpoch(0)); !errors.As(err, new(*files.FullError)) {
+		t.Fatalf("the batch after a refused one: %v", err)
+	}
 	space.Set(1<<30, 100<<20, 50<<20)
+	if _, err := l.Append(next, inEpoch(0)); !errors.As(err, new(*producer.OutOfOrderSequenceError)) {
+		t.Fatalf("a gap on a disk with room: %v", err)
+	}
 	mustAppend(t, l, fixture.Idempotent(0, 1, 1))
 }
 

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -50,6 +51,10 @@ func (w *writer) appendLocked(b batch.Batch, o AppendOptions) (Appended, error) 
 	}
 	dup, isDup, err := w.mu.producers.Check(b)
 	if err != nil {
+		// A full disk makes gaps itself, by refusing the first of a producer's batches in flight.
+		if gap, ok := errors.AsType[*producer.OutOfOrderSequenceError](err); ok && gap.Sequence > gap.Last {
+			err = cmp.Or(w.dir().fullError(forProducer, len(b)), err)
+		}
 		return Appended{}, err
 	}
 	if isDup {
