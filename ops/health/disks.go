@@ -198,8 +198,13 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 }
 
 // timeUntilFull estimates from a disk's growth how long it will take to fill up. The result soon is
-// false if that is more than 12 hours.
+// false if that is more than 12 hours, or if the disk refuses producers already.
 func (s *Snapshot) timeUntilFull(d Disk) (left time.Duration, soon bool) {
+	for _, p := range s.Nodes[d.Broker].DirProblems {
+		if p.Path == d.Path && p.Kind == private.DirFull {
+			return 0, false
+		}
+	}
 	bytes, span := s.growth(d)
 	seconds := float64(d.Usable) / float64(max(bytes, 1)) * span.Seconds()
 	if bytes <= 0 || seconds >= (12*time.Hour).Seconds() {

@@ -368,6 +368,19 @@ func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
 	}
 }
 
+func TestFullDiskGetsNoForecast(t *testing.T) {
+	s := sound()
+	s.Growth = true
+	usable(gib)(s)
+	dirFault(private.DirFull)(s)
+	for _, n := range s.Nodes {
+		n.Dirs[0].Grown, n.Dirs[0].GrownInMs = 1<<20, 1000
+	}
+	if found := texts(s, "disk-filling"); len(found) != 1 || strings.Contains(found[0], "full in") {
+		t.Errorf("%q", found)
+	}
+}
+
 func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 	for _, c := range []struct {
 		policy         string
