@@ -27,7 +27,8 @@ var wrongBinaries = []struct {
 }{
 	{"trims-another-topic-too", keeps, "trim,drain a broker", ""},
 	{"mutant-own-default-in-force", keeps, "a broker lacks its settings", ""},
-	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes", ""},
+	// The standby may show this one first, which refutes another claim.
+	{"mutant-stable-offset-ignores-txns", keeps, "compaction,a tombstone goes,a backup goes", "main: "},
 	{"grants-too-much", keeps, "grant", "nobody has granted"},
 	{"mutant-retry-stored-again", keeps, "grant", "duplicate"},
 	{"mutant-fsync-ignored", keeps, "the site loses power", ", acknowledged at"},
