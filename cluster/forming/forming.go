@@ -49,27 +49,6 @@ type Peers interface {
 	Join(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error)
 }
 
-// JoinRequest is from a broker that wants to become a member.
-type JoinRequest struct {
-	Directory uuid.UUID
-	Node      metadata.BrokerID // NoBroker: the cluster is to assign an id
-	Addr      string            // HOST:PORT of the joining broker's cluster port
-	// Admit is set once the broker's metadata log is open for replication. Without it, the broker only gets its id.
-	Admit bool
-}
-
-// JoinAnswer is the response to a JoinRequest. If Refused is set, the joining broker gives up. If
-// Wait is set, it asks again.
-type JoinAnswer struct {
-	Directory uuid.UUID         // the data directory id of the responding broker
-	ClusterID uuid.UUID         // the responder's cluster; zero: none
-	Promise   uuid.UUID         // the cluster that the responder has agreed to form; zero: none
-	Node      metadata.BrokerID // the id of the joining broker
-	Leader    string            // the leader's cluster port, if the responder does not lead
-	Wait      string
-	Refused   string
-}
-
 // RefusedError carries another broker's reason for a refusal.
 type RefusedError struct{ Reason string }
 
@@ -101,6 +80,16 @@ type Options struct {
 	// ClusterID is the id to use if this broker begins a new cluster. If it is zero, a random one
 	// is used.
 	ClusterID uuid.UUID
+	// Logs is nil if the log directories have no owner yet.
+	Logs *LogOwner
+}
+
+// LogOwner is the broker that a log directory's meta.properties names. Only that broker can open the
+// logs, so no other identity may be asked of a cluster or stored beside them.
+type LogOwner struct {
+	Dir       string
+	ClusterID uuid.UUID // zero: unknown
+	Node      metadata.BrokerID
 }
 
 // Outcome says which cluster this broker belongs to.
@@ -164,6 +153,20 @@ func (f *Forming) checkID(r Record) error {
 		return fmt.Errorf("%s belongs to broker %d, not to --id %d: give the id it has, or another --data", f.o.Dir, r.Node, w)
 	}
 	return nil
+}
+
+// wantedID returns the id of a broker that is no member yet: that of its logs, else the configured
+// one, which may be NoBroker.
+func (f *Forming) wantedID() (metadata.BrokerID, error) {
+	given, logs := f.o.Join.Node, f.o.Logs
+	switch {
+	case logs == nil:
+		return given, nil
+	case given != metadata.NoBroker && given != logs.Node:
+		return given, fmt.Errorf("log directory %s belongs to broker %d, not to --id %d: give the id it has. "+
+			"A new broker needs log directories of its own", logs.Dir, logs.Node, given)
+	}
+	return logs.Node, nil
 }
 
 // Record returns the cluster membership that is stored in the data directory.
@@ -299,7 +302,7 @@ func (f *Forming) runStep(ctx context.Context, s step) (*Outcome, string, error)
 	case ask:
 		return f.initiateCluster(ctx, s.members)
 	case join:
-		return f.join(ctx, s.addrs)
+		return f.join(ctx, s.cluster, s.addrs)
 	case follow:
 		return f.pollInitiator(ctx, s)
 	}
@@ -352,7 +355,10 @@ func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	node := f.o.Join.Node
+	node, err := f.wantedID()
+	if err != nil {
+		return nil, "", err
+	}
 	if node == metadata.NoBroker {
 		node = 1
 	}
@@ -459,94 +465,6 @@ func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
 		}
 		return nil
 	})
-}
-
-// join asks an existing cluster for a broker id.
-func (f *Forming) join(ctx context.Context, addrs []string) (*Outcome, string, error) {
-	r := f.Record()
-	a, err := f.sendJoinRequest(ctx, addrs, JoinRequest{Directory: r.Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr})
-	if err != nil || a.Wait != "" {
-		return nil, a.Wait, err
-	}
-	err = f.updateRecord(func(r *Record) error {
-		if r.Promise != nil && !r.isInitiator() {
-			return nil // this broker has meanwhile agreed to form a cluster; decide again
-		}
-		// This broker joins an existing cluster. So forget any new cluster that it has initiated, which
-		// has not formed and now never will.
-		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
-		return nil
-	})
-	return nil, "", err
-}
-
-// sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
-// leader of the metadata log. A refusal is returned as an error.
-func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
-	wait := "no member of the cluster answers"
-	tried := map[string]bool{}
-	for len(addrs) > 0 && len(tried) < 16 {
-		addr := addrs[0]
-		addrs = addrs[1:]
-		if tried[addr] || addr == "" {
-			continue
-		}
-		tried[addr] = true
-		a, err := f.callJoin(ctx, addr, q)
-		switch {
-		case ctx.Err() != nil:
-			return JoinAnswer{}, ctx.Err()
-		case err != nil:
-			wait = fmt.Sprintf("the member at %s does not answer: %v", addr, err)
-		case a.Refused != "":
-			return a, &RefusedError{a.Refused}
-		case a.Leader != "":
-			addrs = append([]string{a.Leader}, addrs...)
-			wait = "the leader at " + a.Leader + " does not answer"
-		case a.Wait != "":
-			wait = a.Wait
-		default:
-			return a, nil
-		}
-	}
-	return JoinAnswer{Wait: wait}, nil
-}
-
-func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	return f.o.Peers.Join(ctx, addr, q)
-}
-
-// Admit asks the leader to replicate the metadata log to this broker, until done returns true.
-func (f *Forming) Admit(ctx context.Context, done func() bool) error {
-	var said waitReporter
-	for !done() {
-		r := f.Record()
-		var addrs []string
-		for _, m := range f.o.Gossip.Members() {
-			if m.ClusterID == r.ClusterID {
-				addrs = append(addrs, m.ClusterAddr)
-			}
-		}
-		a, err := f.sendJoinRequest(ctx, addrs,
-			JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
-		if err != nil {
-			return err
-		}
-		if a.Wait != "" {
-			said.report(f.o, a.Wait)
-		}
-		if len(addrs) == 0 {
-			if err := f.dialSeeds(ctx); err != nil {
-				return err
-			}
-		}
-		if !tick.Sleep(ctx.Done(), pollInterval) {
-			return ctx.Err()
-		}
-	}
-	return nil
 }
 
 // waitReporter reports the reason for a wait. It logs a new reason at most once in waitLogDelay,

@@ -21,7 +21,8 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 		return err
 	}
 	m.keys.mu.gossip = keys
-	own, err := m.clusterIDWanted()
+	logs := m.logOwner()
+	own, err := m.clusterIDWanted(logs)
 	if err != nil {
 		return err
 	}
@@ -72,7 +73,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	}
 	m.forming, err = forming.New(forming.Options{
 		FS: m.o.FS, Dir: c.Data, Join: join, Seeds: m.seeds, Gossip: m.gossip, Peers: peers{m}, Logger: m.o.Logger, ClusterID: own,
-		Explain: m.withUnreachablePeers,
+		Logs: logs, Explain: m.withUnreachablePeers,
 		Waiting: func(reason string) {
 			if t.FromVoters {
 				reason += " (taken from Kafka's quorum settings: " + strings.Join(t.Join, ",") + ")"
@@ -92,13 +93,22 @@ func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 	return w.Node
 }
 
-// clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
-func (m *Member) clusterIDWanted() (uuid.UUID, error) {
+// logOwner returns the owner of the first log directory that has one, or nil.
+func (m *Member) logOwner() *forming.LogOwner {
 	for _, dir := range m.o.Config.LogDirs {
-		m, _ := files.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
-		if id, err := uuid.Parse(m.ClusterID); err == nil {
-			return id, nil
+		meta, err := files.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
+		if err == nil && meta.NodeID >= 0 {
+			cluster, _ := uuid.Parse(meta.ClusterID) // old versions of Kafka wrote none
+			return &forming.LogOwner{Dir: dir, ClusterID: cluster, Node: metadata.BrokerID(meta.NodeID)}
 		}
+	}
+	return nil
+}
+
+// clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.
+func (m *Member) clusterIDWanted(logs *forming.LogOwner) (uuid.UUID, error) {
+	if logs != nil && !logs.ClusterID.IsZero() {
+		return logs.ClusterID, nil
 	}
 	if m.o.Config.ClusterID == "" {
 		return uuid.UUID{}, nil

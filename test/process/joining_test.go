@@ -41,6 +41,34 @@ func TestAnEmptyBrokerAtADeadOnesAddressNeedsAnID(t *testing.T) {
 	c.Add(0).Start() // at an address of its own, a broker still needs no id
 }
 
+func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
+	testkit.SlowParallel(t)
+	c, other := proc.NewCluster(t, 3), proc.NewCluster(t, 1)
+	c.Start()
+	other.Start()
+	c.AwaitHealth()
+	c.MustShell("kctl topic create t -p 3 -r 1 && for p in 0 1 2; do echo kept | kctl produce t -p $p; done")
+	for _, b := range c.Brokers {
+		b.Kill()
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+	}
+	c.Recover(c.Broker(3)).Start()
+
+	// A refused start must store nothing that keeps the right one from working.
+	b := c.Broker(2)
+	demandText(t, b.Refuse("--id", "4"), "belongs to broker 2, not to --id 4")
+	b.SetFlags()
+	demandText(t, b.Refuse("--id", "4", "--bootstrap"), "belongs to broker 2, not to --id 4")
+	demandText(t, b.Refuse("--join", other.Seeds()), "correct --join")
+	other.Broker(1).Stop()
+	b.SetFlags("--join", c.Seeds())
+	c.Start()
+	c.AwaitHealth()
+	if read := c.MustKctl("consume", "t", "-s", "start", "--exit"); strings.Count(read, "kept") != 3 {
+		t.Errorf("the topic has:\n%s", read)
+	}
+}
+
 func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
 	t.Parallel()
 	alone := proc.New(t, proc.Options{})

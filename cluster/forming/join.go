@@ -1,0 +1,126 @@
+package forming
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// JoinRequest is from a broker that wants to become a member.
+type JoinRequest struct {
+	Directory uuid.UUID
+	Node      metadata.BrokerID // NoBroker: the cluster is to assign an id
+	Addr      string            // HOST:PORT of the joining broker's cluster port
+	// Admit is set once the broker's metadata log is open for replication. Without it, the broker only gets its id.
+	Admit bool
+}
+
+// JoinAnswer is the response to a JoinRequest. If Refused is set, the joining broker gives up. If
+// Wait is set, it asks again.
+type JoinAnswer struct {
+	Directory uuid.UUID         // the data directory id of the responding broker
+	ClusterID uuid.UUID         // the responder's cluster; zero: none
+	Promise   uuid.UUID         // the cluster that the responder has agreed to form; zero: none
+	Node      metadata.BrokerID // the id of the joining broker
+	Leader    string            // the leader's cluster port, if the responder does not lead
+	Wait      string
+	Refused   string
+}
+
+// join asks an existing cluster for a broker id.
+func (f *Forming) join(ctx context.Context, cluster uuid.UUID, addrs []string) (*Outcome, string, error) {
+	if logs := f.o.Logs; logs != nil && !logs.ClusterID.IsZero() && logs.ClusterID != cluster {
+		return nil, "", fmt.Errorf("log directory %s belongs to cluster %s, the broker at %s to cluster %s: correct "+
+			"--join. A new broker needs log directories of its own", logs.Dir, logs.ClusterID, addrs[0], cluster)
+	}
+	node, err := f.wantedID()
+	if err != nil {
+		return nil, "", err
+	}
+	a, err := f.sendJoinRequest(ctx, addrs, JoinRequest{Directory: f.Record().Directory, Node: node, Addr: f.o.Join.Addr})
+	if err != nil || a.Wait != "" {
+		return nil, a.Wait, err
+	}
+	err = f.updateRecord(func(r *Record) error {
+		if r.Promise != nil && !r.isInitiator() {
+			return nil // this broker has meanwhile agreed to form a cluster; decide again
+		}
+		// This broker joins an existing cluster. So forget any new cluster that it has initiated, which
+		// has not formed and now never will.
+		r.ClusterID, r.Node, r.Promise = a.ClusterID, a.Node, nil
+		return nil
+	})
+	return nil, "", err
+}
+
+// sendJoinRequest sends a join request to the addresses in turn, and follows redirects to the
+// leader of the metadata log. A refusal is returned as an error.
+func (f *Forming) sendJoinRequest(ctx context.Context, addrs []string, q JoinRequest) (JoinAnswer, error) {
+	wait := "no member of the cluster answers"
+	tried := map[string]bool{}
+	for len(addrs) > 0 && len(tried) < 16 {
+		addr := addrs[0]
+		addrs = addrs[1:]
+		if tried[addr] || addr == "" {
+			continue
+		}
+		tried[addr] = true
+		a, err := f.callJoin(ctx, addr, q)
+		switch {
+		case ctx.Err() != nil:
+			return JoinAnswer{}, ctx.Err()
+		case err != nil:
+			wait = fmt.Sprintf("the member at %s does not answer: %v", addr, err)
+		case a.Refused != "":
+			return a, &RefusedError{a.Refused}
+		case a.Leader != "":
+			addrs = append([]string{a.Leader}, addrs...)
+			wait = "the leader at " + a.Leader + " does not answer"
+		case a.Wait != "":
+			wait = a.Wait
+		default:
+			return a, nil
+		}
+	}
+	return JoinAnswer{Wait: wait}, nil
+}
+
+func (f *Forming) callJoin(ctx context.Context, addr string, q JoinRequest) (JoinAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return f.o.Peers.Join(ctx, addr, q)
+}
+
+// Admit asks the leader to replicate the metadata log to this broker, until done returns true.
+func (f *Forming) Admit(ctx context.Context, done func() bool) error {
+	var said waitReporter
+	for !done() {
+		r := f.Record()
+		var addrs []string
+		for _, m := range f.o.Gossip.Members() {
+			if m.ClusterID == r.ClusterID {
+				addrs = append(addrs, m.ClusterAddr)
+			}
+		}
+		a, err := f.sendJoinRequest(ctx, addrs,
+			JoinRequest{Directory: r.Directory, Node: r.Node, Addr: f.o.Join.Addr, Admit: true})
+		if err != nil {
+			return err
+		}
+		if a.Wait != "" {
+			said.report(f.o, a.Wait)
+		}
+		if len(addrs) == 0 {
+			if err := f.dialSeeds(ctx); err != nil {
+				return err
+			}
+		}
+		if !tick.Sleep(ctx.Done(), pollInterval) {
+			return ctx.Err()
+		}
+	}
+	return nil
+}
