@@ -154,7 +154,7 @@ func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metad
 	action := f.chooseAction(a, log, endOf)
 	var recoveredAt int64
 	if action.removesFrom(log) < log.End && !log.Copying && f.Epoch >= recoverySign {
-		recoveredAt = endOf(f.Epoch - recoverySign).End
+		recoveredAt = endOf(f.Epoch - repeatedRecoverySign).End
 	}
 	action.Keep, action.Break = a.mustKeep(action, log, recoveredAt), a.Break
 	return action

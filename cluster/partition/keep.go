@@ -16,7 +16,7 @@ type Keep struct {
 }
 
 // mustKeep returns what the action would take from the log although the leader lacks it. The
-// records below recoveredAt are from before a recovery of the metadata.
+// records below recoveredAt may be from before a recovery of the metadata.
 func (a FetchResponse) mustKeep(action Action, log LogState, recoveredAt int64) Keep {
 	if action.Kind == Wait && !action.Resign || action.Kind == Ignore || action.Kind == Refuse {
 		return Keep{}

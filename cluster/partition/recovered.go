@@ -21,6 +21,11 @@ import (
 // jump, because a log may have epochs that the metadata had forgotten.
 const recoverySign = metadata.RecoveryGap / 2
 
+// repeatedRecoverySign is the distance that suggests a second recovery of the same metadata, whose
+// jump is only a little longer than the first one's. Many elections look alike, so it only makes a
+// follower keep what it drops.
+const repeatedRecoverySign = 50
+
 func recoveredBetween(earlier, later metadata.LeaderEpoch) bool {
 	return earlier >= 0 && later-earlier >= recoverySign
 }

@@ -111,3 +111,28 @@ func TestOldDiskReturnsAfterARecovery(t *testing.T) {
 		}
 	}
 }
+
+// The follower's records from offset 20 on were written after a first recovery, and its high
+// watermark is stale.
+func TestFollowerKeepsWhatASecondRecoveryHasForgotten(t *testing.T) {
+	const day = 24 * time.Hour
+	first := metadata.RecoveryJump(day, 0)
+	log := LogState{End: 30, LastEpoch: first}
+	endOf := func(epoch metadata.LeaderEpoch) EpochEnd {
+		if epoch < first {
+			return EpochEnd{Epoch: 1, End: 20}
+		}
+		return EpochEnd{Epoch: first, End: 30}
+	}
+	for epoch, lost := range map[metadata.LeaderEpoch]mark.Range{
+		metadata.RecoveryJump(day+10*time.Second, 0): {From: 20, To: 30},
+
+		first + 3: {}, // ordinary elections
+	} {
+		f := Follower{Epoch: epoch}
+		a := f.HandleResponse(FetchResponse{To: f.NextFetch(log), Diverging: &EpochEnd{Epoch: 1, End: 20}}, log, endOf)
+		if a.Kind != Truncate || a.Keep.Range != lost || a.Keep.Loss.Range != lost {
+			t.Errorf("%d epochs later: %+v", epoch-first, a)
+		}
+	}
+}
