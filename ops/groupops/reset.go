@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -155,10 +156,7 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 		topics = slices.Sorted(maps.Keys(known))
 	}
 	if len(topics) == 0 {
-		return nil, &fault.Error{
-			Kind: fault.NotFound, Text: "the group has no offsets",
-			Advice: "name topics with --topic, and add --allow-new-topics",
-		}
+		return nil, noOffsetsError(fault.NotFound)
 	}
 	logs, err := c.Logs(ctx, topics, kgo.ReadUncommitted())
 	if err != nil {
@@ -172,6 +170,9 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 		if _, ok := have[g.TopicPartition]; !ok && !allowNew {
 			if len(only) == 0 {
 				continue
+			}
+			if len(have) == 0 {
+				return nil, noOffsetsError(fault.Precondition)
 			}
 			return nil, &fault.Error{
 				Kind: fault.Precondition, Text: fmt.Sprintf("the group has no offset of %s", g),
@@ -191,6 +192,13 @@ func partitionsToReset(ctx context.Context, c ops.Client, have map[ops.TopicPart
 		}
 	}
 	return out, nil
+}
+
+func noOffsetsError(kind fault.Kind) error {
+	return &fault.Error{
+		Kind: kind, Text: "the group has no offsets",
+		Advice: "check its name with `kctl group list`; for a new group, give --topic and --allow-new-topics",
+	}
 }
 
 // resetTargets turns a target into offsets. The result explicit is true if the target names
@@ -219,6 +227,9 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 		return nil, false, err // it says what is wrong with the time
 	} else if err != nil {
 		return nil, false, ErrTarget
+	}
+	if at, err := timetext.Time(target[1:], c.Now()); target[0] == '@' && err == nil && at.After(c.Now()) {
+		c.Warn("%s is in the future, so the group skips its backlog; a time without a zone is UTC", target)
 	}
 	to, err = c.Resolve(ctx, p, logs)
 	return to, p.Kind == ops.PerPartition, err
