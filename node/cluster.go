@@ -103,7 +103,8 @@ func (n *Node) awaitMetadataLog(ctx context.Context, parts *stages) error {
 	if err := n.member.JoinQuorum(ctx, q); err != nil {
 		return err
 	}
-	const reason = "waiting for a leader of the metadata log: a majority of its voters must run and reach each other"
+	const reason = "waiting for a leader of the metadata log: a majority of its voters must run and reach " +
+		"each other. If they have lost their metadata for good, see `kctl cluster recover --help`"
 	if err := n.member.Await(ctx, reason, n.member.Barrier); err != nil {
 		return fmt.Errorf("metadata log: %w", err)
 	}

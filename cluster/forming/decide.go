@@ -81,8 +81,8 @@ func pollInitiatorStep(p *Promise, seen []gossip.Member) step {
 			s.addrs = []string{m.ClusterAddr}
 		}
 	}
-	s.reason = fmt.Sprintf("the broker at %s, which this one has promised to form cluster %s with, does not answer; if its data is lost, "+
-		"run `kctl cluster recover --forget-promise` on this broker's data",
+	s.reason = fmt.Sprintf("the broker at %s, which this one has promised to form cluster %s with, does not answer; "+
+		"if its data is lost or replaced, run `kctl cluster recover --forget-promise` on this broker's data",
 		s.addrs[0], p.ClusterID)
 	return s
 }

@@ -98,7 +98,7 @@ func leaderless(s *Snapshot) []Finding {
 		return f
 	})
 	others := s.Partitions.Leaderless - n
-	const fix = "start the brokers that hold them"
+	const fix = "start the brokers that hold them, or follow `kctl doctor` if those run"
 	return append(out, s.unlistedPartitionsFinding(others, Critical, "has no leader", "have no leader", fix)...)
 }
 
