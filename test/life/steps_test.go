@@ -346,13 +346,19 @@ type token struct {
 	made         time.Time
 }
 
+// betweenBadLogins is so long that the brokers take each for a slip, and rightly raise no alarm.
+const betweenBadLogins = 2 * time.Minute
+
 // useTokens makes a delegation token, which must work. The last one must not, if it has expired.
 func (w *world) useTokens() {
 	logIn := func(t token) error {
 		return w.as(t.site, scram.Auth{User: t.ID, Pass: t.Password, IsToken: true},
 			func(ctx context.Context, cl *kgo.Client) error { return cl.Ping(ctx) })
 	}
-	if old := w.token; old.site != nil && !old.site.lost && time.Since(old.made) > tokensLast+5*time.Second {
+	old := w.token
+	hasExpired := old.site != nil && !old.site.lost && time.Since(old.made) > tokensLast+5*time.Second
+	if hasExpired && time.Since(w.triedExpired) > betweenBadLogins {
+		w.triedExpired = time.Now()
 		if err := logIn(old); err == nil {
 			w.refute(keeps, old.site.name, "a delegation token works after it has expired")
 		} else if errors.Is(err, kerr.SaslAuthenticationFailed) {

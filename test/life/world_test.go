@@ -66,8 +66,10 @@ type world struct {
 	web     *http.Client
 
 	apps  []*app
-	clerk *app  // the operator's own writes
-	token token // the last one
+	clerk *app // the operator's own writes
+
+	token        token     // the last one
+	triedExpired time.Time // the last login with an expired one
 
 	nemesis
 	watch
