@@ -68,7 +68,7 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	// Only about one world in a thousand shows a replay that begins before a removed marker. If its
 	// mutant survives a change of the simulator, -more finds another.
 	if *one == 0 {
-		runAll(t, []uint64{1093}, draw)
+		runAll(t, []uint64{2326}, draw)
 	}
 }
 
