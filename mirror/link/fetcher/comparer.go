@@ -78,6 +78,9 @@ func (c *comparer) advance(ctx context.Context, p *partition) {
 		done, err := c.step(ctx, comparison, log, source)
 		p.noteComparisonError(err)
 		if err != nil {
+			if !errors.Is(err, mirror.ErrNothingYet) {
+				c.client.ForceMetadataRefresh() // the broker may have another address now
+			}
 			c.begun[p] = struct{}{}
 			return
 		}
