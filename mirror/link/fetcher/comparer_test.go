@@ -20,15 +20,30 @@ func compact(p *linktest.Partition, offsets ...int64) {
 	p.Batches = slices.DeleteFunc(p.Batches, func(b batch.Batch) bool { return slices.Contains(offsets, b.BaseOffset()) })
 }
 
-func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
-	r := newRig(t, nil, nil)
-	undo := linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
+// stallComparison makes t-0 suspect, and fails its comparison until undo is called.
+func (r rig) stallComparison() (undo func()) {
+	undo = linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		if resp.SessionID == 0 { // only the comparison fetches without a session
 			resp.Topics[0].Partitions[0].ErrorCode = kerr.KafkaStorageError.Code
 		}
 	})
 	r.edit(func(p *linktest.Partition) { p.Write("a", "a"); compact(p, 0, 3) })
 	r.awaitProblem("compare the keys")
+	return undo
+}
+
+func TestComparisonFindsABrokerAtANewAddress(t *testing.T) {
+	r := newRig(t, nil, func(st *linktest.State) { st.Topics["t"].Partitions[0].Leader = 1 })
+	undo := r.stallComparison()
+	testkit.Eventually(t, "a suspicion", func() bool { return mirror.SuspicionOf(r.Stored("t", 0)).Unchecked })
+	r.source.NewAddress(1)
+	undo()
+	testkit.Eventually(t, "the suspicion to end", func() bool { return r.Stored("t", 0) == metadata.MirrorPartition{} })
+}
+
+func TestSuspicionOutlivesAPauseAndEndsWithTheComparison(t *testing.T) {
+	r := newRig(t, nil, nil)
+	undo := r.stallComparison()
 	for _, change := range []func(mirror.Target) (mirror.Action, error){mirror.Target.Pause, mirror.Target.Resume} {
 		a, err := change(r.Target())
 		if err != nil {

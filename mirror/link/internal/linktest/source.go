@@ -50,16 +50,21 @@ func NewSource(t testing.TB) *Source {
 	}
 	t.Cleanup(s.running.Wait)
 	for i := range s.listeners {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		s.listeners[i] = l
-		t.Cleanup(func() { _ = l.Close() })
-		s.running.Go(func() { s.accept(int32(i), l) })
+		s.NewAddress(int32(i))
 	}
 	t.Cleanup(func() { s.SetDown(true) })
 	return s
+}
+
+// NewAddress gives a broker another port. Its former port closes every connection at its next request.
+func (s *Source) NewAddress(broker int32) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.With(func(*State) { s.listeners[broker] = l })
+	s.t.Cleanup(func() { _ = l.Close() })
+	s.running.Go(func() { s.accept(broker, l) })
 }
 
 // Address is the source's bootstrap.servers.
@@ -144,7 +149,9 @@ func (s *Source) serve(broker int32, c net.Conn) {
 	}
 	for {
 		req, correlation, ok := s.readRequest(c)
-		if !ok {
+		var moved bool
+		s.With(func(*State) { moved = s.listeners[broker].Addr().String() != c.LocalAddr().String() })
+		if !ok || moved {
 			return
 		}
 		resp, delay := s.respond(broker, req)
