@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/karstlog/karst/storage/files"
@@ -109,11 +110,32 @@ func (f Front) Retains(from, to, end int64) (bool, error) {
 		first, _, err := f.locate(from)
 		return first < to, err
 	}
-	since := l.o.Wall().UnixMilli() - (c.RetentionAge - min(maxEarly, c.RetentionAge/10)).Milliseconds()
-	_, young, err := l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
-		return l.reader.searchByTime(max(0, since), from, to)
-	})
-	return young, err
+	return f.hasYounger((c.RetentionAge - min(maxEarly, c.RetentionAge/10)).Milliseconds(), from, to)
+}
+
+// hasYounger reports whether a record from offset from up to to has never been older than age, in
+// milliseconds. While a segment has a timestamp in the future, retention goes by its file's age.
+func (f Front) hasYounger(age, from, to int64) (bool, error) {
+	l, now := f.l, f.l.o.Wall().UnixMilli()
+	for {
+		record, found, err := l.reader.retryIfReplaced(func() (TimeOffset, bool, error) {
+			return l.reader.searchByTime(max(0, now-age), from, to)
+		})
+		if !found || err != nil {
+			return false, err
+		}
+		segs := l.segments.all()
+		i := segmentOf(segs, max(record.Offset, segs[0].base))
+		largest, _, timeErr := segs[i].maxTime()
+		written, fileErr := segs[i].modified()
+		if err := cmp.Or(timeErr, fileErr); err != nil || min(now, largest)-written <= age {
+			return true, err
+		}
+		if i+1 == len(segs) {
+			return false, nil
+		}
+		from = segs[i+1].base
+	}
 }
 
 // SplitsBatch reports whether an offset is known to lie inside a batch, after its first record.
