@@ -29,12 +29,8 @@ func (n *Node) resolveNodeID() error {
 		return nil
 	}
 	n.id = firstNodeID
-	for _, dir := range n.o.Config.LogDirs {
-		m, err := files.ReadMetaProperties(n.o.FS, dir)
-		if err == nil && m.NodeID >= 0 {
-			n.id = metadata.BrokerID(m.NodeID)
-			return nil
-		}
+	if _, meta, ok := files.FirstOwned(n.o.FS, n.o.Config.LogDirs); ok {
+		n.id = metadata.BrokerID(meta.NodeID)
 	}
 	return nil
 }

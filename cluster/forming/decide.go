@@ -13,7 +13,7 @@ import (
 
 // JoinOptions is what the operator asked for.
 type JoinOptions struct {
-	Node      metadata.BrokerID // --id; NoBroker: not given
+	Node      metadata.BrokerID // --id, else that of the logs; NoBroker: any
 	Bootstrap bool              // --bootstrap: begin a cluster with this broker alone
 	Expect    int32             // --bootstrap-expect
 	Addr      string            // HOST:PORT of this broker's cluster port

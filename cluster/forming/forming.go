@@ -155,20 +155,6 @@ func (f *Forming) checkID(r Record) error {
 	return nil
 }
 
-// wantedID returns the id of a broker that is no member yet: that of its logs, else the configured
-// one, which may be NoBroker.
-func (f *Forming) wantedID() (metadata.BrokerID, error) {
-	given, logs := f.o.Join.Node, f.o.Logs
-	switch {
-	case logs == nil:
-		return given, nil
-	case given != metadata.NoBroker && given != logs.Node:
-		return given, fmt.Errorf("log directory %s belongs to broker %d, not to --id %d: give the id it has. "+
-			"A new broker needs log directories of its own", logs.Dir, logs.Node, given)
-	}
-	return logs.Node, nil
-}
-
 // Record returns the cluster membership that is stored in the data directory.
 func (f *Forming) Record() Record {
 	f.mu.Lock()
@@ -258,6 +244,10 @@ func (f *Forming) Find(ctx context.Context) (Outcome, error) {
 		r := f.Record()
 		if !r.ClusterID.IsZero() {
 			return f.memberOutcome(r), nil
+		}
+		if logs := f.o.Logs; logs != nil && logs.Node != f.o.Join.Node {
+			return Outcome{}, fmt.Errorf("log directory %s belongs to broker %d, not to --id %d: give the id it has. "+
+				"A new broker needs log directories of its own", logs.Dir, logs.Node, f.o.Join.Node)
 		}
 		members := f.o.Gossip.Members()
 		pause := dialInterval
@@ -355,10 +345,7 @@ func (f *Forming) bootstrapAlone() (*Outcome, string, error) {
 	if err != nil {
 		return nil, "", err
 	}
-	node, err := f.wantedID()
-	if err != nil {
-		return nil, "", err
-	}
+	node := f.o.Join.Node
 	if node == metadata.NoBroker {
 		node = 1
 	}

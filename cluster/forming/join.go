@@ -36,11 +36,8 @@ func (f *Forming) join(ctx context.Context, cluster uuid.UUID, addrs []string) (
 		return nil, "", fmt.Errorf("log directory %s belongs to cluster %s, the broker at %s to cluster %s: correct "+
 			"--join. A new broker needs log directories of its own", logs.Dir, logs.ClusterID, addrs[0], cluster)
 	}
-	node, err := f.wantedID()
-	if err != nil {
-		return nil, "", err
-	}
-	a, err := f.sendJoinRequest(ctx, addrs, JoinRequest{Directory: f.Record().Directory, Node: node, Addr: f.o.Join.Addr})
+	q := JoinRequest{Directory: f.Record().Directory, Node: f.o.Join.Node, Addr: f.o.Join.Addr}
+	a, err := f.sendJoinRequest(ctx, addrs, q)
 	if err != nil || a.Wait != "" {
 		return nil, a.Wait, err
 	}

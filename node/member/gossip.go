@@ -43,6 +43,8 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 	}
 	if c.NodeID >= 0 {
 		join.Node = metadata.BrokerID(c.NodeID)
+	} else if logs != nil && r.ClusterID.IsZero() {
+		join.Node = logs.Node
 	}
 	m.seeds = slices.DeleteFunc(slices.Clone(t.Join), func(addr string) bool {
 		return addr == t.GossipAddr || addr == t.GossipAdvertise
@@ -85,7 +87,7 @@ func (m *Member) loadRecordAndGossip(ctx context.Context) error {
 }
 
 // gossipID returns the broker id to announce in gossip: the id in the data directory, or else the
-// configured one.
+// wanted one.
 func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 	if !r.ClusterID.IsZero() || r.Promise != nil {
 		return r.Node
@@ -95,14 +97,12 @@ func gossipID(r forming.Record, w forming.JoinOptions) metadata.BrokerID {
 
 // logOwner returns the owner of the first log directory that has one, or nil.
 func (m *Member) logOwner() *forming.LogOwner {
-	for _, dir := range m.o.Config.LogDirs {
-		meta, err := files.ReadMetaProperties(m.o.FS, dir) // opening the directories reports damage
-		if err == nil && meta.NodeID >= 0 {
-			cluster, _ := uuid.Parse(meta.ClusterID) // old versions of Kafka wrote none
-			return &forming.LogOwner{Dir: dir, ClusterID: cluster, Node: metadata.BrokerID(meta.NodeID)}
-		}
+	dir, meta, ok := files.FirstOwned(m.o.FS, m.o.Config.LogDirs)
+	if !ok {
+		return nil
 	}
-	return nil
+	cluster, _ := uuid.Parse(meta.ClusterID) // old versions of Kafka wrote none
+	return &forming.LogOwner{Dir: dir, ClusterID: cluster, Node: metadata.BrokerID(meta.NodeID)}
 }
 
 // clusterIDWanted is the id for a new cluster: that of formatted or imported log directories, else karst.cluster.id, else zero.

@@ -81,6 +81,17 @@ func ReadMetaProperties(fs vfs.FS, dir string) (MetaProperties, error) {
 	return readParsed(fs, filepath.Join(dir, MetaPropertiesFile), MaxMetaBytes, parseMetaProperties)
 }
 
+// FirstOwned returns the first log directory whose meta.properties names a broker. It skips a file
+// that cannot be read, which is reported when the directory is opened.
+func FirstOwned(fs vfs.FS, dirs []string) (dir string, m MetaProperties, ok bool) {
+	for _, dir := range dirs {
+		if m, err := ReadMetaProperties(fs, dir); err == nil && m.NodeID >= 0 {
+			return dir, m, true
+		}
+	}
+	return "", MetaProperties{}, false
+}
+
 // WriteMetaProperties replaces the meta.properties of a log directory atomically and durably. now goes into the comment.
 func WriteMetaProperties(fs vfs.FS, dir string, m MetaProperties, now time.Time) error {
 	return vfs.WriteAtomic(fs, filepath.Join(dir, MetaPropertiesFile), m.encode(now))

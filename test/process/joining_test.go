@@ -1,6 +1,7 @@
 package process
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -52,21 +53,37 @@ func TestABrokerWithoutMetadataKeepsTheIdentityOfItsLogs(t *testing.T) {
 		b.Kill()
 		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
 	}
-	c.Recover(c.Broker(3)).Start()
+	survivor := c.Recover(c.Broker(3))
 
 	// A refused start must store nothing that keeps the right one from working.
 	b := c.Broker(2)
-	demandText(t, b.Refuse("--id", "4"), "belongs to broker 2, not to --id 4")
 	b.SetFlags()
 	demandText(t, b.Refuse("--id", "4", "--bootstrap"), "belongs to broker 2, not to --id 4")
 	demandText(t, b.Refuse("--join", other.Seeds()), "correct --join")
 	other.Broker(1).Stop()
+	survivor.Start() // only now, or its gossip could reach the broker before the other cluster's
 	b.SetFlags("--join", c.Seeds())
+	demandText(t, b.Refuse("--id", "4"), "belongs to broker 2, not to --id 4")
 	c.Start()
 	c.AwaitHealth()
 	if read := c.MustKctl("consume", "t", "-s", "start", "--exit"); strings.Count(read, "kept") != 3 {
 		t.Errorf("the topic has:\n%s", read)
 	}
+}
+
+func TestFoundersTakeTheIDsOfFormattedLogDirectories(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 3)
+	for i, b := range c.Brokers {
+		dir := t.TempDir()
+		meta := fmt.Appendf(nil, "version=1\nnode.id=%d\ncluster.id=MkU3OEVBNTcwNTJENDM2Qg\n", 11+i)
+		noError(t, os.WriteFile(filepath.Join(dir, "meta.properties"), meta, 0o600))
+		b.AddSettings("log.dirs=" + dir)
+		b.SetFlags("--bootstrap-expect", "3", "--join", c.Seeds())
+	}
+	c.Start()
+	c.AwaitHealth()
+	demandText(t, c.MustKctl("broker", "describe", "13"), c.Brokers[2].Addr)
 }
 
 func TestAStandaloneBrokerWithAnotherIDIsToldHowToJoin(t *testing.T) {
