@@ -67,6 +67,7 @@ type DirInfo struct {
 	Total, Usable int64  // bytes of the file system; -1 when unknown
 	StrayBytes    int64  // the bytes that stray logs take, of partitions that the cluster does not know
 	Lacks         int64  // the bytes that must be freed before producers can write
+	Reserve       int64  // the bytes that producers must leave free
 	Logs          []LogInfo
 }
 
@@ -187,6 +188,7 @@ func (d *Dirs) Space() []DirInfo {
 		out[i] = DirInfo{
 			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
 			StrayBytes: strays, Device: dir.device, Lacks: max(0, -dir.watch.space.Budget()),
+			Reserve: dir.limits.Load().Reserve.bytesFor(max(0, dir.total.Load())),
 		}
 	}
 	return out

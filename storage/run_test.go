@@ -287,6 +287,9 @@ func TestFullDiskRefusesAppendsAndResumes(t *testing.T) {
 		if _, free, _ := r.disk.Space("/d"); free < 1<<19-1<<16 {
 			t.Errorf("%d bytes are free, the reserve is %d", free, 1<<19)
 		}
+		if reserve := d.Space()[0].Reserve; reserve != 1<<19 {
+			t.Errorf("the directory reports a reserve of %d bytes", reserve)
+		}
 		end := l.End()
 		r.ends(l, 0, end)
 		if err := d.checkpointAll(); err != nil {

@@ -202,6 +202,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	for _, d := range h.o.Dirs.Space() {
 		dir := private.Directory{
 			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.Lacks,
+			Reserve: d.Reserve,
 		}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()

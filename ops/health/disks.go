@@ -197,16 +197,22 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	return 0, 0
 }
 
-// timeUntilFull estimates from a disk's growth how long it will take to fill up. The result soon is
-// false if that is more than 12 hours, or if the disk refuses producers already.
+// timeUntilFull estimates from a disk's growth how long it will take to reach its reserve. The
+// result soon is false if that is more than 12 hours, or if the disk refuses producers already.
 func (s *Snapshot) timeUntilFull(d Disk) (left time.Duration, soon bool) {
 	for _, p := range s.Nodes[d.Broker].DirProblems {
 		if p.Path == d.Path && p.Kind == private.DirFull {
 			return 0, false
 		}
 	}
+	room := d.Usable
+	for _, told := range s.Nodes[d.Broker].Dirs {
+		if told.Path == d.Path {
+			room = max(0, room-told.Reserve)
+		}
+	}
 	bytes, span := s.growth(d)
-	seconds := float64(d.Usable) / float64(max(bytes, 1)) * span.Seconds()
+	seconds := float64(room) / float64(max(bytes, 1)) * span.Seconds()
 	if bytes <= 0 || seconds >= (12*time.Hour).Seconds() {
 		return 0, false
 	}

@@ -368,6 +368,16 @@ func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
 	}
 }
 
+func TestForecastEndsWhereProducersAreRefused(t *testing.T) {
+	s := sound()
+	s.Growth = true
+	d := &s.Nodes[2].Dirs[0]
+	d.Grown, d.GrownInMs, d.Reserve = gib, 60_000, d.Usable-20*gib
+	if found := texts(s, "disk-filling"); len(found) != 1 || !strings.Contains(found[0], "full in 20m") {
+		t.Errorf("%q", found)
+	}
+}
+
 func TestFullDiskGetsNoForecast(t *testing.T) {
 	s := sound()
 	s.Growth = true

@@ -218,6 +218,8 @@ type Directory struct {
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
 	// Lacks are the bytes that must be freed before producers can write again.
 	Lacks int64 `json:"lacks_bytes,omitempty"`
+	// Reserve are the bytes that producers must leave free. Earlier releases send none.
+	Reserve int64 `json:"reserve_bytes,omitempty"`
 	// Device is the same for a broker's directories on one file system. Earlier releases send none.
 	Device string `json:"device,omitempty"`
 	// Syncs is nil if the broker's release does not report them.
