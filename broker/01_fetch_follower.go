@@ -279,7 +279,7 @@ func fillFollowerResult(r *replica.FollowerRead, out *protocol.FetchPartitionRes
 	}
 	out.HighWatermark, out.StableOffset, out.LogStart = r.HighWatermark, r.StableOffset, r.LogStart
 	out.RemovedBelow, out.RemovalVersion, out.SyncNow = r.RemovedBelow, r.RemovalVersion, r.SyncNow
-	out.ForgottenBelow = r.ForgottenBelow
+	out.ForgottenBelow, out.HasTail = r.ForgottenBelow, r.HasTail
 	if d := r.Diverging; d != nil {
 		out.Diverging = &protocol.EpochEnd{Epoch: d.Epoch, End: d.End}
 	}

@@ -124,6 +124,8 @@ type FetchPartitionResult struct {
 	ForgottenBelow int64
 	// SyncNow asks a follower to sync its log and to report that at once.
 	SyncNow bool
+	// HasTail tells a follower, with Diverging, that the leader has the offsets which it must drop.
+	HasTail bool
 	// Lacks is sent to a follower unless it is nil.
 	Lacks *LeaderLacks
 	// AgreedStart and Refill are sent to a follower if the start is reported.

@@ -334,11 +334,13 @@ const (
 	lacksTag    = 10004 // LeaderLacks
 
 	forgottenBelowTag = 10008
+	hasTailTag        = 10009 // has no content
 )
 
 func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	dst = append(dst, oneIf(r.Diverging != nil)+oneIf(r.Leader != nil)+oneIf(r.RemovalVersion != 0)+oneIf(r.SyncNow)+
-		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported)+oneIf(r.ForgottenBelow != 0))
+		oneIf(r.Lacks != nil)+oneIf(r.Position.Run != 0)+oneIf(r.AgreedStart.Reported)+oneIf(r.ForgottenBelow != 0)+
+		oneIf(r.HasTail))
 	if d := r.Diverging; d != nil {
 		dst = append(dst, 0, 4+8+1)
 		dst = appendInt32(dst, d.Epoch)
@@ -370,6 +372,9 @@ func appendFetchTags(dst []byte, r *FetchPartitionResult) []byte {
 	}
 	if r.ForgottenBelow != 0 {
 		dst = appendOffsetTag(dst, forgottenBelowTag, r.ForgottenBelow)
+	}
+	if r.HasTail {
+		dst = append(appendUvarint(dst, hasTailTag), 0)
 	}
 	return dst
 }

@@ -163,7 +163,7 @@ type FollowedPartition struct {
 
 	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
 	ForgottenBelow               int64
-	SyncNow, Refill              bool
+	SyncNow, Refill, HasTail     bool
 	AgreedStart                  AgreedStart
 	Lacks                        LeaderLacks
 	Position                     FetchPosition // zero from a leader of an earlier release
@@ -212,6 +212,8 @@ func (d *decoder) followedPartition() FollowedPartition {
 			p.RemovedBelow, p.RemovalVersion = f.int64(), f.int64()
 		case syncNowTag:
 			p.SyncNow = true
+		case hasTailTag:
+			p.HasTail = true
 		case forgottenBelowTag:
 			p.ForgottenBelow = f.int64()
 		case lacksTag:

@@ -58,6 +58,24 @@ func TestReturningReplicaDropsUncommittedCopies(t *testing.T) {
 	}
 }
 
+// The topic has been through a recovery, so the gap at the copy's end looks like a second one.
+func TestCopyingATailAgainIsALossOnlyIfTheLeaderLacksIt(t *testing.T) {
+	const last = metadata.RecoveryGap
+	endsAt := func(e EpochEnd) func(metadata.LeaderEpoch) EpochEnd {
+		return func(metadata.LeaderEpoch) EpochEnd { return e }
+	}
+	f, log := Follower{Epoch: last + metadata.EpochGap}, LogState{End: 25, HighWatermark: 15, LastEpoch: last}
+	for leaders, lost := range map[EpochEnd]bool{{last, 25}: false, {last, 30}: false, {last, 15}: true, {1, 30}: true} {
+		x := Fetch{Member: copyMember(3), End: log.End, HighWatermark: log.HighWatermark}
+		leader := copyingLeader(f.Epoch, false)
+		response, _ := leader.Serve(x, f.NextFetch(log), LeaderLog{End: 30, EndOf: endsAt(leaders)}, time.Unix(1, 0))
+		a := f.HandleResponse(response, log, endsAt(EpochEnd{last, log.End}))
+		if a.Kind != Truncate || a.To != 15 || a.Keep.Empty() == lost || a.Keep.Loss.Empty() == lost {
+			t.Errorf("the leader has %v: %+v", leaders, a)
+		}
+	}
+}
+
 func TestFollowerTruncatesToABatchAcrossItsEnd(t *testing.T) {
 	f := Follower{Epoch: 100}
 	for name, c := range map[string]struct {

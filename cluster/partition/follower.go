@@ -122,6 +122,9 @@ type FetchResponse struct {
 	Break         mark.Break // of the leader's log
 	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
 	Unverified bool
+	// HasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
+	// are only fetched again; see Leader.DoubtsTail.
+	HasTail bool
 	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
 	FirstBase, FirstEnd int64
 }
@@ -153,8 +156,8 @@ const (
 func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
 	action := f.chooseAction(a, log, endOf)
 	var recoveredAt int64
-	if action.removesFrom(log) < log.End && !log.Copying && f.Epoch >= recoverySign {
-		recoveredAt = endOf(f.Epoch - repeatedRecoverySign).End
+	if action.removesFrom(log) < log.End && !log.Copying && f.Epoch >= recoverySign && !a.HasTail {
+		recoveredAt = endOf(min(log.LastEpoch, f.Epoch-repeatedRecoverySign)).End
 	}
 	action.Keep, action.Break = a.mustKeep(action, log, recoveredAt), a.Break
 	return action

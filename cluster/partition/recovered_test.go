@@ -122,6 +122,9 @@ func TestFollowerKeepsWhatASecondRecoveryHasForgotten(t *testing.T) {
 		if epoch < first {
 			return EpochEnd{Epoch: 1, End: 20}
 		}
+		if epoch > first { // the log may begin the new epoch only with its next write
+			return EpochEnd{Epoch: -1, End: -1}
+		}
 		return EpochEnd{Epoch: first, End: 30}
 	}
 	for epoch, lost := range map[metadata.LeaderEpoch]mark.Range{

@@ -33,6 +33,8 @@ func (l *Leader) Serve(x Fetch, q FetchRequest, log LeaderLog, now time.Time) (F
 	var a FetchResponse
 	if l.DoubtsTail(x, q) {
 		a = FetchResponse{To: q, Diverging: &EpochEnd{Epoch: q.LastEpoch, End: x.HighWatermark}}
+		own := log.EndOf(q.LastEpoch)
+		a.HasTail = own.Epoch == q.LastEpoch && own.End >= q.From
 	} else {
 		a = log.findDivergence(q, l.view.Eligible(x.Broker))
 		a.Unverified = a.Diverging != nil && !l.verification.tail.Verified() && !l.view.Copying

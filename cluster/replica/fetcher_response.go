@@ -75,6 +75,7 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 			return
 		}
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
+		a.HasTail = res.HasTail
 	}
 	log := d.p.logState()
 	s.carryOut(d, d.startCheck().Review(d.machine.HandleResponse(a, log, d.p.endOf), a, log), res)

@@ -142,7 +142,7 @@ type FollowerRead struct {
 
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
 	ForgottenBelow               int64
-	SyncNow, Refill              bool
+	SyncNow, Refill, HasTail     bool
 	AgreedStart                  partition.AgreedStart
 	Lacks                        *protocol.LeaderLacks
 }
@@ -230,6 +230,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		res.Err = r.unconfirmedError()
 	case c.answer.Diverging != nil:
 		res.Diverging = &commitlog.EpochEnd{Epoch: int32(c.answer.Diverging.Epoch), End: c.answer.Diverging.End}
+		res.HasTail = c.answer.HasTail
 	case from < res.LogStart || from > end:
 		res.Err = &commitlog.OffsetRangeError{Offset: from, Start: res.LogStart, End: end}
 	case from < p.log.LocalStart():
