@@ -79,7 +79,7 @@ func followerAnswer() *FetchResponse {
 			{Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
 		}},
 		{ID: uuid.UUID{2}, Partitions: []FetchPartitionResult{
-			{Index: 1, HighWatermark: 7, StableOffset: 7, Diverging: &EpochEnd{Epoch: 3, End: 5}},
+			{Index: 1, HighWatermark: 7, StableOffset: 7, Diverging: &EpochEnd{Epoch: 3, End: 5}, HasTail: true},
 		}},
 	}}
 }
@@ -101,7 +101,10 @@ func TestFollowerDecodesWhatTheLeaderAnswers(t *testing.T) {
 		want := FollowerAnswer{SessionID: 9, Ahead: AnswerAhead{true, 8}, Partitions: []FollowedPartition{
 			{TopicID: uuid.UUID{1}, HighWatermark: 100, StableOffset: 99, LogStart: 3, Records: realBatch, Position: FetchPosition{4, 97}},
 			{TopicID: uuid.UUID{1}, Index: 2, ErrorCode: 74, HighWatermark: -1, StableOffset: -1, LogStart: -1},
-			{TopicID: uuid.UUID{2}, Index: 1, HighWatermark: 7, StableOffset: 7, HasDiverging: true, Diverging: EpochEnd{3, 5}},
+			{
+				TopicID: uuid.UUID{2}, Index: 1, HighWatermark: 7, StableOffset: 7,
+				HasDiverging: true, Diverging: EpochEnd{3, 5}, HasTail: true,
+			},
 		}}
 		if d := cmp.Diff(want, got, cmpopts.EquateEmpty()); d != "" {
 			t.Fatal(d)
