@@ -144,6 +144,17 @@ func (w *world) noteCauses(s *site) {
 	for name, explains := range leftBehind {
 		h.note(name, w.unsettled == name, explains)
 	}
+	// A copy may expire records just before it learns of a longer retention. It rightly asks for
+	// `kctl mirror recover`, which the operator runs at the next catch-up.
+	w.Lock()
+	defer w.Unlock()
+	for name, t := range w.topics {
+		unchecked := w.mirrored && s == w.other && len(t.policies) > 1 && t.copied.to.IsZero()
+		h.note("a new policy of "+name, unchecked, func(f toldFinding) bool {
+			return f.ID == "mirror-stalled" && strings.HasSuffix(f.Subject, ", "+name) &&
+				strings.Contains(f.Evidence, "which the retention here would keep")
+		})
+	}
 }
 
 // process is what the judge last saw of a broker's process.
