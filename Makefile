@@ -104,7 +104,7 @@ race: ## the tests under the race detector (needs a C compiler)
 	@$(RACE) -short $(COSTLY)
 
 race-costly: ## the rest of them
-	@$(RACE) $(COSTLY)
+	@$(RACE) -timeout 60m $(COSTLY)
 
 test-unraced: build ## the part of test-slow that `make race` leaves out or makes smaller
 	@$(TALLY) $(sort $(filter-out $(RACED),$(SLOW)) $(call with-tests-that,^func ($(ENUMERATIONS))|raceEnabled))
