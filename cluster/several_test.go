@@ -56,10 +56,7 @@ func startWith(t testing.TB, n int, static map[string]string) *several {
 	s := &several{t: t, static: static}
 	var listeners []net.Listener
 	for i := 1; i <= n; i++ {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
+		l := testkit.ListenReserved(t, "127.0.0.1")
 		listeners = append(listeners, l)
 		s.addrs = append(s.addrs, l.Addr().String())
 		id := metadata.BrokerID(i)

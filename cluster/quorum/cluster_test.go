@@ -112,11 +112,7 @@ func (tr *trio) listen() net.Listener {
 	if tr.pipes {
 		return &pipeListener{conns: make(chan net.Conn), closed: make(chan struct{})}
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		tr.t.Fatal(err)
-	}
-	return l
+	return testkit.ListenReserved(tr.t, "127.0.0.1")
 }
 
 // pipeListener is a port without a network.

@@ -170,13 +170,7 @@ func TestANodeIsFoundAtItsNewAddress(t *testing.T) {
 	tr.leader().create(t, 0, 3)
 	tr.agree()
 	moved := tr.followers()[0]
-	old := moved.port.Addr().String()
-	tr.kill(moved)
-	taken, err := net.Listen("tcp", old) // so that it gets another one
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer taken.Close()
+	tr.kill(moved) // its port stays reserved, so it gets another one
 	tr.leader().create(t, 3, 6)
 	again := tr.start(moved.id, Options{}, nil)
 	tr.agree()

@@ -23,32 +23,44 @@ func NeedsLoopbackHosts(t testing.TB) {
 	}
 }
 
-// No system chooses these ports for a connection or for port 0.
-const firstQuietPort, quietPorts = 10_000, 22_000
+// Reserved ports lie below the ephemeral range. Within that range, any listener on 0.0.0.0:0 may be
+// given the port of a server that is restarting, even if that server has a loopback host of its own.
+const firstPort, portCount = 11_000, 4_000
 
-var quietPortsTried atomic.Int64
+var portsTried atomic.Int64
 
-// ListenAlone listens at an address that stays free after Close, so that a server can be started
-// there later. For that, host must be a loopback address that only the caller uses. If the machine
-// lacks it, the address is a port of 127.0.0.1 that the system gives to nobody by itself.
-func ListenAlone(t testing.TB, host string) net.Listener {
+// ReserveAddr returns a free address at which a server can be started and restarted until the test
+// ends. Meanwhile no other test of any process gets that port, on any host. If the machine lacks
+// the loopback address host, the address is on 127.0.0.1.
+func ReserveAddr(t testing.TB, host string) string {
 	t.Helper()
-	if hasLoopbackHosts() {
-		l, err := net.Listen("tcp", host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		return l
+	l := ListenReserved(t, host)
+	defer l.Close()
+	return l.Addr().String()
+}
+
+// ListenReserved is like ReserveAddr, but returns a listener at the address.
+func ListenReserved(t testing.TB, host string) net.Listener {
+	t.Helper()
+	if !hasLoopbackHosts() {
+		host = "127.0.0.1"
 	}
 	var err error
-	for range 100 {
+	for range portCount {
 		// Packages are tested at the same time, by processes with neighbouring ids.
-		port := firstQuietPort + (int64(os.Getpid())*1009+quietPortsTried.Add(1))%quietPorts
+		port := firstPort + (int64(os.Getpid())*1009+portsTried.Add(1))%portCount
+		// Each port has a UDP port as its lock, which the system releases even if the process is killed.
+		var lock net.PacketConn
+		if lock, err = net.ListenPacket("udp", fmt.Sprint("127.0.0.1:", port+portCount)); err != nil {
+			continue
+		}
 		var l net.Listener
-		if l, err = net.Listen("tcp", fmt.Sprint("127.0.0.1:", port)); err == nil {
+		if l, err = net.Listen("tcp", fmt.Sprint(host, ":", port)); err == nil {
+			t.Cleanup(func() { _ = lock.Close() })
 			return l
 		}
+		_ = lock.Close()
 	}
-	t.Fatal(err)
+	t.Fatalf("no port is free on %s: %v", host, err)
 	return nil
 }

@@ -6,7 +6,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -20,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/sys/unix"
 
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/jvm"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -53,10 +53,7 @@ func await(t testing.TB, what string, ok func() bool) {
 // freeAddrs returns six free addresses on loopback.
 func freeAddrs(t testing.TB) (addrs [6]string) {
 	for i := range addrs {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		must(t, err)
-		defer l.Close()
-		addrs[i] = l.Addr().String()
+		addrs[i] = testkit.ReserveAddr(t, "127.0.0.1")
 	}
 	return addrs
 }

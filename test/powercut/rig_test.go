@@ -11,10 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -117,25 +115,7 @@ func (s *site) awaitVoters() {
 	})
 }
 
-// ports lie below those that the kernel hands out, so that no client takes one during a power cut.
-var ports struct {
-	sync.Mutex
-	used int
-}
-
-func (s *site) freeAddr() string {
-	ports.Lock()
-	defer ports.Unlock()
-	for range 1000 {
-		ports.used++
-		if l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 9700+ports.used)); err == nil {
-			s.must(l.Close())
-			return l.Addr().String()
-		}
-	}
-	s.Fatal("no free port")
-	return ""
-}
+func (s *site) freeAddr() string { return testkit.ReserveAddr(s, "127.0.0.1") }
 
 func (s *site) start() {
 	s.Helper()

@@ -129,8 +129,7 @@ type process struct {
 	ended chan struct{} // closed when it has been waited for
 }
 
-// hosts counts the brokers of this process, so that each gets a host of its own in 127.0.0.0/8: no client's socket is
-// given a port there, and a port is free again after each kill.
+// hosts counts the brokers of this process, so that each gets a host of its own in 127.0.0.0/8.
 var hosts atomic.Uint32
 
 // New makes a broker; Start starts it. It is killed when the test ends.
@@ -181,16 +180,13 @@ func (b *Broker) MoveTo(namespace, host string) {
 	b.Move()
 }
 
-// FreeAddrs returns free addresses on a loopback host of their own. It holds each port until it has
-// all, because the system may give out a port again that was released just now.
+// FreeAddrs reserves addresses on a loopback host of their own until the test ends.
 func FreeAddrs(t testing.TB) (addrs [4]string) {
 	t.Helper()
 	pid := os.Getpid()
 	host := fmt.Sprintf("127.%d.%d.%d", 16+pid%200, pid/200%256, 1+hosts.Add(1)%250)
 	for i := range addrs {
-		l := testkit.ListenAlone(t, host)
-		defer l.Close()
-		addrs[i] = l.Addr().String()
+		addrs[i] = testkit.ReserveAddr(t, host)
 	}
 	return addrs
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/karstlog/karst/archive/objects/objectstest"
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 // StartReal is like Start, but uses SeaweedFS as the server if the environment variable WEED names
@@ -50,8 +51,6 @@ func StartReal(t testing.TB) *Server {
 // SeaweedFS master then pauses for about 13 s before it adds more volumes, and one upload may have
 // to wait for that.
 func startSeaweed(t testing.TB, program string) (addr string) {
-	// Outgoing connections do not use this loopback address, so a port that is free on it stays
-	// free.
 	dir, host := t.TempDir(), fmt.Sprintf("127.250.%d.%d", os.Getpid()/250%250, 1+os.Getpid()%250)
 	args := []string{
 		"server", "-dir=" + dir, "-ip=" + host, "-ip.bind=" + host, "-master.telemetry=false", "-master.peers=none",
@@ -96,12 +95,7 @@ func startSeaweed(t testing.TB, program string) (addr string) {
 
 func freePorts(t testing.TB, host string, n int) (ports []string) {
 	for range n {
-		l, err := net.Listen("tcp", host+":0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer l.Close()
-		_, port, _ := net.SplitHostPort(l.Addr().String())
+		_, port, _ := net.SplitHostPort(testkit.ReserveAddr(t, host))
 		ports = append(ports, port)
 	}
 	return ports

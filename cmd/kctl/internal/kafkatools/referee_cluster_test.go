@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"hash/crc32"
 	"log/slog"
@@ -78,12 +77,10 @@ type stage struct {
 var stages atomic.Int32
 
 func newStage(t *testing.T) *stage {
-	// On a host of its own, the ports stay free between two brokers, and a client that one of
-	// Kafka's tools has left running reaches no other test's server.
+	// On a host of its own, a client that one of Kafka's tools has left running reaches no other
+	// test's server.
 	host := fmt.Sprintf("127.%d.%d.%d", 200+stages.Add(1)%50, os.Getpid()>>8&255, os.Getpid()&255)
-	plain, sasl := testkit.ListenAlone(t, host), testkit.ListenAlone(t, host)
-	check(errors.Join(plain.Close(), sasl.Close()))
-	s := &stage{t: t, dir: t.TempDir() + "/", plain: plain.Addr().String(), sasl: sasl.Addr().String()}
+	s := &stage{t: t, dir: t.TempDir() + "/", plain: testkit.ReserveAddr(t, host), sasl: testkit.ReserveAddr(t, host)}
 	for name, text := range refereeFiles {
 		check(os.WriteFile(s.dir+name, []byte(strings.ReplaceAll(text, "@", s.dir)), 0o600))
 	}
