@@ -22,7 +22,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	linktest.RunAllInParallel()
+	linktest.SetParallelism()
 	goleak.VerifyTestMain(m)
 }
 

@@ -18,7 +18,7 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	linktest.RunAllInParallel()
+	linktest.SetParallelism()
 	goleak.VerifyTestMain(m)
 }
 

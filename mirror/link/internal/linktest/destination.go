@@ -35,10 +35,11 @@ const (
 	Mirror   = "m"
 )
 
-// RunAllInParallel raises the default of -test.parallel. Tests of a mirror spend their time in its
-// pauses and grace periods, and need little CPU. Call it from TestMain.
-func RunAllInParallel() {
-	_ = flag.Set("test.parallel", "32") // the flag exists in every test binary
+// SetParallelism sets the default of -test.parallel. Call it from TestMain. Tests of a mirror mostly
+// wait for its grace periods, so several can share a core. But each keeps polling its source, and on
+// a busy machine too many of them delay each other's requests beyond the mirror's timeouts.
+func SetParallelism() {
+	_ = flag.Set("test.parallel", "6") // the flag exists in every test binary
 }
 
 // Destination is the cluster that gets the copy: one broker's metadata log, partitions, group
