@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
-#   scripts/released.sh [3b7efb8|603f0a9|eb398c0c|c31f508b|9cf08b46]     cluster level 1 (the default) to 5
+#   scripts/released.sh [3b7efb8|603f0a9|eb398c0c|c31f508b|9cf08b46|b934a3fd]     cluster level 1 (the default) to 6
 # The status is 3 if the history is missing.
 set -eu
 commit=${1:-3b7efb8}

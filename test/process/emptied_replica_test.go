@@ -86,7 +86,7 @@ func (a oldRecords) expectAllOnThird() {
 }
 
 func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
-	_, released := proc.LastRelease(t)
+	released := proc.ReleasedAt(t, 5) // the last whose followers apply retention by themselves
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
 		"it is upgraded first": func(a oldRecords) {

@@ -11,9 +11,9 @@ import (
 )
 
 // Groups store their activity and their losses unasked, so that must not end the way back.
-func TestTheLastReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
+func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	_, released := proc.LastRelease(t)
+	released := proc.ReleasedAt(t, 5) // the last that stores neither
 	c := proc.NewCluster(t, 1)
 	b := c.Broker(1)
 	b.SetBinary(released) // it founds the cluster

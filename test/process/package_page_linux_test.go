@@ -54,10 +54,10 @@ func (p *packageSite) showJournals() {
 // makePackages gives the administrator the two files that the page names. The first has another
 // binary, and other shipped settings, about which dpkg would ask at the upgrade.
 func (p *packageSite) makePackages(deb, kctl string) {
-	p.sh(fmt.Sprintf(`cp '%s' karst_0.6.0_amd64.deb; dpkg-deb --raw-extract karst_0.6.0_amd64.deb first
+	p.sh(fmt.Sprintf(`cp '%s' karst_0.7.0_amd64.deb; dpkg-deb --raw-extract karst_0.7.0_amd64.deb first
 		install '%s' first/usr/bin/kctl; sed -i /^#/d first/etc/karst/server.properties; rm first/DEBIAN/md5sums
-		sed -i 's/^Version: .*/Version: 0.5.0/' first/DEBIAN/control
-		dpkg-deb -Znone --build first karst_0.5.0_amd64.deb`, deb, kctl))
+		sed -i 's/^Version: .*/Version: 0.6.0/' first/DEBIAN/control
+		dpkg-deb -Znone --build first karst_0.6.0_amd64.deb`, deb, kctl))
 }
 
 func (p *packageSite) followPage() {
@@ -72,7 +72,7 @@ func (p *packageSite) followPage() {
 		before func()
 	}{
 		{"ssh $k sudo systemctl restart", p.startLoad},
-		{"karst_0.6.0", p.renewCertificates},
+		{"karst_0.7.0", p.renewCertificates},
 		{"add_broker k4 4", p.checkUpgradeAndRefusedShrink},
 		{"decommission 4", func() { p.demandReplicasOn(4) }},
 		{"ssh k2 sudo systemctl restart", p.loseDisk},
@@ -132,7 +132,7 @@ func (p *packageSite) renewCertificates() {
 
 func (p *packageSite) checkUpgradeAndRefusedShrink() {
 	p.sh(`for k in k1 k2 k3; do
-		ssh $k dpkg-query -W karst | grep -F 0.6.0
+		ssh $k dpkg-query -W karst | grep -F 0.7.0
 		ssh $k 'sudo cmp /proc/$(systemctl show -P MainPID karst)/exe /usr/bin/kctl'
 	done`)
 	said, err := p.try("kctl cluster decommission 3 --yes")

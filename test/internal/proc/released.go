@@ -24,6 +24,7 @@ var releases = []struct {
 	{"0.3.0", "eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
 	{"0.4.0", "c31f508b", releasedBinary("c31f508b", "KCTL_RELEASED_LEVEL_4")},
 	{"0.5.0", "9cf08b46", releasedBinary("9cf08b46", "KCTL_RELEASED_LEVEL_5")},
+	{"0.6.0", "b934a3fd", releasedBinary("b934a3fd", "KCTL_RELEASED_LEVEL_6")},
 }
 
 var errNoHistory = errors.New("this test builds a release from git history, which is missing")
