@@ -18,8 +18,8 @@ SEEDS ?= 3000
 # With RAPID_SEED=0 they draw new ones.
 export RAPID_SEED ?= 1
 
-.PHONY: all build man run cluster dist check lint fuzz race race-costly
-.PHONY: test test-all test-slow test-brokers test-releases test-unraced
+.PHONY: all build man run cluster dist check lint fuzz race race-full race-quick race-costly
+.PHONY: test test-all test-slow test-brokers test-releases test-unraced test-others
 .PHONY: sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
@@ -57,11 +57,12 @@ with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcar
 # Some slow tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
 SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
+QUICK = ./...
 
 # Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
 test: build ## the quick tests of every package; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=800 $(TALLY) -short ./...
+	@GOGC=800 $(TALLY) -short $(QUICK)
 
 test-all: test test-slow test-brokers ## also the slow tests, and those with processes, releases and root
 
@@ -76,14 +77,30 @@ test-releases: build ## only the tests against earlier releases
 
 check: lint test ## what a commit should pass
 
+# Runs each of the targets that follow, also after one has failed.
+EACH = $(MAKE) --keep-going --no-print-directory
+LINTERS = vet vet-tagged gofumpt staticcheck errcheck vet-packaging staticcheck-packaging deadcode actionlint
+.PHONY: $(LINTERS)
+
 lint: ## vet, staticcheck, errcheck, formatting, dead code, the hosted workflows
+	@$(EACH) $(LINTERS)
+vet:
 	go vet ./...
+vet-tagged:
 	go vet -tags ostest,consoleload,compare,zones ./test/process ./test/chaos ./test/compare ./test/zones
-	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')); test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
+gofumpt:
+	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')) && test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
+staticcheck:
 	$(TOOL) staticcheck -tags zones ./...
+errcheck:
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload,zones ./...
-	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && go vet -tags kubernetes . && $$staticcheck -tags kubernetes .
-	@out=$$($(TOOL) deadcode -test -tags compare,zones -filter '^github.com/karstlog/karst' ./...); test -z "$$out" || { echo "$$out"; exit 1; }
+vet-packaging:
+	go vet -C packaging -tags kubernetes .
+staticcheck-packaging:
+	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && $$staticcheck -tags kubernetes .
+deadcode:
+	@out=$$($(TOOL) deadcode -test -tags compare,zones -filter '^github.com/karstlog/karst' ./...) && test -z "$$out" || { echo "$$out"; exit 1; }
+actionlint:
 	$(TOOL) actionlint -shellcheck= -pyflakes= .github/workflows/*.yml
 
 govulncheck: ## known vulnerabilities in the code that Karst calls; needs to reach vuln.go.dev
@@ -100,14 +117,22 @@ RACED = ./test/mirror ./test/archive ./test/schemas $(filter-out ./test/% $(COST
 RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 30m -skip '$(ENUMERATIONS)'
 
 race: ## the tests under the race detector (needs a C compiler)
+	@$(EACH) race-full race-quick
+race-full:
 	@$(RACE) $(RACED)
+race-quick:
 	@$(RACE) -short $(COSTLY)
 
 race-costly: ## the rest of them
 	@$(RACE) -timeout 60m $(COSTLY)
 
+UNRACED = $(sort $(filter-out $(RACED),$(SLOW)) $(call with-tests-that,^func ($(ENUMERATIONS))|raceEnabled))
+
 test-unraced: build ## the part of test-slow that `make race` leaves out or makes smaller
-	@$(TALLY) $(sort $(filter-out $(RACED),$(SLOW)) $(call with-tests-that,^func ($(ENUMERATIONS))|raceEnabled))
+	@$(TALLY) $(UNRACED)
+
+test-others: QUICK = $(filter-out $(BROKERS) $(UNRACED),$(PACKAGES))
+test-others: test ## `make test` without the packages that test-brokers and test-unraced run in full
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)

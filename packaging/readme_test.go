@@ -125,7 +125,7 @@ func TestReadme(t *testing.T) {
 				broker, _ = c.serve(line, "in another terminal:", "Ctrl-C")
 				c.showsConsole(comment)
 				c.interrupt(broker)
-			case command == "make test": // .ci/run has run it
+			case command == "make test": // `.ci/long laptop` runs it
 				c.typed(command + " --dry-run")
 			case command == "docker compose up": // TestProjectComposeFile runs it
 				contains(t, read(t, c.dir+"/docker-compose.yml"), "9644:9644")

@@ -76,22 +76,27 @@ for release in 0.10.2.2 0.11.0.3 1.1.1 2.0.1; do jars "$OLD_KAFKA_JARS/$release"
 
 # Optimizing SQLite's C code takes far longer than the test that uses it.
 export CGO_CFLAGS='-O0 -g0'
-CGO_ENABLED=1 go vet -C test/interop .
 [ -x "$KCTL" ] || make build
+# From here on, a failure does not keep the other tests from running.
+status=0
+set +e
+trap status=1 ERR
+CGO_ENABLED=1 go vet -C test/interop .
 # Tests whose names begin with TestLong run only on request, as from .ci/long.
 chosen=(-skip ^TestLong)
 [ -z "${1:-}" ] || chosen=(-run "$1")
 # The tests that run side by side mostly wait.
-(cd test/interop && CGO_ENABLED=1 go test -count=1 -timeout 30m -parallel 3 "${chosen[@]}" ./...)
-[ -z "${1:-}" ] || exit 0
+CGO_ENABLED=1 go test -C test/interop -count=1 -timeout 30m -parallel 3 "${chosen[@]}" ./...
+[ -z "${1:-}" ] || exit $status
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process
 go test -count=1 -run TestLifecycleRuleIsNoticedAndMended ./test/archive
 
 if [ -z "${SUITES:-}" ]; then
   echo "SUITES is not set, so no outside test suite has run"
-  exit 0
+  exit $status
 fi
 scripts/suites.sh "$SUITES"
 # The tests of schema/formats have the verdicts of the checks named grid, without the 5,650 calls.
 ONLY='^(?!grid)' SECURITY=off REPLICAS=3 scripts/suites.sh "$SUITES" schema-registry.sh
+exit $status
