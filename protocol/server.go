@@ -18,6 +18,7 @@ import (
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vnet"
 	"github.com/karstlog/karst/protocol/refusal"
 )
 
@@ -34,6 +35,7 @@ const (
 type ServerOptions struct {
 	APIs      []API
 	Listeners []ListenerOptions
+	Net       vnet.Net // nil: the real network
 
 	NodeID    int32
 	ClusterID func() string   // for ApiVersions v5; nil or "": not known, not checked
@@ -209,7 +211,7 @@ func (s *Server) listen() error {
 		l := &listener{ListenerOptions: lo, metrics: s.metrics.listener(lo.Name)}
 		if l.Listener == nil {
 			var err error
-			if l.Listener, err = net.Listen("tcp", lo.Addr); err != nil {
+			if l.Listener, err = vnet.OrOS(s.opts.Net).Listen("tcp", lo.Addr); err != nil {
 				return fmt.Errorf("listener %s: %w", lo.Name, err)
 			}
 		}

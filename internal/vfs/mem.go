@@ -32,6 +32,7 @@ type Mem struct {
 	life           atomic.Int64 // incremented by each power failure and kill, which invalidates open files
 	boots          atomic.Int64 // simulated power failures so far
 	capacity, used atomic.Int64 // bytes
+	others         atomic.Int64 // bytes beyond the capacity, which other programs use
 }
 
 // reserveSpace reserves up to n bytes of the disk and says how many fit. A negative n gives bytes
@@ -98,8 +99,14 @@ func NewMem(seed uint64) *Mem {
 	return m
 }
 
+// SetClock replaces the clock that gives files their times. Call it before the first operation.
+func (m *Mem) SetClock(wall func() time.Time) { m.wall = wall }
+
 // SetCapacity sets the size of the disk in bytes. Writes beyond it fail with ENOSPC.
 func (m *Mem) SetCapacity(n int64) { m.capacity.Store(n) }
+
+// SetOthers makes the disk n bytes larger than its capacity, as if other programs' files took those.
+func (m *Mem) SetOthers(n int64) { m.others.Store(n) }
 
 func pathError(op, path string, err error) error { return &fs.PathError{Op: op, Path: path, Err: err} }
 
@@ -443,7 +450,7 @@ func (m *Mem) Space(name string) (total, free int64, err error) {
 		return 0, 0, pathError("statfs", name, err)
 	}
 	total = m.capacity.Load()
-	return total, max(0, total-m.used.Load()), nil
+	return total + m.others.Load(), max(0, total-m.used.Load()), nil
 }
 
 // OpenDisk implements FS.
