@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -117,10 +118,10 @@ func (im *Image) putTopics(changes []TopicChange) {
 	for _, c := range changes {
 		im.checksum ^= topicChecksumDelta(c.Before, c.After)
 	}
-	im.topics = im.topics.WithAll(len(changes), func(i int) ([]byte, *Topic) {
+	im.topics = radix.WithAll(im.topics, len(changes), func(i int) ([]byte, *Topic) {
 		return []byte(changes[i].Name), changes[i].After
 	})
-	im.topicIDs = im.topicIDs.WithAll(len(changes), func(i int) ([]byte, *Topic) {
+	im.topicIDs = radix.WithAll(im.topicIDs, len(changes), func(i int) ([]byte, *Topic) {
 		return changes[i].After.ID[:], changes[i].After
 	})
 }
@@ -202,10 +203,10 @@ func (im *Image) newPartition(replicas []BrokerID, epoch LeaderEpoch) Partition 
 }
 
 func (im *Image) insertTopic(t *Topic) {
-	im.topics = im.topics.With([]byte(t.Name), t)
-	im.topicIDs = im.topicIDs.With(t.ID[:], t)
+	im.topics = radix.With(im.topics, []byte(t.Name), t)
+	im.topicIDs = radix.With(im.topicIDs, t.ID[:], t)
 	if key, special := topicCollisionKey(t.Name); special {
-		im.near = im.near.With(key, t.Name)
+		im.near = radix.With(im.near, key, t.Name)
 	}
 	im.partitionCount += len(t.Partitions)
 	im.checksum ^= t.sum()
@@ -216,10 +217,10 @@ func (im *Image) deleteTopic(c DeleteTopic) (Delta, error) {
 	if !ok {
 		return Delta{}, &UnknownTopicIDError{c.ID}
 	}
-	im.topics = im.topics.Without([]byte(t.Name))
-	im.topicIDs = im.topicIDs.Without(t.ID[:])
+	im.topics = radix.Without(im.topics, []byte(t.Name))
+	im.topicIDs = radix.Without(im.topicIDs, t.ID[:])
 	if key, special := topicCollisionKey(t.Name); special {
-		im.near = im.near.Without(key)
+		im.near = radix.Without(im.near, key)
 	}
 	im.partitionCount -= len(t.Partitions)
 	im.checksum ^= t.sum()
@@ -329,15 +330,15 @@ func (im *Image) checkResource(r Resource) error {
 // entry.
 func (im *Image) putConfigs(r Resource, values map[string]string) {
 	key := configKey(r)
-	if old, ok := im.configs.Get(key); ok {
+	if old, ok := radix.Get(im.configs, key); ok {
 		im.checksum ^= old.sum()
 	}
 	if len(values) == 0 {
-		im.configs = im.configs.Without(key)
+		im.configs = radix.Without(im.configs, key)
 		return
 	}
 	c := &configSet{resource: r, values: values, version: im.index}
-	im.configs = im.configs.With(key, c)
+	im.configs = radix.With(im.configs, key, c)
 	im.checksum ^= c.sum()
 }
 

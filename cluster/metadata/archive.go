@@ -135,7 +135,7 @@ func (a Archives) Pointer(topic uuid.UUID, partition int32) Pointer {
 		return Pointer{}
 	}
 	key := topic // escapes, so it is allocated only here
-	t, _ := a.topics.Get(key[:])
+	t, _ := radix.Get(a.topics, key[:])
 	return t.at(partition)
 }
 
@@ -149,7 +149,7 @@ func (t *topicPointers) at(partition int32) Pointer {
 // Pointers walks all pointers, cleared ones too, in the order of PartitionID.Compare.
 func (a Archives) Pointers() iter.Seq2[PartitionID, Pointer] {
 	return func(yield func(PartitionID, Pointer) bool) {
-		for t := range a.topics.Values() {
+		for t := range radix.Values(a.topics) {
 			for i, p := range t.pointers {
 				if p != nil && !yield(PartitionID{t.id, int32(i)}, *p) {
 					return

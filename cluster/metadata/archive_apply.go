@@ -3,6 +3,7 @@ package metadata
 import (
 	"slices"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -160,14 +161,14 @@ func (im *Image) adoptArchives(c AdoptArchives) (Delta, error) {
 
 // forgetPointers removes the archive pointers of a topic that is deleted.
 func (im *Image) forgetPointers(id uuid.UUID) {
-	t, ok := im.archives.topics.Get(id[:])
+	t, ok := radix.Get(im.archives.topics, id[:])
 	if !ok {
 		return
 	}
 	for i := range t.pointers {
 		im.updateArchiveChecksum(t.at(int32(i)).sum(PartitionID{id, int32(i)}))
 	}
-	im.archives.topics = im.archives.topics.Without(id[:])
+	im.archives.topics = radix.Without(im.archives.topics, id[:])
 }
 
 // clearIfTruncated clears the archive pointer of a copying partition that is truncated below the
@@ -215,7 +216,7 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 	t := e.cloned[id.Topic]
 	if t == nil {
 		t = &topicPointers{id: id.Topic}
-		if old, ok := e.im.archives.topics.Get(t.id[:]); ok {
+		if old, ok := radix.Get(e.im.archives.topics, t.id[:]); ok {
 			t.pointers = slices.Clone(old.pointers)
 		}
 		if e.cloned == nil {
@@ -236,7 +237,7 @@ func (e *pointerEdit) put(id PartitionID, p Pointer) {
 func (e *pointerEdit) writeToImage() []PartitionID {
 	if len(e.order) > 0 {
 		a := &e.im.archives
-		a.topics = a.topics.WithAll(len(e.order), func(i int) ([]byte, *topicPointers) {
+		a.topics = radix.WithAll(a.topics, len(e.order), func(i int) ([]byte, *topicPointers) {
 			return e.order[i].id[:], e.order[i]
 		})
 	}

@@ -3,6 +3,7 @@ package metadata
 import (
 	"fmt"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -146,7 +147,7 @@ func (s *snapshotWriter) writeArchives(a Archives) {
 		return
 	}
 	s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Claim{a.claim.toProto()}})
-	for t := range a.topics.Values() {
+	for t := range radix.Values(a.topics) {
 		var entries []ArchiveCommit
 		for i, p := range t.pointers {
 			if p != nil {

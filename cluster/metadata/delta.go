@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -188,12 +189,12 @@ func Diff(from, to *Image) Delta {
 			d.Brokers = append(d.Brokers, before.ID)
 		}
 	}
-	for c := range to.configs.Values() {
+	for c := range radix.Values(to.configs) {
 		if from.ConfigVersion(c.resource) != c.version {
 			d.addConfig(c.resource)
 		}
 	}
-	for c := range from.configs.Values() {
+	for c := range radix.Values(from.configs) {
 		if to.ConfigVersion(c.resource) == 0 {
 			d.addConfig(c.resource)
 		}

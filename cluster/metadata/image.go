@@ -159,16 +159,16 @@ func (im *Image) ClusterID() uuid.UUID { return im.clusterID }
 func (im *Image) Checksum() uint64 { return im.checksum }
 
 // Topic finds a topic by its name.
-func (im *Image) Topic(name string) (*Topic, bool) { return im.topics.Get([]byte(name)) }
+func (im *Image) Topic(name string) (*Topic, bool) { return radix.Get(im.topics, []byte(name)) }
 
 // TopicByID finds a topic by its id.
-func (im *Image) TopicByID(id uuid.UUID) (*Topic, bool) { return im.topicIDs.Get(id[:]) }
+func (im *Image) TopicByID(id uuid.UUID) (*Topic, bool) { return radix.Get(im.topicIDs, id[:]) }
 
 // Topics walks all topics in the order of their names.
-func (im *Image) Topics() iter.Seq[*Topic] { return im.topics.Values() }
+func (im *Image) Topics() iter.Seq[*Topic] { return radix.Values(im.topics) }
 
 // TopicCount is the number of topics.
-func (im *Image) TopicCount() int { return im.topics.Len() }
+func (im *Image) TopicCount() int { return radix.Len(im.topics) }
 
 // PartitionCount is the number of partitions of all topics.
 func (im *Image) PartitionCount() int { return im.partitionCount }
@@ -194,7 +194,7 @@ func (im *Image) Brokers() []*Broker { return im.brokers }
 
 // Configs are the explicit settings of a resource; nil when there are none. Do not modify.
 func (im *Image) Configs(r Resource) map[string]string {
-	c, ok := im.configs.Get(configKey(r))
+	c, ok := radix.Get(im.configs, configKey(r))
 	if !ok {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (im *Image) Configs(r Resource) map[string]string {
 // ConfigVersion is the index at which the settings of a resource changed last, 0 when it has none. SetConfigs takes it
 // as its precondition.
 func (im *Image) ConfigVersion(r Resource) uint64 {
-	c, ok := im.configs.Get(configKey(r))
+	c, ok := radix.Get(im.configs, configKey(r))
 	if !ok {
 		return 0
 	}
@@ -215,7 +215,7 @@ func (im *Image) ConfigVersion(r Resource) uint64 {
 // the pseudo-brokers that store revocations and the balancer's state.
 func (im *Image) ConfigResources() iter.Seq[Resource] {
 	return func(yield func(Resource) bool) {
-		im.configs.Values()(func(c *configSet) bool { return c.resource.isPseudoBroker() || yield(c.resource) })
+		radix.Values(im.configs)(func(c *configSet) bool { return c.resource.isPseudoBroker() || yield(c.resource) })
 	}
 }
 
@@ -231,7 +231,7 @@ func (r Resource) isPseudoBroker() bool {
 // character. Kafka refuses two such topics, because their metrics would have the same names.
 func (im *Image) NearTopic(name string) (string, bool) {
 	if key, special := topicCollisionKey(name); special {
-		return im.near.Get(key)
+		return radix.Get(im.near, key)
 	}
 	_, ok := im.Topic(name)
 	return name, ok

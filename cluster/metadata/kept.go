@@ -79,15 +79,15 @@ func LedgerOf(im *Image) Ledger { return im.ledger }
 
 // Len is the number of transactional ids in the ledger: those with a prepared transaction, or with
 // a completed one whose markers may not be synced.
-func (l Ledger) Len() int { return l.byID.Len() }
+func (l Ledger) Len() int { return radix.Len(l.byID) }
 
 // All iterates over the transactional ids in the ledger, in order.
-func (l Ledger) All() iter.Seq[*Kept] { return l.byID.Values() }
+func (l Ledger) All() iter.Seq[*Kept] { return radix.Values(l.byID) }
 
 // Has reports whether a transactional id has a prepared transaction, or a completed one whose
 // markers may not be synced.
 func (l Ledger) Has(id string) bool {
-	_, ok := l.byID.Get([]byte(id))
+	_, ok := radix.Get(l.byID, []byte(id))
 	return ok
 }
 
@@ -239,7 +239,7 @@ func (l Ledger) dropTopic(topic uuid.UUID) Ledger {
 }
 
 func (l Ledger) get(id string) Kept {
-	if k, ok := l.byID.Get([]byte(id)); ok {
+	if k, ok := radix.Get(l.byID, []byte(id)); ok {
 		return *k
 	}
 	return Kept{ID: id}
@@ -248,9 +248,9 @@ func (l Ledger) get(id string) Kept {
 // put stores k, or removes its id if k is empty.
 func (l Ledger) put(k Kept) Ledger {
 	if len(k.Partitions) == 0 && k.prepared.Revision == 0 {
-		l.byID = l.byID.Without([]byte(k.ID))
+		l.byID = radix.Without(l.byID, []byte(k.ID))
 	} else {
-		l.byID = l.byID.With([]byte(k.ID), &k)
+		l.byID = radix.With(l.byID, []byte(k.ID), &k)
 	}
 	return l
 }

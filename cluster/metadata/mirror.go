@@ -195,13 +195,13 @@ func (t *MirrorTopic) findPartition(partition int32) (int, bool) {
 func MirrorsOf(im *Image) Mirrors { return im.mirrors }
 
 // Len is the number of mirrors.
-func (ms Mirrors) Len() int { return ms.byName.Len() }
+func (ms Mirrors) Len() int { return radix.Len(ms.byName) }
 
 // Get finds a mirror.
-func (ms Mirrors) Get(name string) (*Mirror, bool) { return ms.byName.Get([]byte(name)) }
+func (ms Mirrors) Get(name string) (*Mirror, bool) { return radix.Get(ms.byName, []byte(name)) }
 
 // All walks the mirrors in the order of their names.
-func (ms Mirrors) All() iter.Seq[*Mirror] { return ms.byName.Values() }
+func (ms Mirrors) All() iter.Seq[*Mirror] { return radix.Values(ms.byName) }
 
 // Of finds the mirror that copies a local topic. Several mirrors may list the topic, but it has
 // stopped in all except at most one. Of prefers that one.
@@ -215,10 +215,10 @@ func (ms Mirrors) Of(t *Topic) (mirror *Mirror, topic *MirrorTopic, ok bool) {
 }
 
 // Topic finds a topic of the mirror.
-func (m *Mirror) Topic(name string) (*MirrorTopic, bool) { return m.topics.Get([]byte(name)) }
+func (m *Mirror) Topic(name string) (*MirrorTopic, bool) { return radix.Get(m.topics, []byte(name)) }
 
 // Topics walks the mirror's topics in the order of their names.
-func (m *Mirror) Topics() iter.Seq[*MirrorTopic] { return m.topics.Values() }
+func (m *Mirror) Topics() iter.Seq[*MirrorTopic] { return radix.Values(m.topics) }
 
 // Alter returns an empty command for the mirror, which is refused if the mirror changes before it
 // is applied.
@@ -340,7 +340,7 @@ func (ms *Mirrors) alter(m Mirror, c AlterMirror, index uint64) {
 		for t := range m.Topics() {
 			ms.checksum ^= t.sum(m.Name)
 		}
-		ms.byName = ms.byName.Without([]byte(m.Name))
+		ms.byName = radix.Without(ms.byName, []byte(m.Name))
 		return
 	}
 	m.Version = max(m.Version+1, index) // so it never repeats a version of a deleted mirror
@@ -352,16 +352,16 @@ func (ms *Mirrors) alter(m Mirror, c AlterMirror, index uint64) {
 	}
 	for _, t := range c.Put {
 		ms.dropTopic(&m, t.Name)
-		m.topics = m.topics.With([]byte(t.Name), &t)
+		m.topics = radix.With(m.topics, []byte(t.Name), &t)
 		ms.checksum ^= t.sum(m.Name)
 	}
 	ms.checksum ^= m.sum()
-	ms.byName = ms.byName.With([]byte(m.Name), &m)
+	ms.byName = radix.With(ms.byName, []byte(m.Name), &m)
 }
 
 func (ms *Mirrors) dropTopic(m *Mirror, name string) {
 	if old, ok := m.Topic(name); ok {
-		m.topics = m.topics.Without([]byte(name))
+		m.topics = radix.Without(m.topics, []byte(name))
 		ms.checksum ^= old.sum(m.Name)
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/karstlog/karst/internal/radix"
 )
 
 // addProto adds the protobuf encoding of m as field n. m must have no maps. The encoding leaves out
@@ -202,7 +204,7 @@ func (s *snapshotWriter) writeMirrors(ms Mirrors) {
 		}
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Mirror{c.toProto()}})
 	}
-	for past := range ms.past.Values() {
+	for past := range radix.Values(ms.past) {
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_MirrorPast{past.toProto()}})
 	}
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+
+	"github.com/karstlog/karst/internal/radix"
 )
 
 // The return from a standby site needs to know where things came from, after the mirror that copied
@@ -65,14 +67,14 @@ type MirrorPast struct {
 
 // Past returns what the deleted mirrors of a source had copied, which may be nothing.
 func (ms Mirrors) Past(sourceID string) MirrorPast {
-	if past, ok := ms.past.Get([]byte(sourceID)); ok {
+	if past, ok := radix.Get(ms.past, []byte(sourceID)); ok {
 		return *past
 	}
 	return MirrorPast{SourceID: sourceID}
 }
 
 // Pasts yields the past of each source that has one.
-func (ms Mirrors) Pasts() iter.Seq[*MirrorPast] { return ms.past.Values() }
+func (ms Mirrors) Pasts() iter.Seq[*MirrorPast] { return radix.Values(ms.past) }
 
 // putPast stores past, which may be nil, in place of the entry for the same source.
 func (ms *Mirrors) putPast(past *MirrorPast) {
@@ -80,11 +82,11 @@ func (ms *Mirrors) putPast(past *MirrorPast) {
 		return
 	}
 	key := []byte(past.SourceID)
-	if old, ok := ms.past.Get(key); ok {
-		ms.past, ms.checksum = ms.past.Without(key), ms.checksum^old.sum()
+	if old, ok := radix.Get(ms.past, key); ok {
+		ms.past, ms.checksum = radix.Without(ms.past, key), ms.checksum^old.sum()
 	}
 	if len(past.Made)+len(past.Topics) > 0 {
-		ms.past, ms.checksum = ms.past.With(key, past), ms.checksum^past.sum()
+		ms.past, ms.checksum = radix.With(ms.past, key, past), ms.checksum^past.sum()
 	}
 }
 

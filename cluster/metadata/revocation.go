@@ -5,6 +5,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/security/scram"
 )
 
@@ -37,7 +38,7 @@ func (r Resource) isRevocation() bool {
 // MissingFrom returns the commands that copy these revocations to another cluster's image. A
 // revocation that the other cluster already has is left as it is.
 func (l Logins) MissingFrom(other *Image) (cs []Command) {
-	for c := range l.im.configs.Values() {
+	for c := range radix.Values(l.im.configs) {
 		if !c.resource.isRevocation() {
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -134,7 +135,7 @@ func sumOfAll(im *Image) uint64 {
 			sum ^= t.sum(m.Name)
 		}
 	}
-	for past := range im.mirrors.past.Values() {
+	for past := range radix.Values(im.mirrors.past) {
 		sum ^= past.sum()
 	}
 	for _, a := range im.allotted {
@@ -152,15 +153,15 @@ func sumOfAll(im *Image) uint64 {
 		}
 		if key, special := topicCollisionKey(t.Name); special {
 			near++
-			if name, ok := im.near.Get(key); !ok || name != t.Name {
+			if name, ok := radix.Get(im.near, key); !ok || name != t.Name {
 				panic("topic " + t.Name + " is not near itself")
 			}
 		}
 	}
-	if partitions != im.PartitionCount() || near != im.near.Len() || im.topics.Len() != im.topicIDs.Len() {
+	if partitions != im.PartitionCount() || near != radix.Len(im.near) || radix.Len(im.topics) != radix.Len(im.topicIDs) {
 		panic("counts are wrong")
 	}
-	for c := range im.configs.Values() {
+	for c := range radix.Values(im.configs) {
 		sum ^= c.sum()
 	}
 	return sum

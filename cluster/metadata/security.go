@@ -72,11 +72,11 @@ func (s *Security) AllTokens() iter.Seq[delegation.Token] {
 type Table[T Record] struct{ tree radix.Tree[Record] }
 
 // Len is the number of records.
-func (t Table[T]) Len() int { return t.tree.Len() }
+func (t Table[T]) Len() int { return radix.Len(t.tree) }
 
 // Get finds the stored record whose key fields equal those of the argument.
 func (t Table[T]) Get(key T) (T, bool) {
-	r, _ := t.tree.Get(key.key())
+	r, _ := radix.Get(t.tree, key.key())
 	found, ok := r.(T)
 	return found, ok
 }
@@ -84,7 +84,7 @@ func (t Table[T]) Get(key T) (T, bool) {
 // All walks the records in the order of their keys.
 func (t Table[T]) All() iter.Seq[T] {
 	return func(yield func(T) bool) {
-		t.tree.Values()(func(r Record) bool { return yield(r.(T)) })
+		radix.Values(t.tree)(func(r Record) bool { return yield(r.(T)) })
 	}
 }
 
@@ -166,7 +166,7 @@ func (s *Security) has(r Record) bool {
 	if a, ok := r.(ACL); ok {
 		return s.ACLs.Has(acl.Binding(a))
 	}
-	_, ok := s.treeOf(r).Get(r.key())
+	_, ok := radix.Get(*s.treeOf(r), r.key())
 	return ok
 }
 
@@ -177,7 +177,7 @@ func (s *Security) add(r Record) {
 		return
 	}
 	tree := s.treeOf(r)
-	*tree = tree.With(r.key(), r)
+	*tree = radix.With(*tree, r.key(), r)
 }
 
 func (s *Security) remove(r Record) {
@@ -189,8 +189,8 @@ func (s *Security) remove(r Record) {
 		return
 	}
 	tree := s.treeOf(r)
-	if old, ok := tree.Get(r.key()); ok {
-		*tree = tree.Without(r.key())
+	if old, ok := radix.Get(*tree, r.key()); ok {
+		*tree = radix.Without(*tree, r.key())
 		s.checksum ^= old.sum()
 	}
 }
@@ -201,7 +201,7 @@ func (s *Security) records() (all []Record) {
 		all = append(all, ACL(b))
 	}
 	for _, tree := range []radix.Tree[Record]{s.Users.tree, s.Quotas.tree, s.Tokens.tree} {
-		all = slices.AppendSeq(all, tree.Values())
+		all = slices.AppendSeq(all, radix.Values(tree))
 	}
 	return all
 }

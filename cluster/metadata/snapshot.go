@@ -11,6 +11,8 @@ import (
 	"io"
 
 	"google.golang.org/protobuf/proto"
+
+	"github.com/karstlog/karst/internal/radix"
 )
 
 // A snapshot is an image as a stream: a magic, then protobuf records, each with its length in front as a varint: a
@@ -43,7 +45,7 @@ func (im *Image) WriteSnapshot(w io.Writer) error {
 	for t := range im.Topics() {
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Topic{topicToProto(t)}})
 	}
-	for c := range im.configs.Values() {
+	for c := range radix.Values(im.configs) {
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_ConfigSet{&PbConfigSet{
 			Type: int32(c.resource.Type), Name: c.resource.Name, Configs: configsToProto(c.values), Version: c.version,
 		}}})
@@ -318,7 +320,7 @@ func (s *snapshotReader) readConfigSet(p *PbConfigSet) error {
 		return &CorruptError{fmt.Sprintf("settings of %q twice or empty", r.Name)}
 	}
 	c := &configSet{resource: r, values: values, version: p.GetVersion()}
-	s.im.configs = s.im.configs.With(configKey(r), c)
+	s.im.configs = radix.With(s.im.configs, configKey(r), c)
 	s.im.checksum ^= c.sum()
 	return nil
 }

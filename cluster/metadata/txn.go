@@ -6,6 +6,7 @@ import (
 	"iter"
 	"slices"
 
+	"github.com/karstlog/karst/internal/radix"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -157,16 +158,16 @@ func (e *TxnConflictError) Error() string {
 }
 
 // Txn finds a transactional id.
-func (im *Image) Txn(id string) (*Txn, bool) { return im.txns.Get([]byte(id)) }
+func (im *Image) Txn(id string) (*Txn, bool) { return radix.Get(im.txns, []byte(id)) }
 
 // Txns walks all transactional ids in order.
-func (im *Image) Txns() iter.Seq[*Txn] { return im.txns.Values() }
+func (im *Image) Txns() iter.Seq[*Txn] { return radix.Values(im.txns) }
 
 // BusyTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
-func (im *Image) BusyTxns() iter.Seq[*Txn] { return im.busyTxns.Values() }
+func (im *Image) BusyTxns() iter.Seq[*Txn] { return radix.Values(im.busyTxns) }
 
 // TxnCount is the number of transactional ids.
-func (im *Image) TxnCount() int { return im.txns.Len() }
+func (im *Image) TxnCount() int { return radix.Len(im.txns) }
 
 // txnAtRevision returns a transactional id's state, or an error if it is not at the given revision.
 // Revision 0 stands for an id that does not exist, and gives nil.
@@ -195,15 +196,15 @@ func (im *Image) putTxn(old *Txn, next Txn) (Delta, error) {
 func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	switch {
 	case next == nil:
-		im.txns = im.txns.Without([]byte(old.ID))
+		im.txns = radix.Without(im.txns, []byte(old.ID))
 	default:
-		im.txns = im.txns.With([]byte(next.ID), next)
+		im.txns = radix.With(im.txns, []byte(next.ID), next)
 	}
 	switch {
 	case next != nil && next.isOngoingOrPrepared():
-		im.busyTxns = im.busyTxns.With([]byte(next.ID), next)
+		im.busyTxns = radix.With(im.busyTxns, []byte(next.ID), next)
 	case old != nil && old.isOngoingOrPrepared():
-		im.busyTxns = im.busyTxns.Without([]byte(old.ID))
+		im.busyTxns = radix.Without(im.busyTxns, []byte(old.ID))
 	}
 	if old != nil {
 		im.checksum ^= old.sum()

@@ -3,7 +3,8 @@
 // It exists for the compiler, which instantiates a generic type anew in every package that can
 // reach it through an import. The library's tree is large, and seven kinds of it in the metadata
 // image cost each of fifty packages more than a second. Here it is instantiated once, behind a
-// field of type any and functions that are not inlined.
+// field of type any and functions that are not inlined. For the same reason Tree has functions instead
+// of methods: a function is instantiated only where it is called.
 package radix
 
 import (
@@ -16,34 +17,34 @@ import (
 type Tree[V any] struct{ t tree }
 
 // Len is the number of keys.
-func (t Tree[V]) Len() int { return t.t.len() }
+func Len[V any](t Tree[V]) int { return t.t.len() }
 
 // Get returns the value of a key.
-func (t Tree[V]) Get(key []byte) (V, bool) {
+func Get[V any](t Tree[V], key []byte) (V, bool) {
 	v, ok := t.t.get(key).(V)
 	return v, ok
 }
 
 // With returns the tree with a key set. It keeps the key's bytes.
-func (t Tree[V]) With(key []byte, v V) Tree[V] { return Tree[V]{t.t.with(key, v)} }
+func With[V any](t Tree[V], key []byte, v V) Tree[V] { return Tree[V]{t.t.with(key, v)} }
 
 // WithAll sets n entries like With, but copies each node only once.
-func (t Tree[V]) WithAll(n int, entry func(i int) ([]byte, V)) Tree[V] {
+func WithAll[V any](t Tree[V], n int, entry func(i int) ([]byte, V)) Tree[V] {
 	return Tree[V]{t.t.withAll(n, func(i int) ([]byte, any) { return entry(i) })}
 }
 
 // Without returns the tree without a key.
-func (t Tree[V]) Without(key []byte) Tree[V] { return Tree[V]{t.t.without(key)} }
+func Without[V any](t Tree[V], key []byte) Tree[V] { return Tree[V]{t.t.without(key)} }
 
 // Values yields the values in the order of their keys.
-func (t Tree[V]) Values() iter.Seq[V] {
+func Values[V any](t Tree[V]) iter.Seq[V] {
 	return func(yield func(V) bool) {
 		t.t.walk(func(_ []byte, v any) bool { return !yield(v.(V)) })
 	}
 }
 
 // Prefixes visits the values of the keys with which key begins, the shortest first.
-func (t Tree[V]) Prefixes(key []byte, visit func(V)) {
+func Prefixes[V any](t Tree[V], key []byte, visit func(V)) {
 	t.t.walkPath(key, func(_ []byte, v any) bool { visit(v.(V)); return false })
 }
 

@@ -60,6 +60,7 @@ func IntentOf(key int16, body []byte) (in Intent) {
 	return in
 }
 
+//go:noinline
 func (Method[Q, A]) decode(body []byte) (q Q) {
 	_ = json.Unmarshal(body, &q) // a body that does not decode reaches no handler
 	return q

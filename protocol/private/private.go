@@ -327,7 +327,8 @@ func (f Failure) Err() error {
 // Refusal gives generic code the Failure of any answer that embeds one.
 func (f Failure) Refusal() Failure { return f }
 
-// Method is a private API with request type Q and response type A.
+// Method is a private API with request type Q and response type A. Its methods are not inlined,
+// because the compiler would copy them into several wrappers for each API, in every package.
 type Method[Q, A any] struct{ key int16 }
 
 // Requester sends requests to one broker. *kgo.Broker implements it.
@@ -336,6 +337,8 @@ type Requester interface {
 }
 
 // Call sends the request to a broker and returns its response.
+//
+//go:noinline
 func (m Method[Q, A]) Call(ctx context.Context, to Requester, q Q) (A, error) {
 	a, err := call(ctx, to, &request{frame{protocol.OwnKey(m.key), q}, func() any { return new(A) }})
 	if err != nil {
@@ -360,12 +363,16 @@ func call(ctx context.Context, to Requester, req *request) (any, error) {
 
 // Route returns the protocol.API that serves the method. serve must answer with Reply, at once or
 // later.
+//
+//go:noinline
 func (m Method[Q, A]) Route(serve func(*protocol.Call, Q)) protocol.API {
 	return protocol.RouteNew(m.key, 0, 0, func() *request { return &request{frame: frame{protocol.OwnKey(m.key), new(Q)}} },
 		func(c *protocol.Call, r *request) { serve(c, *r.body.(*Q)) })
 }
 
 // Reply answers a call.
+//
+//go:noinline
 func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 	c.Reply(&response{frame: frame{protocol.OwnKey(m.key), a}})
 }
@@ -374,6 +381,8 @@ func (m Method[Q, A]) Reply(c *protocol.Call, a A) {
 func (m Method[Q, A]) Key() int16 { return m.key }
 
 // Bodies returns what is in the messages that protocol.API.Observe gets.
+//
+//go:noinline
 func (m Method[Q, A]) Bodies(req kmsg.Request, resp kmsg.Response) (q Q, a A, ok bool) {
 	if r, own := resp.(*response); own {
 		a, ok = r.body.(A) // the answer of Deny has another type

@@ -52,12 +52,16 @@ func (w *Workers) work(ctx context.Context) {
 
 // Queue returns the protocol.API that serves the method on a worker. If the queue is full, the
 // value busy is sent as the answer.
+//
+//go:noinline
 func (m Method[Q, A]) Queue(w *Workers, busy A, serve func(context.Context, Q) A) protocol.API {
 	return m.QueueCall(w, busy, func(ctx context.Context, _ *protocol.Call, q Q) A { return serve(ctx, q) })
 }
 
 // QueueCall is like Queue, but also passes the call to serve, for answers that depend on the caller
 // or on its listener.
+//
+//go:noinline
 func (m Method[Q, A]) QueueCall(w *Workers, busy A, serve func(context.Context, *protocol.Call, Q) A) protocol.API {
 	return m.Route(func(c *protocol.Call, q Q) {
 		select {

@@ -36,7 +36,7 @@ func lookupKey(name string) []byte { return unsafe.Slice(unsafe.StringData(name)
 
 // locate returns the rules of b's resource pattern and b's position among them.
 func (s *Set) locate(b Binding) (rs rules, at int, found bool) {
-	rs, _ = s.tree(b.Type, b.Pattern).Get(lookupKey(b.Name))
+	rs, _ = radix.Get(s.tree(b.Type, b.Pattern), lookupKey(b.Name))
 	at, found = slices.BinarySearchFunc(rs, b, func(r *rule, b Binding) int { return compareEntries(&r.Binding, &b) })
 	return rs, at, found
 }
@@ -83,9 +83,9 @@ func (s *Set) replace(b Binding, rs rules, growth int) *Set {
 	}
 	tree := s.tree(b.Type, b.Pattern)
 	if len(rs) == 0 {
-		tree = tree.Without([]byte(b.Name))
+		tree = radix.Without(tree, []byte(b.Name))
 	} else {
-		tree = tree.With([]byte(b.Name), rs)
+		tree = radix.With(tree, []byte(b.Name), rs)
 	}
 	next.trees[b.Type][b.Pattern] = tree
 	return next
@@ -118,7 +118,7 @@ func (s *Set) Find(f Filter) iter.Seq[Binding] {
 // each visits all resource patterns of a type.
 func (s *Set) each(t ResourceType, visit func(rules)) {
 	for p := Literal; p <= Prefixed; p++ {
-		for rs := range s.tree(t, p).Values() {
+		for rs := range radix.Values(s.tree(t, p)) {
 			visit(rs)
 		}
 	}
@@ -128,11 +128,11 @@ func (s *Set) each(t ResourceType, visit func(rules)) {
 // prefixes and the wildcard.
 func (s *Set) visitPatternsCovering(t ResourceType, name string, visit func(rules)) {
 	literal := s.tree(t, Literal)
-	if rs, ok := literal.Get(lookupKey(name)); ok && name != Wildcard {
+	if rs, ok := radix.Get(literal, lookupKey(name)); ok && name != Wildcard {
 		visit(rs)
 	}
-	s.tree(t, Prefixed).Prefixes(lookupKey(name), visit)
-	if rs, ok := literal.Get(lookupKey(Wildcard)); ok {
+	radix.Prefixes(s.tree(t, Prefixed), lookupKey(name), visit)
+	if rs, ok := radix.Get(literal, lookupKey(Wildcard)); ok {
 		visit(rs)
 	}
 }
