@@ -104,7 +104,7 @@ func (c *cleaner) run(ctx context.Context) {
 
 // dirtiest returns the log that needs compaction most, or nil if no log needs it. A log that
 // exceeds max.compaction.lag.ms comes first. Otherwise it is the log with the highest dirty ratio,
-// among those above min.cleanable.dirty.ratio or on a tight disk.
+// among those above min.cleanable.dirty.ratio or on a hurried disk.
 func (c *cleaner) dirtiest(ctx context.Context, running map[*commitlog.Log]bool, o *CleanerOptions) *commitlog.Log {
 	var best *commitlog.Log
 	maximum, largest, now := 0.0, 0.0, c.o.Expiry()
@@ -147,7 +147,7 @@ func (c *cleaner) cleanOne(ctx context.Context, l *commitlog.Log, o *CleanerOpti
 	if errors.As(err, new(*files.FullError)) && freed > 0 {
 		return // the next pass has more room for what this one has passed over
 	}
-	if s != nil && s.dir.watch.space.Tight() && freed <= stats.Before/16 && (err != nil || !stats.Full) {
+	if s != nil && s.dir.watch.space.Hurried() && freed <= stats.Before/16 && (err != nil || !stats.Full) {
 		c.postpone(l, restAfter(began, c.o.Mono())) // or early passes would read the log all the time
 	}
 	if err == nil && stats.To <= stats.From {

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
@@ -51,8 +52,8 @@ type directory struct {
 	// loggedFull says whether the disk's reserve was reached when that was last logged. Only
 	// measureSpace uses it.
 	loggedFull bool
+	measuredAt time.Time // only measureSpace uses it
 
-	tight       chan struct{} // measureSpace has found the disk nearly full
 	wakeCleaner chan struct{}
 
 	checkpoints  checkpointer
@@ -97,7 +98,7 @@ func newDirectory(d *Dirs, path string) *directory {
 	}
 	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1), used: make(chan struct{}, 1)}
 	dir.journal.bypass.wake = make(chan struct{}, 1)
-	dir.tight, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
+	dir.watch.hurried, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
 	dir.total.Store(-1)
 	dir.free.Store(-1)
 	dir.checkpoints.progress.wake = make(chan struct{}, 1)

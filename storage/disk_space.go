@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -32,8 +31,12 @@ func (dir *directory) measureSpace() {
 	dir.watch.space.Set(total, free, reserve)
 	dir.updateBallast(free, dir.watch.space.Budget())
 	if dir.watch.space.Tight() {
-		tick.Wake(dir.tight)
+		dir.reaper.hurry()
 	}
+	now := dir.o.Mono()
+	dir.watch.space.Passed(now.Sub(dir.measuredAt))
+	dir.measuredAt = now
+	dir.watch.wakeIfHurried()
 	if full := dir.watch.space.Full(); full != dir.loggedFull {
 		dir.loggedFull = full
 		dir.o.Logger.Warn("free disk space crossed the reserve",

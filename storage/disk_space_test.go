@@ -66,6 +66,21 @@ func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
 	}
 }
 
+func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
+	onSmallDisk(t, 3, commitlog.DefaultConfig(), func(r *rig, _ *Dirs, logs []*commitlog.Log) {
+		r.must(writeSteadily(logs[:1], 3400<<10)) // 83 %
+		logs[1].SetConfig(commitlog.Config{Delete: true, RetentionBytes: -1, RetentionAge: time.Millisecond})
+		logs[2].SetConfig(commitlog.Config{Compact: true, MinDirtyRatio: 0.5})
+		r.must(writeSteadily(logs[1:], 200_000))
+		after(time.Minute)
+		for _, l := range logs[1:] {
+			if l.Size() < 100_000 {
+				r.t.Errorf("%d of 100,000 bytes are left in %s", l.Size(), l.Dir())
+			}
+		}
+	})
+}
+
 func TestGroupsOutlastAFullDisk(t *testing.T) {
 	onSmallDisk(t, 2, commitlog.DefaultConfig(), func(r *rig, d *Dirs, logs []*commitlog.Log) {
 		logs[1].SetConfig(commitlog.Config{Compact: true, Internal: true, MinDirtyRatio: 0.5})

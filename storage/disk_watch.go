@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
@@ -44,7 +45,14 @@ type diskWatch struct {
 	unmeasured atomic.Int32                     // number of running operations that found no free entry
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
-	space commitlog.Space
+	space   commitlog.Space
+	hurried chan struct{} // wakes runRetention
+}
+
+func (w *diskWatch) wakeIfHurried() {
+	if w.space.Hurried() {
+		tick.Wake(w.hurried)
+	}
 }
 
 // fail makes all later operations fail with err. Only the first call counts.
@@ -308,6 +316,7 @@ func (f *watchedFile) recordWrite(n int, err error) error {
 		f.w.space.SetExhausted(true)
 	}
 	if f.slot != nil {
+		f.w.wakeIfHurried() // a small disk can fill between two measurements
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
 		f.slot.dir.preallocator.noteGrowth(f.slot, int64(n))

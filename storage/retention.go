@@ -42,12 +42,12 @@ func (q *logQueue) take() (logs []*commitlog.Log) {
 // time soon after the start. A log that was trimmed gets it at once. It also unlinks deleted
 // segments when their delay is over. If either fails for a log, it is retried after retentionRetry.
 //
-// While the disk is tight, retention, compaction and the unlinking of deleted logs do not wait for
-// their intervals. A disk can stay so for weeks, so those rounds take only a small share of the time.
+// While the disk is hurried (commitlog.Space.Hurried), retention and compaction do not wait for their
+// intervals. A disk can stay full for weeks, so those rounds take only a small share of the time.
 func (dir *directory) runRetention(ctx context.Context) {
 	round := time.After(min(30*time.Second, dir.o.RetentionInterval))
 	var unlink, retry <-chan time.Time
-	var resting rest                     // after a round for a tight disk
+	var resting rest                     // after a round for a hurried disk
 	waiting := map[*commitlog.Log]bool{} // logs with files to unlink
 	failed := map[*commitlog.Log]bool{}
 	finished := func(l *commitlog.Log, err error) {
@@ -80,9 +80,8 @@ func (dir *directory) runRetention(ctx context.Context) {
 		case <-round:
 			apply(dir.table.logsOf(dir))
 			round = time.After(dir.o.RetentionInterval)
-		case <-dir.tight:
+		case <-dir.watch.hurried:
 			if began := dir.o.Mono(); resting.isOver(began, dir) {
-				dir.reaper.hurry()
 				tick.Wake(dir.wakeCleaner)
 				logs := dir.table.logsOf(dir)
 				apply(slices.DeleteFunc(logs, func(l *commitlog.Log) bool { return failed[l] }))
@@ -117,7 +116,7 @@ func (dir *directory) runRetention(ctx context.Context) {
 // rest is a pause in background work, which can end sooner while producers wait for space.
 type rest struct{ until, untilIfFull time.Time }
 
-// restAfter returns the pause after work that a tight disk has caused.
+// restAfter returns the pause after work that a hurried disk has caused.
 func restAfter(began, ended time.Time) rest {
 	const least = time.Second / 2
 	took := ended.Sub(began)

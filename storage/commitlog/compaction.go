@@ -92,7 +92,7 @@ type CompactOptions struct {
 
 // Urgency returns the log's need for compaction and its dirty ratio. The need is 0 if no pass is
 // due, 2 if records are older than max.compaction.lag.ms, and otherwise the dirty ratio. Urgency
-// first rolls an active segment that holds such old records (KIP-354), or that a tight disk needs
+// first rolls an active segment that holds such old records (KIP-354), or that a hurried disk needs
 // compacted.
 func (cp *Compactor) Urgency(now time.Time) (need, ratio float64, err error) {
 	if cp.damage.Load() != nil || !cp.segments.loaded() && cp.segments.bytes.Load() == 0 {

@@ -14,7 +14,7 @@ import (
 // minEarlyBytes is the least that is worth an early pass while a log still takes writes.
 const minEarlyBytes = 32 << 10
 
-// dueEarly reports whether the disk is so tight that the log is compacted whatever its dirty ratio.
+// dueEarly reports whether a hurried disk has the log compacted whatever its dirty ratio.
 // A pass reads the whole log, so the new records must be some share of it. But once producers are
 // refused no more will come, and a few tombstones can free much.
 func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
@@ -22,7 +22,7 @@ func (cp *Compactor) dueEarly(cleanBytes, newBytes int64) bool {
 	if space.Full() && !cp.config.Load().Internal {
 		return newBytes > 0
 	}
-	return space.Tight() && newBytes >= max(minEarlyBytes, cleanBytes/16)
+	return space.Hurried() && newBytes >= max(minEarlyBytes, cleanBytes/16)
 }
 
 // rollEarly closes the active segment if an early pass should include it, and returns the cleanable

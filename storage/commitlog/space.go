@@ -1,6 +1,9 @@
 package commitlog
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // Space is the free space of a log directory's disk, and the rule for who may use it. The logs of
 // the directory share it. The zero value is a disk of unknown size that has room.
@@ -13,6 +16,7 @@ import "sync/atomic"
 // between two measurements.
 type Space struct {
 	total, free, reserve atomic.Int64
+	recent               atomic.Int64 // about the bytes that were written in the last hurryAhead
 	compacting           atomic.Int64 // bytes that running compactions may still write
 	reached              atomic.Bool  // producers have reached the reserve
 	exhausted            atomic.Bool
@@ -35,6 +39,8 @@ const (
 	maxLastPart = 512 << 20
 	// maxEarlyStart bounds how far above the reserve a disk is tight.
 	maxEarlyStart = 4 << 30
+	// hurryAhead is how long before producers would be refused a disk is hurried.
+	hurryAhead = 10 * time.Second
 )
 
 // leaves returns the bytes that a write must leave free.
@@ -71,9 +77,15 @@ func (s *Space) Set(total, free, reserve int64) {
 // Wrote counts n written bytes.
 func (s *Space) Wrote(n int) {
 	s.free.Add(-int64(n))
+	s.recent.Add(int64(n))
 	if !s.reached.Load() && s.room(forProducer) < 0 {
 		s.reached.Store(true)
 	}
+}
+
+// Passed lets the writes so far count less towards the present rate, because time has passed.
+func (s *Space) Passed(d time.Duration) {
+	s.recent.Add(-int64(float64(s.recent.Load()) * min(1, d.Seconds()/hurryAhead.Seconds())))
 }
 
 // SetExhausted says whether the file system refuses writes whatever space it reports, as under a
@@ -93,10 +105,18 @@ func (s *Space) Budget() int64 {
 	return room
 }
 
-// Tight reports whether the disk is full or close to it. Whatever the settings allow to be freed is
-// then freed without the usual delays.
+// Tight reports whether the disk is full or close to it. Files that no reader can reach any more
+// are then unlinked without their delay.
 func (s *Space) Tight() bool {
 	return s.Full() || s.Budget() < min(s.total.Load()/8, maxEarlyStart)
+}
+
+// Hurried reports whether producers are refused, or are about to be at their present rate. Only then
+// do retention and compaction run ahead of their intervals. The settings allow that at any time, but
+// the reader of a backfill or of a change stream needs the time between two rounds, and a disk can
+// stay well filled for years.
+func (s *Space) Hurried() bool {
+	return s.Full() || s.room(forProducer) < min(s.recent.Load(), s.total.Load()/32, maxEarlyStart)
 }
 
 // remeasure renews the free bytes, because the count does not show what has been freed.

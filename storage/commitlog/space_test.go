@@ -107,15 +107,29 @@ func TestCompactionPassesOverWhatDoesNotFit(t *testing.T) {
 	}
 }
 
-func TestTightDiskMakesCompactionDue(t *testing.T) {
-	var space Space
-	l := openTest(t, fixture.NewDisk(1), func(o *Options) { o.Space, o.Config = &space, Config{Compact: true, MinDirtyRatio: 1} })
-	putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
-	l.SetHighWatermark(l.End())
-	for want, free := range []int64{500 << 20, 100 << 20} {
-		space.Set(1<<30, free, 50<<20)
-		if need, _, err := l.compactor.Urgency(fixture.T0); err != nil || need != float64(want) {
-			t.Errorf("with %d bytes free the need is %v: %v", free, need, err)
+func TestOnlyAHurriedDiskMakesCompactionDue(t *testing.T) {
+	for name, c := range map[string]struct {
+		freeMiB, writtenMiB int
+		ago                 time.Duration
+		want                float64
+	}{
+		"a backfill on a disk that is 90 % full": {102, 500, 0, 0},
+		"few writes close to the reserve":        {55, 1, 0, 0},
+		"many writes close to the reserve":       {55, 10, 0, 1},
+		"which have ended":                       {55, 10, time.Minute, 0},
+		"a full disk":                            {49, 0, time.Minute, 1},
+	} {
+		var space Space
+		l := openTest(t, fixture.NewDisk(1), func(o *Options) {
+			o.Space, o.Config = &space, Config{Compact: true, MinDirtyRatio: 1}
+		})
+		putAll(t, l, largeValues(50, func(int) string { return "hot" })...)
+		l.SetHighWatermark(l.End())
+		space.Wrote(c.writtenMiB << 20)
+		space.Passed(c.ago)
+		space.Set(1<<30, int64(c.freeMiB)<<20, 50<<20)
+		if need, _, err := l.compactor.Urgency(fixture.T0); err != nil || need != c.want {
+			t.Errorf("%s: the need is %v: %v", name, need, err)
 		}
 	}
 }
