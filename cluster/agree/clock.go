@@ -61,7 +61,7 @@ func (s *State) Stamp(now Reading) time.Time {
 // Doubt returns the leap of the wall clock that this broker does not believe yet, or 0. atStart says
 // that the leap lies between its last run and this one.
 func (s *State) Doubt(now Reading) (leap time.Duration, atStart bool) {
-	return now.Wall.Sub(s.steady.read(now)), s.steady.doubts() && s.steady.limit == maxPause
+	return now.Wall.Sub(s.steady.read(now)), !s.steady.waitEnds(now).IsZero()
 }
 
 // Skews returns how far each broker's clock was at least ahead of the median when it last
@@ -133,11 +133,29 @@ type steadyClock struct {
 	until    time.Time     // the uptime at which the doubt ends; zero without one
 }
 
-func newSteadyClock(last time.Time, now Reading) steadyClock {
-	if last.IsZero() {
+// newSteadyClock continues the clock of the last run. Each pause has one wait, or a broker that
+// only ever runs for a few minutes would never delete.
+func newSteadyClock(last Message, now Reading) steadyClock {
+	if last.Steady.IsZero() {
 		return steadyClock{believed: now, limit: maxStep}
 	}
-	return steadyClock{believed: Reading{last, now.Uptime}, limit: maxPause, until: now.Uptime.Add(startWait)}
+	believed, wait := last.Steady, startWait
+	switch {
+	case last.WaitEnds.IsZero():
+	case now.Wall.Sub(last.Wall) > maxPause: // that wait has ended during another pause
+		believed = last.Wall
+	default:
+		wait = min(wait, last.WaitEnds.Sub(now.Wall))
+	}
+	return steadyClock{believed: Reading{believed, now.Uptime}, limit: maxPause, until: now.Uptime.Add(wait)}
+}
+
+// waitEnds returns the wall time at which the wait after a pause ends, or zero if there is none.
+func (c *steadyClock) waitEnds(now Reading) time.Time {
+	if !c.read(now).Before(now.Wall) || c.limit != maxPause {
+		return time.Time{}
+	}
+	return now.Wall.Add(c.until.Sub(now.Uptime))
 }
 
 func (c *steadyClock) doubts() bool { return !c.until.IsZero() }

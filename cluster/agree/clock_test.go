@@ -80,14 +80,14 @@ func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 			}
 			r.stop(r.brokers...)
 			setAll(skew)
-			for range 2 { // a restart does not end the wait
+			for range 2 { // a restart neither ends nor renews the wait
 				r.start(r.brokers...)
-				r.pass(startWait - time.Minute)
+				r.pass(2 * time.Minute)
 				r.wantNow(r.brokers[0], 0)
 				r.stop(r.brokers...)
 			}
 			r.start(r.brokers...)
-			r.pass(startWait)
+			r.pass(startWait - 4*time.Minute)
 			r.wantNow(r.brokers[0], skew)
 			setAll(0)
 			r.wantNow(r.brokers[0], 0)
@@ -96,6 +96,24 @@ func TestAStartAfterALongPauseWaitsForTheClock(t *testing.T) {
 			r.wantExpired(stamp, 50*time.Minute, true) // the false pause is forgotten
 		}
 	}
+}
+
+func TestEachPauseHasOneWait(t *testing.T) {
+	r := newRig(t, nil)
+	b := r.brokers[0]
+	runAfter := func(pause, skew, want time.Duration) {
+		t.Helper()
+		r.stop(b)
+		r.now, b.skew = r.now.Add(pause), skew
+		r.start(b)
+		r.pass(time.Minute)
+		r.wantNow(b, want)
+	}
+	runAfter(day, 0, -day)
+	runAfter(day, 0, -day) // the first day counts by now
+	runAfter(startWait, 0, 0)
+	runAfter(0, year, 0)
+	runAfter(time.Hour, 0, -time.Hour) // the wrong time is forgotten
 }
 
 func TestAStepIsBelievedAfterADayAndASuspensionAtOnce(t *testing.T) {

@@ -38,6 +38,8 @@ type Message struct {
 	Steady  time.Time // its wall clock without the leaps that it does not believe yet
 	Ran     time.Time // when it last knew the cluster to run
 	Pauses  []Pause
+	// WaitEnds is when it will believe its wall clock after a pause. It is stored, but not sent.
+	WaitEnds time.Time
 }
 
 // Peer is another broker of the cluster.
@@ -70,7 +72,7 @@ type State struct {
 func New(self metadata.Member, static map[string]string, last Message, now Reading) *State {
 	s := &State{
 		self: self.Broker, reports: map[metadata.BrokerID]Report{}, samples: map[metadata.BrokerID]sample{},
-		steady:  newSteadyClock(last.Steady, now),
+		steady:  newSteadyClock(last, now),
 		running: runningTime{ran: last.Ran, pauses: slices.Clone(last.Pauses), away: true},
 	}
 	maps.Copy(s.reports, last.Reports)
@@ -95,7 +97,7 @@ func (s *State) takesPart(id metadata.BrokerID) bool {
 // Message returns what this broker tells another, as a call or as the answer to one.
 func (s *State) Message(now Reading) Message {
 	return Message{
-		Reports: maps.Clone(s.reports), Wall: now.Wall, Steady: s.steady.read(now),
+		Reports: maps.Clone(s.reports), Wall: now.Wall, Steady: s.steady.read(now), WaitEnds: s.steady.waitEnds(now),
 		Ran: s.running.ran, Pauses: slices.Clone(s.running.pauses),
 	}
 }

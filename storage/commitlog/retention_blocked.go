@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"time"
 )
 
@@ -94,9 +95,14 @@ func (r *retention) whyKept(s *segment, end int64, now time.Time) (*Blockage, er
 	if end > r.hw.Load() {
 		return &Blockage{Reason: BlockedByReplicas, From: s.base}, nil
 	}
-	t, _, err := s.maxTime()
-	until := time.UnixMilli(t).Add(r.config.Load().RetentionAge)
-	if err != nil || t < 0 || !until.After(now) {
+	t, _, timeErr := s.maxTime()
+	written, fileErr := s.modified()
+	age := r.config.Load().RetentionAge
+	until := time.UnixMilli(t).Add(age)
+	// A segment that has expired by the wall clock waits for a clock in doubt, and a young one has only
+	// just exceeded retention.bytes.
+	isYoung := age < 0 || now.UnixMilli()-written <= age.Milliseconds()
+	if err := cmp.Or(timeErr, fileErr); err != nil || t < 0 || isYoung || !until.After(r.wallAt(now)) {
 		return nil, err
 	}
 	return &Blockage{Reason: BlockedByTimestamps, From: s.base, Until: until}, nil

@@ -86,3 +86,14 @@ func TestWhatHoldsALog(t *testing.T) {
 		})
 	}
 }
+
+func TestAClockInDoubtIsNotBlamedOnTimestamps(t *testing.T) {
+	wall := time.Now().Add(9 * time.Hour)
+	l := openTest(t, fixture.NewDisk(1), with(func(c *Config) { c.RetentionAge = time.Second }),
+		func(o *Options) { o.Wall = func() time.Time { return wall } })
+	mustAppend(t, l, fixture.Spec{Size: 10, Time: wall.Add(-time.Minute).UnixMilli()})
+	l.SetHighWatermark(1)
+	if err := l.ApplyRetention(time.Now().Add(time.Minute)); err != nil || l.Start() != 0 || l.Blockage() != nil {
+		t.Errorf("it starts at %d, and is held by %+v: %v", l.Start(), l.Blockage(), err)
+	}
+}
