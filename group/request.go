@@ -109,7 +109,7 @@ type CommitOffset struct {
 	CommitTime  int64 // 0: now; a mirror sets it when it corrects an offset
 	Metadata    string
 	// The coordinator sets these if the commit may pass deleted records; see private.Distance.
-	LogStart, RefusedBelow int64
+	LogStart, RefusedBelow, Refused int64
 }
 
 // TopicPartition names a partition.

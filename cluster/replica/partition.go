@@ -119,8 +119,8 @@ type Partition struct {
 	// throttledRead is nil until karst.replay.bytes.per.second first slows a consumer of this
 	// partition.
 	throttledRead atomic.Pointer[throttledRead]
-	// refusedBelow is one past the highest offset below the log start that a read has asked for.
-	refusedBelow atomic.Int64
+	// refused is nil until a read asks for an offset below the log start.
+	refused atomic.Pointer[refusedReads]
 	// savedStart is the log start offset that was last saved on disk. See durableLogStart.
 	savedStart atomic.Int64
 	// maybeUnconfirmed is set if the leadership may lack a confirmation, so that appends must check it

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -215,8 +216,8 @@ func (p *Partition) outOfRangeError(r *role, q ReadRequest, end int64) error {
 	case r.leads && p.env.confirmer.awaitRead(p, r) != nil, q.From > end && !p.awaitConfirmation(r, q.Asked):
 		return r.unconfirmedError()
 	}
-	for old := p.refusedBelow.Load(); old <= q.From && q.From < p.log.Start(); old = p.refusedBelow.Load() {
-		p.refusedBelow.CompareAndSwap(old, q.From+1)
+	if start := p.log.Start(); 0 <= q.From && q.From < start {
+		p.noteRefusedRead(mark.Range{From: q.From, To: start})
 	}
 	return &commitlog.OffsetRangeError{Offset: q.From, Start: p.log.Start(), End: end}
 }

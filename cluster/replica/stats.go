@@ -83,10 +83,6 @@ func LogStart(s *Set, topic uuid.UUID, partition int32) (int64, bool) {
 	return 0, false
 }
 
-// RefusedBelow returns one past the highest deleted offset that a consumer has asked this replica
-// for since the broker started, or 0.
-func RefusedBelow(p *Partition) int64 { return p.refusedBelow.Load() }
-
 func appendStats(logs []LogStats, p *Partition) []LogStats {
 	if p == nil || p.log == nil {
 		return logs

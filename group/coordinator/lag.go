@@ -29,6 +29,8 @@ type Place struct {
 	DismissedMs int64
 	NewGroup    string
 	Kept        int64
+
+	PassedFrom, PassedTo int64
 }
 
 // Distance is what a partition's leader says about a Place. It travels as private.Distance, which
@@ -45,6 +47,7 @@ type Distance struct {
 	Waits     *private.Waits
 
 	RefusedBelow int64
+	Refused      int64
 	First        *int64
 }
 
@@ -166,6 +169,7 @@ func (c *Coordinator) Measure(p Place) Distance {
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
 		Marker: at.Next.Offset > from, Waits: waits, RefusedBelow: replica.RefusedBelow(part),
+		Refused: replica.RefusedBetween(part, p.PassedFrom, p.PassedTo),
 	}
 	if p.NewGroup != "" && c.queues != nil {
 		if first, found := c.queues.FirstOffset(part, p.NewGroup, p.Unseen); found {

@@ -35,6 +35,7 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 			if away || lag.At(old.Offset, o.LogStart, o.Offset).Lost() > 0 {
 				// For an offset beyond the end, the leader reads no record.
 				at := Place{Topic: o.Topic, Partition: o.Partition, Offset: math.MaxInt64}
+				at.PassedFrom, at.PassedTo = old.Offset, o.Offset
 				asked, lags = append(asked, o), append(lags, Lag{Place: at})
 			}
 		}
@@ -47,7 +48,7 @@ func (s *shard) fillLogStarts(id string, offsets []group.CommitOffset) {
 	s.c.MeasureAll(ctx, lags)
 	for i, o := range asked {
 		if l := lags[i]; l.Start != nil {
-			o.LogStart, o.RefusedBelow = *l.Start, l.RefusedBelow
+			o.LogStart, o.RefusedBelow, o.Refused = *l.Start, l.RefusedBelow, l.Refused
 		} else {
 			o.RefusedBelow = o.LogStart // in doubt, what the local replica shows is a loss
 		}

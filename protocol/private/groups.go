@@ -117,6 +117,9 @@ type Place struct {
 	NewGroup string `json:"new_group,omitempty"`
 	// Kept counts the records that wait for their dead letters in that state.
 	Kept int64 `json:"kept,omitempty"`
+	// A commit moves the group from the offset PassedFrom to PassedTo.
+	PassedFrom int64 `json:"passed_from,omitempty"`
+	PassedTo   int64 `json:"passed_to,omitempty"`
 }
 
 // Measured holds the results in request order.
@@ -145,6 +148,9 @@ type Distance struct {
 	Waits *Waits `json:"waits,omitempty"`
 	// RefusedBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
 	RefusedBelow int64 `json:"refused_below,omitempty"`
+	// Refused counts the passed offsets that a consumer has had to jump over. Releases up to 0.6.0
+	// leave it out.
+	Refused int64 `json:"refused,omitempty"`
 	// First is where the NewGroup begins. Brokers up to level 5 leave it out.
 	First *int64 `json:"first,omitempty"`
 }
