@@ -41,9 +41,9 @@ type Action struct {
 	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
 	// It caps the high watermark at the log's new end, and the log start at the high watermark.
 	HighWatermark, LogStart int64
-	// Doubted says that the leader may have lost the records below LogStart. That start then does not
-	// become agreed, or a later leader that still has them would adopt it.
-	Doubted bool
+	// AgreedStart is how far LogStart counts as agreed. The leader may have lost the records between
+	// the two, and a later leader that still has them must not delete them.
+	AgreedStart int64
 	// Inherit describes the tombstones and markers that the leader's compaction has removed. The
 	// caller must store it in the log before an Append writes anything, and also if the Append has no
 	// records.
@@ -186,7 +186,7 @@ func (f Follower) chooseAction(a FetchResponse, log LogState, endOf func(metadat
 		return f.removeFrom(a.FirstBase, a, log)
 	}
 	return Action{
-		Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.startToAdopt(log),
+		Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart, AgreedStart: a.startToAgree(log),
 		Inherit: a.Removals.inheritedBy(log),
 	}
 }

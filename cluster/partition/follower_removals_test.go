@@ -15,7 +15,7 @@ func TestFollowerThatMissedRemovalsCopiesAgain(t *testing.T) {
 	removed := Removals{Below: 51, Version: 7}
 	diverging := &EpochEnd{6, 40}
 	again := Action{Kind: Recopy, To: 3}
-	appends := func(r Removals) Action { return Action{Kind: Append, LogStart: 3, Inherit: r} }
+	appends := func(r Removals) Action { return Action{Kind: Append, LogStart: 3, AgreedStart: 3, Inherit: r} }
 	for _, c := range []struct {
 		name string
 		log  LogState

@@ -40,7 +40,11 @@ func TestFollowerDecides(t *testing.T) {
 		a    FetchResponse
 		want Action
 	}{
-		{"records", log, FetchResponse{HighWatermark: 45, LogStart: 3}, Action{Kind: Append, HighWatermark: 45, LogStart: 3}},
+		{
+			"records", log,
+			FetchResponse{HighWatermark: 45, LogStart: 3},
+			Action{Kind: Append, HighWatermark: 45, LogStart: 3, AgreedStart: 3},
+		},
 		{"the leader has less of the epoch", log, FetchResponse{Diverging: &EpochEnd{6, 44}}, Action{Kind: Truncate, To: 44}},
 		{"the leader lacks the epoch", log, FetchResponse{Diverging: &EpochEnd{5, 45}}, Action{Kind: Truncate, To: 40}},
 		{"the follower lacks the leader's", log, FetchResponse{Diverging: &EpochEnd{4, 33}}, Action{Kind: Truncate, To: 20}},

@@ -46,6 +46,9 @@ func JudgeStart(x Fetch, q FetchRequest, eligible bool, log LogState, front Fron
 	if eligible || q.LastEpoch >= 0 {
 		v.Adopt = x.AgreedStart.Offset
 	}
+	if q.LastEpoch >= 0 && x.LogStart > v.Adopt && front.SplitsBatch(x.LogStart) { // a trim by Kafka or an earlier release
+		v.Adopt = x.LogStart
+	}
 	switch from, to := max(log.Start, v.Adopt), max(x.LogStart, x.AgreedStart.Offset); {
 	case !x.AgreedStart.Reported || to <= from:
 	case log.Archive.Tiered: // no release has let its followers raise their start by themselves
@@ -95,7 +98,7 @@ func (c StartCheck) Review(action Action, a FetchResponse, log LogState) Action 
 	case c.StayedInISR || c.StayedEligible && a.AgreedStart.Reported:
 		return Action{Kind: TakeOver}
 	case action.Kind != Wait:
-		action.Doubted = true
+		action.AgreedStart = 0
 		keep := &action.Keep
 		keep.Range = mark.Range{From: lacked.From, To: log.End}
 		if keep.Loss == (mark.Loss{}) && !c.OftenTrimmed {
@@ -133,10 +136,10 @@ func (c StartCheck) seemsEmptied(a FetchResponse, log LogState) bool {
 	return !c.Needed && (log.Start == log.End || !c.hasExpired(mark.Range{From: log.Start, To: log.Start + 1}, a))
 }
 
-// startToAdopt returns Action.LogStart. Adopting a start makes it agreed, so the follower's own
-// start is confirmed only as far as the leader's is agreed.
-func (a FetchResponse) startToAdopt(log LogState) int64 {
-	if a.LogStart > log.Start {
+// startToAgree returns Action.AgreedStart. A start that the follower has already is agreed only as
+// far as the leader's is, unless it lies inside a batch and so comes from DeleteRecords.
+func (a FetchResponse) startToAgree(log LogState) int64 {
+	if a.LogStart > log.Start || a.FirstBase < a.LogStart && a.LogStart < a.FirstEnd {
 		return a.LogStart
 	}
 	return min(a.LogStart, a.AgreedStart.Offset)

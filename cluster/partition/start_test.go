@@ -43,6 +43,15 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 	}
 }
 
+func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
+	for _, reported := range []bool{false, true} {
+		x := Fetch{LogStart: 55, AgreedStart: AgreedStart{Reported: reported}}
+		if got := JudgeStart(x, FetchRequest{}, true, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
+			t.Errorf("%+v: %+v", x, got)
+		}
+	}
+}
+
 func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	type input struct {
 		StartCheck
@@ -54,25 +63,31 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	for name, c := range map[string]struct {
 		change     func(*input)
 		want       ActionKind
-		start      int64
+		agreed     int64
 		kept, told bool
 	}{
 		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
-		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = AgreedStart{50, true} }, start: 50},
-		"expired records":    {change: func(x *input) { x.Front = tens{keptFrom: 50} }, start: 50},
+		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = AgreedStart{50, true} }, agreed: 50},
+		"expired records":    {change: func(x *input) { x.Front = tens{keptFrom: 50} }, agreed: 50},
 		"unreadable records": {change: func(x *input) { x.Front = tens{50, errors.New("bad")} }, want: TakeOver},
-		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, start: 55},
-		"an accepted leader": {change: func(x *input) { x.Accepted = true }, start: 50},
-		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, start: 50},
+		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
+		"an accepted leader": {change: func(x *input) { x.Accepted = true }, agreed: 50},
+		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, agreed: 50},
 		"unknown retention":  {change: func(x *input) { x.log.Unsettled = true }, want: AskAgain},
-		"it was away":        {change: away, start: 50, kept: true, told: true},
-		"a mirror was away":  {change: func(x *input) { away(x); x.OftenTrimmed = true }, start: 50, kept: true},
+		"it was away":        {change: away, kept: true, told: true},
+		"a mirror was away":  {change: func(x *input) { away(x); x.OftenTrimmed = true }, kept: true},
 		"it was overtaken": {
 			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = OutOfRange, 200 },
 			want:   Restart, kept: true, told: true,
 		},
 		"in the ELR": {
 			change: func(x *input) { x.StayedInISR, x.a.AgreedStart.Reported = false, true }, want: TakeOver,
+		},
+		"a new copy of a trimmed batch": {
+			change: func(x *input) {
+				x.log, x.a.FirstEnd = LogState{Start: 50, End: 50, HighWatermark: 50, LastEpoch: -1}, 100
+			},
+			agreed: 50,
 		},
 		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
 		"it was emptied":          {change: emptied, want: Refill},
@@ -91,7 +106,8 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 		x.a.To = f.NextFetch(x.log)
 		got := x.Review(f.HandleResponse(x.a, x.log, nil), x.a, x.log)
 		kept, told := got.Keep.Range == mark.Range{To: 100}, got.Keep.Loss != mark.Loss{}
-		if got.Kind != c.want || got.LogStart != c.start || kept != c.kept || told != c.told || got.Doubted != kept {
+		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || told != c.told ||
+			got.Kind == Append && got.LogStart != x.a.LogStart {
 			t.Errorf("%s: %+v", name, got)
 		}
 	}

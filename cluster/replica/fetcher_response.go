@@ -171,7 +171,7 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 		_, err = write(log, int32(d.machine.Epoch), records)
 	}
 	if _, full := errors.AsType[*files.FullError](err); full { // raising the log start may free space
-		return errors.Join(err, d.p.followLogStart(a))
+		return errors.Join(err, d.p.front().Follow(a.LogStart, a.AgreedStart))
 	}
 	if err != nil {
 		return err

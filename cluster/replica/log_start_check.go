@@ -14,9 +14,11 @@ import (
 
 // This file carries out what package partition decides about replicas whose log starts differ.
 
-// appliesRetention reports whether this replica decides what has expired. A leader that is cut off
-// does not, because it may have been replaced, or have missed a longer retention.
-func (p *Partition) appliesRetention() bool { return p.Confirmed() && !p.env.isolated() }
+// appliesRetention reports whether this replica decides what has expired. A leader without a
+// controller may have missed a longer retention, so it waits until it would have to refuse writes.
+func (p *Partition) appliesRetention() bool {
+	return p.Confirmed() && (!p.env.isolated() || p.front().Hurried())
+}
 
 func (p *Partition) front() commitlog.Front { return commitlog.FrontOf(p.log) }
 

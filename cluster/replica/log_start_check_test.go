@@ -108,12 +108,12 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 }
 
 func TestFollowerPassesOnNoStartThatItDoubts(t *testing.T) {
-	for doubted, agreed := range map[bool]int64{false: 5, true: 0} {
+	for _, agreed := range []int64{0, 3, 5} {
 		_, p := tenRecords(t, nil, 2, 1)
-		a := partition.Action{HighWatermark: 10, LogStart: 5, Doubted: doubted}
+		a := partition.Action{HighWatermark: 10, LogStart: 5, AgreedStart: agreed}
 		if err := p.adoptLeaderOffsets(partition.Follower{}, a, 0); err != nil || p.log.Start() != 5 ||
 			p.front().Agreed() != agreed {
-			t.Errorf("doubted %t: it starts at %d, agreed %d: %v", doubted, p.log.Start(), p.front().Agreed(), err)
+			t.Errorf("%+v: it starts at %d, agreed %d: %v", a, p.log.Start(), p.front().Agreed(), err)
 		}
 	}
 }

@@ -78,20 +78,8 @@ func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action,
 	}
 	p.mu.Unlock()
 	wakeAll(woken)
-	return p.followLogStart(a)
-}
-
-func (p *Partition) followLogStart(a partition.Action) error {
-	if a.Doubted {
-		return p.front().Raise(a.LogStart)
-	}
-	return p.raiseLogStart(a.LogStart)
+	return p.front().Follow(a.LogStart, a.AgreedStart)
 }
 
 // raiseLogStart raises the log start and the agreed start to start, but not above the high watermark.
-func (p *Partition) raiseLogStart(start int64) error {
-	if start = min(start, p.log.HighWatermark()); start > p.front().Agreed() {
-		return p.log.AdvanceStart(start)
-	}
-	return nil
-}
+func (p *Partition) raiseLogStart(start int64) error { return p.front().Follow(start, start) }

@@ -90,7 +90,7 @@ func lastGapEnd(end int64, batches []batch.Batch) (base int64) {
 
 // startsInside reports whether an empty log starts inside the first batch of p, and returns that batch's base offset.
 // After DeleteRecords the leader's log may start there, but it sends the whole batch. The follower restarts its log at the
-// batch, and raises the start when the leader next reports it.
+// batch, and its caller must raise the start again; see Front.Follow.
 func (w *writer) startsInside(p []byte) (base int64, inside bool) {
 	start := w.start.Load()
 	if start != w.end.Load() {

@@ -18,6 +18,9 @@ func FrontOf(l *Log) Front { return Front{l} }
 // without locks.
 func (f Front) SetLeads(leads func() bool) { f.l.retention.leads.Store(&leads) }
 
+// Hurried is Space.Hurried of the log's disk.
+func (f Front) Hurried() bool { return f.l.dir().space.Hurried() }
+
 // decides reports whether this log's own retention may raise its start.
 func (r *retention) decides() bool {
 	leads := r.leads.Load()
@@ -39,14 +42,23 @@ func (f Front) Sync() error {
 	return f.l.dir().sync()
 }
 
-// Raise raises the start, at most to the high watermark. Unlike Log.AdvanceStart, it leaves Agreed.
-func (f Front) Raise(to int64) error {
+// Follow raises the start and Agreed, each at most to the high watermark. It does not load the log
+// if both are there already.
+func (f Front) Follow(start, agreed int64) error {
+	if agreed = min(agreed, f.l.HighWatermark()); agreed > f.Agreed() {
+		if err := f.l.AdvanceStart(agreed); err != nil {
+			return err
+		}
+	}
+	if min(start, f.l.HighWatermark()) <= f.l.Start() {
+		return nil
+	}
 	if err := f.l.readyToWrite(); err != nil {
 		return err
 	}
 	f.l.writer.mu.Lock()
 	defer f.l.writer.mu.Unlock()
-	f.l.writer.raiseStartLocked(min(to, f.l.hw.Load()))
+	f.l.writer.raiseStartLocked(min(start, f.l.hw.Load()))
 	return nil
 }
 

@@ -124,6 +124,23 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 	}
 }
 
+func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
+	a := newOldRecords(t, proc.ReleasedAt(t, 5)) // like Kafka, it records no agreed start
+	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
+	for id := 1; id <= 3; id++ {
+		a.upgrade(id)
+	}
+	b := a.c.Broker(3)
+	b.Stop()
+	a.must(os.RemoveAll(b.Data))
+	b.SetFlags("--id", "3", "--join", a.c.Seeds())
+	b.Start()
+	a.lead(3, 1, 2)
+	if n := strings.Count(a.c.MustKctl("consume", "t", "-s", "start", "--exit"), "old record"); n != 5 {
+		t.Errorf("%d records are served, want 5", n)
+	}
+}
+
 // One follower sees the retention of the earlier release at work, and one is down meanwhile.
 func TestIdleFollowersFreeTheirDisksUnderARelease(t *testing.T) {
 	proc.EachRelease(t, func(t *testing.T, released string) {

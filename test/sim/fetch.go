@@ -280,10 +280,8 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			r.changeMark(mark.Mark.CaughtUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
-		if err == nil && a.Doubted {
-			r.raiseStart(commitlog.FrontOf(r.log).Raise, a.LogStart)
-		} else if err == nil && a.LogStart > r.agreedStart().Offset {
-			r.advanceStart(a.LogStart)
+		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart().Offset) {
+			r.raiseStart(func(to int64) error { return commitlog.FrontOf(r.log).Follow(to, a.AgreedStart) }, a.LogStart)
 		}
 	case partition.Truncate:
 		r.n.w.logf("%s cuts its log from %d to %d", r, r.log.End(), a.To)
