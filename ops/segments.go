@@ -65,7 +65,12 @@ func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []h
 		disks[i].Largest = a.Logs
 	}
 	s.Crowded = disks
-	if placed := (health.Snapshot{Cluster: s.Cluster}); len(s.Live) == 0 && c.gatherTopics(ctx, &placed) == nil {
-		s.Topics = placed.Topics
+	more := health.Snapshot{Cluster: s.Cluster, Live: s.Live}
+	if len(s.Live) == 0 && c.gatherTopics(ctx, &more) == nil {
+		s.Topics = more.Topics
+	}
+	if len(s.Logs) == 0 { // they tell of defaults in which the brokers differ
+		c.gatherLogs(ctx, &more)
+		s.Logs = more.Logs
 	}
 }

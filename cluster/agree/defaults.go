@@ -75,6 +75,7 @@ type Difference struct {
 	config.Compared
 	Values  map[metadata.BrokerID]string
 	Dynamic []metadata.BrokerID // the brokers for which it is set at run time
+	Chosen  []metadata.BrokerID // the brokers that do not merely have the built-in value
 	InForce string              // only if it Deletes
 	// For is how long no broker's value has changed. It stays short during a rolling change.
 	For time.Duration
@@ -99,6 +100,9 @@ func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference
 			value, source := c.Value(Defaults{}.Layers(im, id, s.reports[id].Static))
 			d.Values[id] = value
 			differs = differs || value != d.Values[ids[0]]
+			if source != config.SourceDefault {
+				d.Chosen = append(d.Chosen, id)
+			}
 			if source == config.SourceBroker {
 				d.Dynamic = append(d.Dynamic, id)
 			}

@@ -34,6 +34,9 @@ func (s *Service) Describe() *private.Agreement {
 		for _, id := range d.Dynamic {
 			out.Dynamic = append(out.Dynamic, int32(id))
 		}
+		for _, id := range d.Chosen {
+			out.Chosen = append(out.Chosen, int32(id))
+		}
 		a.Differences = append(a.Differences, out)
 	}
 	return a

@@ -144,8 +144,8 @@ type planner struct {
 	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
 }
 
-// cuts returns how the changes shorten each topic. Brokers may have different defaults and any
-// replica may come to lead, so the strictest counts. unseen says that a default gets shorter for
+// cuts returns how the changes shorten each topic. Where each broker goes by its own defaults, the
+// strictest counts, since any replica may come to lead. unseen says that a default gets shorter for
 // topics that are hidden from the user.
 func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _ error) {
 	var names []string
@@ -176,27 +176,42 @@ func (p *planner) cuts(ctx context.Context) (cuts map[string]cut, unseen bool, _
 	if err != nil {
 		return nil, false, err
 	}
-	cuts = map[string]cut{}
+	var all peers
+	seesAll, needsDefaults := false, p.needsDefaults()
+	if needsDefaults {
+		if cluster, err := p.Optionally().Survey(ctx); err == nil {
+			all, seesAll = p.peersOf(ctx, cluster, views), cluster.Partitions.Total <= partitions
+		}
+	}
+	cuts, held := map[string]cut{}, false
 	for id, v := range views {
-		shorter := defaults && cutOf(v.broker, p.changes, "", id) != cut{}
-		unseen = unseen || shorter
+		shorter := defaults && cutOf(v.broker, p.changes, "", id, all) != cut{}
+		held = held || defaults && !shorter && cutOf(v.broker, p.changes, "", id, nil) != cut{}
+		unseen = unseen || shorter && !seesAll
 		for _, name := range names {
 			settings, described := v.topics[name]
 			answers := slices.ContainsFunc(holders[name], func(id int32) bool { return views[id] != nil })
 			switch {
 			case answers && !slices.Contains(holders[name], id):
+			case described && needsDefaults:
+				cuts[name] = cuts[name].and(cutOf(slices.Concat(v.broker, settings), p.changes, name, id, all))
 			case described:
-				cuts[name] = cuts[name].and(cutOf(slices.Concat(v.broker, settings), p.changes, name, id))
+				cuts[name] = cuts[name].and(cutOf(settings, p.changes, name, id, peersBehind(settings)))
 			case shorter: // a change of the topic itself is refused if its settings cannot be read
 				cuts[name] = cuts[name].and(cut{unknown: true})
 			}
 		}
 	}
-	if unseen {
-		sn, err := p.Optionally().Survey(ctx)
-		unseen = err != nil || sn.Partitions.Total > partitions
+	if held {
+		p.Warn("this deletes nothing while another broker's default keeps more; " +
+			"`kctl doctor --only settings-differ` then shows each broker's value")
 	}
 	return cuts, unseen, nil
+}
+
+// needsDefaults reports whether a default changes, or takes the place of a topic's own setting.
+func (p *planner) needsDefaults() bool {
+	return slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) || a.To == nil })
 }
 
 // view holds the settings as one broker describes them.
@@ -211,7 +226,7 @@ func (p *planner) describe(ctx context.Context, brokers []kmsg.MetadataResponseB
 	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
 	defer cancel()
 	changesBrokers := slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return !isTopic(a.Resource) })
-	needsDefaults := changesBrokers || slices.ContainsFunc(p.changes, func(a ops.Alteration) bool { return a.To == nil })
+	needsDefaults := p.needsDefaults()
 	answers, errs := make([]*kmsg.DescribeConfigsResponse, len(brokers)), make([]error, len(brokers))
 	var asking sync.WaitGroup
 	for i, b := range brokers {

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -96,9 +97,13 @@ func layersOf(described settings, changes []ops.Alteration, topic string, broker
 }
 
 // cutOf compares what one broker keeps of a topic before and after the changes.
-func cutOf(described settings, changes []ops.Alteration, topic string, broker int32) (c cut) {
-	before := policyOf(layersOf(described, nil, topic, broker))
-	after := policyOf(layersOf(described, changes, topic, broker))
+func cutOf(described settings, changes []ops.Alteration, topic string, broker int32, all peers) (c cut) {
+	policyAfter := func(changes []ops.Alteration) policy {
+		l := layersOf(described, changes, topic, broker)
+		l.Peers = sync.OnceValue(func() []config.Peer { return all.after(changes) })
+		return policyOf(l)
+	}
+	before, after := policyAfter(nil), policyAfter(changes)
 	if after.ms.below(before.ms) {
 		c.ms = after.ms
 	}

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/impair"
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -18,7 +17,9 @@ import (
 const (
 	// rollingChange is how long a change of a setting may take from one broker to the next.
 	rollingChange = 30 * time.Minute
-	setClock      = "set its clock, and run a time service such as chrony or ntpd on every machine"
+	// longestSleep is the largest step of a clock that a machine's sleep explains: a long weekend.
+	longestSleep = 4 * 24 * time.Hour
+	setClock     = "set its clock, and run a time service such as chrony or ntpd on every machine"
 )
 
 // agreement returns the view of the controller, or else of any broker that has one.
@@ -70,7 +71,10 @@ func deletionsWaiting(s *Snapshot) (out []Finding) {
 		default:
 			f.Evidence = fmt.Sprintf("its wall clock jumped by %s, so retention by time uses the monotonic clock for a day",
 				(time.Duration(a.LeapMs) * time.Millisecond).Round(time.Second))
-			f.Fix = "run chrony or ntpd; if the new time is right, nothing"
+			f.Fix = "nothing if the new time is right, as after the machine has slept; otherwise " + setClock
+			if a.LeapMs <= longestSleep.Milliseconds() {
+				f.Severity = Info
+			}
 		}
 		out = append(out, f)
 	}
@@ -119,16 +123,13 @@ func describeDifference(d private.Difference) (evidence, fix string) {
 	if d.Values == nil {
 		return "the brokers differ in settings that you may not describe", "ask a user who has that permission"
 	}
-	name, holders, values := d.Names[0], map[string][]int32{}, []string(nil)
-	for _, id := range slices.Sorted(maps.Keys(d.Values)) {
-		if holders[d.Values[id]] == nil {
-			values = append(values, d.Values[id])
-		}
-		holders[d.Values[id]] = append(holders[d.Values[id]], id)
-	}
 	var parts []string
-	for _, value := range values {
-		parts = append(parts, settingText(name, value)+" on "+BrokerList(holders[value]))
+	var inForce camp
+	for _, c := range campsOf(d) {
+		parts = append(parts, settingText(d.Names[0], c.value)+" on "+BrokerList(c.brokers))
+		if c.value == d.InForce {
+			inForce = c
+		}
 	}
 	evidence = "it is " + strings.Join(parts, ", but ")
 	if len(d.Names) > 1 {
@@ -140,28 +141,9 @@ func describeDifference(d private.Difference) (evidence, fix string) {
 	case d.InForce == "":
 		evidence += "; until they agree, topics without a cleanup.policy of their own keep everything"
 	default:
-		evidence += "; all go by the value of " + BrokerList(holders[d.InForce]) + ", which keeps most"
+		evidence += "; all go by the value of " + BrokerList(inForce.brokers) + ", which keeps most"
 	}
 	return evidence, adviceForDifference(d)
-}
-
-// adviceForDifference prints a value only if that is in force already, so that it deletes nothing.
-func adviceForDifference(d private.Difference) string {
-	const files = "give it the same value in every broker's configuration, and restart those that you have changed, " +
-		"one at a time"
-	o, _ := config.Lookup(config.ScopeBroker, d.Names[0])
-	if o.Update == config.ReadOnly {
-		return files
-	}
-	fix := fmt.Sprintf("set one value for all brokers: `kctl config set broker default %s=%s`",
-		humanize.ShellWord(o.Name), humanize.ShellWord(cmp.Or(d.InForce, "VALUE")))
-	for _, id := range d.Dynamic {
-		fix += fmt.Sprintf(", then `kctl config unset broker %d %s --yes`", id, humanize.ShellWord(o.Name))
-	}
-	if len(d.Dynamic) > 0 {
-		return fix
-	}
-	return files + ". Or " + fix
 }
 
 func settingText(name, value string) string {

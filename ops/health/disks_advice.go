@@ -53,7 +53,8 @@ func CrowdedDisks(s *Snapshot, checks []Check) (out []Crowded) {
 func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-filling" }
 
 // withRoomAdvice gives a finding about a directory's space its fix. That begins with a command that
-// is enough, if one is known: a move if some disk has room, and only otherwise a deletion.
+// is enough, if one is known: a move if some disk has room, and only otherwise a deletion. But a
+// shorter default that is not in force yet comes first, since it is the likely cause.
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	f.Fix = freeSpaceFix
 	var disk Crowded // of unknown content unless it is found
@@ -62,7 +63,10 @@ func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 			disk = d
 		}
 	}
-	if due := disk.dueBytes(); due > disk.Lacks && disk.Lacks > 0 {
+	if names, fixes := s.shorterDefaults(); len(names) > 0 {
+		f.Evidence += "; the brokers differ in " + strings.Join(names, " and ") + ", so the value that keeps most is in force"
+		f.Fix, f.Names = strings.Join(fixes, ". Also ")+". Or "+f.Fix, append(f.Names, clusterResource(true))
+	} else if due := disk.dueBytes(); due > disk.Lacks && disk.Lacks > 0 {
 		f.Fix = "wait: retention.bytes is due to free " + humanize.Size(due) + " here when the leaders next check it, " +
 			"by default within five minutes. If that does not happen, " + f.Fix
 	} else if hasRoomElsewhere(s, broker, path, disk.smallestLarge()) {

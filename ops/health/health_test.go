@@ -208,7 +208,8 @@ var faults = []example{
 	{"retention-held", "until 2030-03-17T17:46:40Z; `kctl topic trim t --before-offset 0:0", false, logFault(private.Log{
 		Topic: "t", Kind: private.LogHeld, Reason: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
-	{"retention-held", "jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
+	{"retention-held", "info broker 0: its wall clock jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
+	{"retention-held", "warning broker 0: its wall clock", false, logs(private.Logs{ClockJumpMs: 5 * 86_400_000})},
 	{"hanging-transaction", "critical t-0", false, func(s *Snapshot) { s.Hanging = []private.OpenTxn{{Topic: "t"}} }},
 	{"policy-unknown", "warning t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t", Kept: true}}})},
 	{"policy-unknown", "critical t", false, logs(private.Logs{UnknownPolicy: []private.UnknownPolicy{{Topic: "t"}}})},

@@ -118,7 +118,7 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 		s.restart(2)
 	})
 	s.AwaitHealth()
-	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "VALUE", "0")) })
+	s.FollowAdvice("settings-differ")
 	s.kctl("topic create t -r 2 -c min.insync.replicas=1")
 	s.write("t", "a")
 	s.await("backup create", "complete")
@@ -139,7 +139,7 @@ func TestCopiesOfATopicWithoutAnAgreedPolicyAreNamed(t *testing.T) {
 	standby.kctl("mirror cutover m --yes")
 	standby.FollowAdvice("policy-unknown")
 
-	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "VALUE", "delete")) })
+	s.FollowAdviceBy("settings-differ", func(f proc.Finding) { s.RunAdvice(choose(f, "=compact", "=delete")) })
 	s.kctl("backup restore --topic t --as again --yes")
 	s.FollowAdvice("policy-unknown")
 	s.awaitRecords("again", "a")

@@ -4,7 +4,6 @@ package chaos
 
 import (
 	"errors"
-	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
@@ -41,11 +40,7 @@ func TestOSOneFullDiskOfThreeStopsNoWriter(t *testing.T) {
 		t.Fatalf("fill the disk: %v", err)
 	}
 	l.produceLarge(2, 50)
-	full := c.Broker(1)
-	full.Await("name the disk in /readyz", func() bool {
-		status, body := full.Ready()
-		return status == http.StatusServiceUnavailable && strings.Contains(body, "is full")
-	})
+	c.AwaitFinding("dir-full")
 	if out, _, status := c.Kctl("doctor"); status == 0 || !strings.Contains(out, "full") {
 		t.Errorf("doctor ends with %d:\n%s", status, out)
 	}

@@ -1,0 +1,41 @@
+package health
+
+import (
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func TestAdviceSpreadsNoForgottenLine(t *testing.T) {
+	const builtIn = "7"
+	printed := func(fix string) string {
+		return strings.Trim(regexp.MustCompile(`=\w+.`).FindString(fix), "=`")
+	}
+	for name, c := range map[string]struct{ values, agree, makeRoom string }{
+		"a forgotten line keeps more": {"1 1 1 7", "1", "1"},
+		"a forgotten line keeps less": {"9 9 7", "9", ""},
+		"a roll has begun":            {"1 7 7", "7", "1"},
+		"one broker keeps more":       {"9 7 7", "7", "7"},
+		"a second broker keeps more":  {"1 7", "1", "1"},
+		"a second broker keeps less":  {"7 9", "9", ""},
+		"a tie":                       {"1 9", "VALUE", "1"},
+	} {
+		d := private.Difference{Names: []string{"log.retention.ms"}, Deletes: true, Values: map[int32]string{}}
+		for id, value := range strings.Fields(c.values) {
+			d.Values[int32(id)], d.InForce = value, max(d.InForce, value)
+			if value != builtIn {
+				d.Chosen = append(d.Chosen, int32(id))
+			}
+		}
+		s := &Snapshot{Logs: []private.Logs{{Agreement: &private.Agreement{Differences: []private.Difference{d}}}}}
+		for _, x := range [][2]string{{adviceForDifference(d), c.agree}, {withRoomAdvice(s, Finding{}, 1, "/d").Fix, c.makeRoom}} {
+			fix, want := strings.TrimSuffix(x[0], freeSpaceFix), x[1]
+			deletes := want != "" && want < d.InForce
+			if printed(fix) != want || strings.Contains(fix, "deletes the records older than "+want) != deletes {
+				t.Errorf("%s: want the value %q in: %s", name, want, fix)
+			}
+		}
+	}
+}

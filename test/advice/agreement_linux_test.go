@@ -1,0 +1,100 @@
+package advice
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+func startOnSmallDisks(t *testing.T, n int, settings ...string) site {
+	s := site{proc.NewClusterOf(t, n, func(int) proc.Options {
+		return proc.Options{Settings: append([]string{smallDisk(t)}, settings...)}
+	}), t}
+	s.Start()
+	s.AwaitHealth()
+	return s
+}
+
+// pour writes records that are three days old to the first partition of t.
+func (s site) pour(megabytes int) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	cl := s.client()
+	for range 20 * megabytes {
+		r := noise("t", 0)
+		r.Timestamp = time.Now().AddDate(0, 0, -3)
+		s.must(cl.ProduceSync(ctx, r).FirstErr())
+	}
+}
+
+// overfill leaves the small disks of three brokers below their reserve.
+func (s site) overfill() {
+	s.t.Helper()
+	s.kctl("topic create t --assignments 0:1,2,3")
+	s.pour(12)
+	s.kctl("config set broker default karst.disk.reserve=24000000")
+	s.AwaitFinding("dir-full")
+}
+
+func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startOnSmallDisks(t, 3)
+	s.overfill()
+	plan := s.MustShell("kctl config set broker 3 log.retention.ms=3600000 --dry-run")
+	if strings.Contains(plan, "loses") || !strings.Contains(plan, "deletes nothing") {
+		t.Errorf("the plan for one broker is: %s", plan)
+	}
+	for id := 1; id <= 3; id++ {
+		s.restart(id, "log.retention.hours=24")
+		b := s.Broker(id)
+		b.Await("become ready", func() bool { status, _ := b.Ready(); return status == http.StatusOK })
+		if id < 3 {
+			testkit.AwaitCostly(t, func() error {
+				out, said, _ := s.Kctl("cluster", "health")
+				return testkit.Unless(strings.Contains(out+said, "log.retention.ms=86400000"), "%s%s", out, said)
+			})
+		}
+	}
+	s.AwaitNoFinding("dir-full")
+	s.write("t", "a")
+	s.awaitRecords("t", "a")
+}
+
+func TestAddedBrokerWithoutTheRetentionIsOverruled(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startOnSmallDisks(t, 3, "log.retention.bytes=4194304")
+	added := s.Add(4)
+	added.Start()
+	s.AwaitFinding("settings-differ")
+	added.Stop()
+	s.overfill()
+	const cure = "kctl config set broker default log.retention.bytes=4194304"
+	for _, id := range []string{"settings-differ", "dir-full"} {
+		if f := s.AwaitFinding(id); f.Commands()[0] != cure || !strings.Contains(f.Fix, "That deletes the oldest") {
+			t.Errorf("the fix of %s is: %s", id, f.Fix)
+		}
+	}
+	s.demandText(s.MustShell("kctl topic alter t -c retention.bytes=4194304 --dry-run"), "t loses the records")
+	s.demandText(s.MustShell(cure), "t loses the records")
+	added.Start()
+	s.AwaitNoFinding("dir-full")
+}
+
+func TestLeaderWithoutAControllerFreesItsDisk(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := startOnSmallDisks(t, 2)
+	var voter int
+	_, err := fmt.Sscan(s.kctl("cluster status -o go={{.controller}}"), &voter)
+	s.must(err)
+	s.kctl(fmt.Sprint("topic create t -c retention.bytes=4194304 --assignments 0:", 3-voter))
+	s.Broker(voter).Stop()
+	s.AwaitFinding("no-controller")
+	s.pour(100)
+}
