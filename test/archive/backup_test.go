@@ -20,10 +20,10 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // backup reads a point straight from the store, without a restore.
@@ -196,8 +196,8 @@ func (b backup) checkTable() (records int, end int64) {
 // In every backup of a compacted topic, deleted keys stay deleted and live ones exist.
 func TestEveryBackupOfACompactedTopicHasItsTableAndSweepsLeaveNoGarbage(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.Setting("karst.store.sweep.interval.ms", "200"),
-		karsttest.Setting("log.cleaner.backoff.ms", "10"))
+	s := startSite(t, 1, rig.Set("karst.store.sweep.interval.ms=200"),
+		rig.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
 		"delete.retention.ms=0", "karst.backup=true")
 	s.CreateTopic("dropped", 1, "karst.backup=true")
@@ -257,13 +257,13 @@ func (b backup) objects() (keys []string) {
 
 func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 	t.Parallel()
-	backedUp := karsttest.Setting("karst.backup", "true")
+	backedUp := rig.Set("karst.backup=true")
 	first := startSite(t, 1, backedUp)
 	first.CreateTopic("t", 1)
 	first.fill("t", 0, 0, 30)
 	point, objects := first.completePoint().Name, first.list("")
 
-	second := startSiteOn(t, first.where, 1, backedUp, karsttest.Setting("karst.store.sweep.interval.ms", "10"))
+	second := startSiteOn(t, first.where, 1, backedUp, rig.Set("karst.store.sweep.interval.ms=10"))
 	second.CreateTopic("t", 1)
 	second.fill("t", 0, 0, 30)
 	_, create := askController(second, private.CreateBackup, private.CreateBackupRequest{Ticket: "a"})
@@ -289,7 +289,7 @@ func TestSecondClusterOnAPrefixNeitherWritesNorDeletes(t *testing.T) {
 func TestRecoveredClusterGetsItsTieredRecordsBackWithAClaim(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir, old := t.TempDir(), filepath.Join(t.TempDir(), "raft")
-	s := startSite(t, 1, karsttest.OnDisk(dir), karsttest.Setting("karst.store.sweep.interval.ms", "100"))
+	s := startSite(t, 1, rig.OnDisk(dir), rig.Set("karst.store.sweep.interval.ms=100"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 40)
 	s.awaitTiered("t", 0, 40)

@@ -21,8 +21,8 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // teller makes transfers with one of the two transaction protocols, and copies all transfers to a
@@ -178,10 +178,10 @@ func (b backup) checkCopies(group string) {
 // A complete backup has each transaction whole or not at all, and groups go on exactly once.
 func TestEveryBackupHasWholeTransactionsAlsoWhenTheControllerStopsInACut(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, karsttest.Setting("karst.backup", "true"),
-		karsttest.Setting("group.initial.rebalance.delay.ms", "0"),
-		karsttest.Setting("karst.store.upload.interval.ms", "3600000"),
-		karsttest.Setting("karst.store.piece.bytes", "1048576"))
+	s := startSite(t, 3, rig.Set("karst.backup=true"),
+		rig.Set("group.initial.rebalance.delay.ms=0"),
+		rig.Set("karst.store.upload.interval.ms=3600000"),
+		rig.Set("karst.store.piece.bytes=1048576"))
 	s.CreateTopic("transfers", transferPartitions)
 	old := kversion.Stable()
 	old.SetMaxKeyVersion(kmsg.Produce.Int16(), 10)

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // awaitSweep returns after a whole garbage collection. With so short an interval, each one begins by
@@ -29,9 +29,9 @@ func TestStartWithAWrongClockDeletesNothingFromTheStore(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			testkit.SlowParallel(t)
 			var shift atomic.Int64
-			s := startSite(t, 1, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.backup", "true"),
-				karsttest.Setting("karst.store.sweep.interval.ms", "100"),
-				karsttest.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
+			s := startSite(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.backup=true"),
+				rig.Set("karst.store.sweep.interval.ms=100"),
+				rig.Clock(func() time.Time { return time.Now().Add(time.Duration(shift.Load())) }))
 			s.CreateTopic("tiered", 1, tiered, keepsNone)
 			s.CreateTopic("late", 1, tiered, "remote.copy.lag.ms=3600000", "karst.backup=false")
 			s.fill("tiered", 0, 0, 50)

@@ -24,28 +24,27 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // operator is what kctl uses.
 func (s *site) operator() *archiveops.Client {
 	return &archiveops.Client{Client: ops.Client{
-		Kafka: s.Client, Admin: s.Admin, Timeout: inproc.Timeout, Now: time.Now, Warn: s.T.Logf,
+		Kafka: s.Client, Admin: s.Admin, Timeout: rig.Timeout, Now: time.Now, Warn: s.T.Logf,
 	}}
 }
 
 // startGuarded starts a broker that asks for logins. The site's client is the super user.
 func startGuarded(t *testing.T, where map[string]string, pairs ...string) *site {
-	s := startSiteOn(t, where, 1, restorable(inproc.Options(append(pairs,
+	s := startSiteOn(t, where, 1, restorable(rig.Set(append(pairs,
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
 		"karst.admin.user=root", "karst.admin.password=root-secret", "delegation.token.secret.key=key",
-		"karst.client.users=ann", "karst.client.passwords=ann-secret")...)...)...)
+		"karst.client.users=ann", "karst.client.passwords=ann-secret")...))...)
 	s.Client = s.clientOf("root")
 	s.Admin = kadm.NewClient(s.Client)
 	return s
@@ -101,7 +100,7 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 func TestSupportBundleHasNoSecretOfTheStore(t *testing.T) {
 	t.Parallel()
 	key := strings.Repeat("5e", 32)
-	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.key", key))...)
+	s := startSite(t, 1, restorable(rig.Set("karst.store.key="+key))...)
 	s.where["karst.store.key"] = key
 	s.s3.SetFault(objectstest.Fault{Err: objects.ErrDenied})
 	s.CreateTopic("t", 1, tiered)
@@ -141,9 +140,9 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 
 	from := old.where["karst.store"]
 	delete(old.where, "karst.store")
-	var opts []karsttest.Option
+	var opts []rig.Option
 	for name, value := range old.where {
-		opts = append(opts, karsttest.Setting(name, value))
+		opts = append(opts, rig.Set(name+"="+value))
 	}
 	s := startSiteOn(t, nil, 1, opts...)
 	s.restore(private.RestoreRequest{From: from})
@@ -161,7 +160,7 @@ func TestRestoreFromAStoreThatCanOnlyBeRead(t *testing.T) {
 func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
 	root := t.TempDir()
-	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root), 1, restorable()...)
+	old := startSiteOn(t, rig.Settings("karst.store=file://"+root), 1, restorable()...)
 	old.CreateTopic("t", 1)
 	old.fill("t", 0, 0, 30)
 	old.completePoint()
@@ -211,9 +210,9 @@ func TestExactRestoreOfATopicWhoseBackupBeganLater(t *testing.T) {
 func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 	testkit.SlowParallel(t)
 	const recordBytes = 5 << 19
-	s := startSiteOn(t, directory(t), 1, restorable(inproc.Options("karst.memory.limit=128MiB",
+	s := startSiteOn(t, directory(t), 1, restorable(rig.Set("karst.memory.limit=128MiB",
 		"karst.store.piece.bytes=67108864", "karst.store.block.bytes=1048576", "karst.scrub.interval.ms=1000",
-		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000")...)...)
+		"karst.scrub.bytes.per.second=1000000000", "message.max.bytes=4000000"))...)
 	s.CreateTopic("t", 1, tiered, keepsNone, "segment.bytes=4000000")
 	c := s.NewClient(kgo.ProducerBatchMaxBytes(4_000_000))
 	for i := range 3 {
@@ -244,7 +243,7 @@ func TestTieringScrubbingAndRestoreUnderTheSmallestMemoryLimit(t *testing.T) {
 // As a busy Kafka Streams application does, it goes on and purges whenever a piece is uploaded.
 func TestPurgesLeaveNoClusterWithoutCompleteBackups(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, restorable(karsttest.Setting("karst.store.upload.interval.ms", "3600000"))...)
+	s := startSite(t, 1, restorable(rig.Set("karst.store.upload.interval.ms=3600000"))...)
 	s.CreateTopic("repartition", 1, "retention.ms=-1")
 	s.Produce("repartition", 0, "first")
 	var purging sync.WaitGroup

@@ -7,13 +7,13 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestTieredTopicThatWasDeletedWithoutTheStoreIsRestoredWhole(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.OnDisk(t.TempDir()), karsttest.Setting("karst.store.sweep.interval.ms", "200"))
+	s := startSite(t, 1, rig.OnDisk(t.TempDir()), rig.Set("karst.store.sweep.interval.ms=200"))
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.fill("t", 0, 0, 50)
 	s.awaitTiered("t", 0, 50)

@@ -8,8 +8,8 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // The drill's retention never runs by its interval, and its topic would keep all records locally.
@@ -22,8 +22,8 @@ func TestTieredTopicIsTieredAgainAsItArrives(t *testing.T) {
 	old.completePoint()
 	old.lose()
 
-	s := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "3600000"),
-		karsttest.Setting("karst.store.upload.interval.ms", "3600000"))
+	s := startSite(t, 1, rig.Set("log.retention.check.interval.ms=3600000"),
+		rig.Set("karst.store.upload.interval.ms=3600000"))
 	hold := make(chan struct{})
 	s.s3.SetFault(objectstest.Fault{Hold: hold}, objects.Put)
 	plan, err := s.startRestore(private.RestoreRequest{From: old.where["karst.store"]})

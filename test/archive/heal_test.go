@@ -17,9 +17,9 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // nextPoint makes one backup, which may be partial.
@@ -81,7 +81,7 @@ func lacks(topic string, start, end int64) string {
 
 func TestNextBackupIsSoundOrNamesTheLossWhateverObjectIsLost(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "10"))
+	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=10"))
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("txn", 1, "karst.backup=true")
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=10", "min.cleanable.dirty.ratio=0",
@@ -273,7 +273,7 @@ func TestHealingAfterATakeOverTakesNoAbandonedRecords(t *testing.T) {
 func TestLifecycleRuleIsNoticedAndMended(t *testing.T) {
 	testkit.SlowParallel(t)
 	server := s3test.StartReal(t)
-	s := startSiteOn(t, server.Settings(), 1, karsttest.Setting("karst.store.sweep.interval.ms", "500"))
+	s := startSiteOn(t, server.Settings(), 1, rig.Set("karst.store.sweep.interval.ms=500"))
 	s.awaitOwner()
 	s.CreateTopic("old", 1, tiered, keepsNone)
 	s.CreateTopic("t", 2, "karst.backup=true")

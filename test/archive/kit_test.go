@@ -14,9 +14,8 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // Topic settings. A topic with both keeps nothing on the local disks for longer than a moment.
@@ -27,14 +26,14 @@ const (
 
 // site is a cluster with a store and a client. Its methods fail the test on any error.
 type site struct {
-	inproc.Cluster
+	rig.Cluster
 	s3    *s3test.Server // sets faults and counts the brokers' requests; nil after startSiteOn
 	store objects.Store  // the test's own way into the store: it meets no fault
 	where map[string]string
 }
 
 // startSite starts n brokers on an S3 server of their own, and waits until they may upload.
-func startSite(t *testing.T, n int, opts ...karsttest.Option) *site {
+func startSite(t *testing.T, n int, opts ...rig.Option) *site {
 	t.Helper()
 	server := s3test.Start(t)
 	s := startSiteOn(t, server.Settings(), n, opts...)
@@ -51,20 +50,20 @@ func directory(t *testing.T) map[string]string {
 // startSiteOn starts n brokers on the store that where names, such as another site's; nil is no
 // store. It does not wait for a claim. Pieces have 4 KiB, records wait 50 ms for an upload, and
 // points are made only on request. The caller's options come last, and win.
-func startSiteOn(t *testing.T, where map[string]string, n int, opts ...karsttest.Option) *site {
+func startSiteOn(t *testing.T, where map[string]string, n int, opts ...rig.Option) *site {
 	t.Helper()
-	all := inproc.Options(
+	all := []string{
 		"karst.store.piece.bytes=4096", "karst.store.block.bytes=1024", "karst.store.upload.interval.ms=50",
 		"remote.log.manager.task.interval.ms=20", "log.retention.check.interval.ms=50", "karst.backup.interval.ms=0",
-	)
+	}
 	for name, value := range where {
-		all = append(all, karsttest.Setting(name, value))
+		all = append(all, name+"="+value)
 	}
 	s := &site{where: where}
 	if where != nil {
 		s.store = s3test.Open(t, where)
 	}
-	s.Cluster = inproc.Start(t, n, append(all, opts...)...)
+	s.Cluster = rig.Start(t, n, rig.Loopback, rig.Light, rig.Set(all...), rig.All(opts...))
 	return s
 }
 
@@ -140,7 +139,7 @@ func (s *site) awaitOffset(topic string, partition int32, timestamp, want int64)
 // describe returns the status of each running broker. With a topic, it has that topic's partitions.
 func (s *site) describe(topic string) (all []private.Archive) {
 	s.T.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), inproc.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 	defer cancel()
 	for _, i := range s.Running() {
 		s.Eventually(func() error { // a restart has closed the connection
@@ -155,7 +154,7 @@ func (s *site) describe(topic string) (all []private.Archive) {
 }
 
 // controller returns the controller once the brokers agree on one.
-func (s *site) controller() *karsttest.Broker {
+func (s *site) controller() *rig.Broker {
 	s.T.Helper()
 	var claims []private.Archive
 	s.Eventually(func() error {

@@ -9,17 +9,16 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // At each start a mirror compares its last record with the source's. Here only the store has it.
 func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 	testkit.SlowParallel(t)
 	source := startSiteOn(t, nil, 1)
-	s := startSiteOn(t, directory(t), 1, karsttest.OnDisk(t.TempDir()),
-		karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
+	s := startSiteOn(t, directory(t), 1, rig.OnDisk(t.TempDir()),
+		rig.Set("mirror.metadata.refresh.interval.ms=100"))
 	source.CreateTopic("t", 1)
 	source.fill("t", 0, 0, 10)
 	s.mirror(source)
@@ -34,7 +33,7 @@ func TestMirrorIntoATieredTopicResumes(t *testing.T) {
 // mirror creates the mirror m.
 func (s *site) mirror(source *site, pairs ...string) {
 	s.T.Helper()
-	from := inproc.Settings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
+	from := rig.Settings(append(pairs, "bootstrap.servers="+source.Addresses()[0])...)
 	attempts := 0
 	s.Eventually(func() error {
 		attempts++
@@ -64,7 +63,7 @@ func TestReturnKeepsTheArchivedHistory(t *testing.T) {
 	for name, settings := range map[string][]string{"tiered": {tiered, keepsNone}, "backed up": nil} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			main := startSiteOn(t, directory(t), 3, restorable(karsttest.OnDisk(t.TempDir()))...)
+			main := startSiteOn(t, directory(t), 3, restorable(rig.OnDisk(t.TempDir()))...)
 			standby := startSiteOn(t, nil, 1)
 			main.awaitOwner()
 			main.CreateTopic("t", 1, "karst.backup=false") // so that the fork comes to lie within a piece

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // KAFKA-16780. The broker that writes the marker has never had the transaction's record: it began
@@ -23,7 +23,7 @@ func TestAnAbortAHundredPiecesLaterIsHiddenByAReplicaThatRestartedBetween(t *tes
 	s := startReadSite(t, 3)
 	s.CreateTopic("t", 1, tiered, keepsNone)
 	s.moveTo("t", 2)
-	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*inproc.Timeout))
+	producer := s.NewClient(kgo.TransactionalID("long"), kgo.TransactionTimeout(10*rig.Timeout))
 	s.Must(producer.BeginTransaction())
 	s.Must(producer.ProduceSync(s.Ctx(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 	s.fill("t", 0, 1, 200)

@@ -13,7 +13,7 @@ import (
 
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // readSite is a site whose tests make their own Fetch and ListOffsets requests.
@@ -23,7 +23,7 @@ type readSite struct {
 }
 
 func startReadSite(t *testing.T, n int, pairs ...string) readSite {
-	return readSite{site: startSite(t, n, inproc.Options(pairs...)...)}.sub(t)
+	return readSite{site: startSite(t, n, rig.Set(pairs...))}.sub(t)
 }
 
 // sub returns the site for a subtest, with a connection of its own.
@@ -75,7 +75,7 @@ func (s readSite) holdPieces() (release func()) {
 // test.
 func fetchOf(offset int64, topics ...string) *kmsg.FetchRequest {
 	q := kmsg.NewPtrFetchRequest()
-	q.MinBytes, q.MaxWaitMillis = 1, int32(2*inproc.Timeout/time.Millisecond)
+	q.MinBytes, q.MaxWaitMillis = 1, int32(2*rig.Timeout/time.Millisecond)
 	for _, topic := range topics {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20

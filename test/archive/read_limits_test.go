@@ -15,7 +15,7 @@ import (
 
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // KAFKA-14915 and KAFKA-19795. The store does not answer at all until the test lets it.
@@ -46,7 +46,7 @@ func TestASlowStoreDelaysOnlyTheRecordsThatItHas(t *testing.T) {
 	s.equal(s.lookUp(search).ErrorCode, kerr.RequestTimedOut.Code)
 
 	// A connection's next request is served while a search waits.
-	search.Version, search.TimeoutMillis = 10, int32(inproc.Timeout/time.Millisecond)
+	search.Version, search.TimeoutMillis = 10, int32(rig.Timeout/time.Millisecond)
 	create := kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{
 		{Topic: "next", NumPartitions: 1, ReplicationFactor: 1},
 	}, TimeoutMillis: 60_000}

@@ -18,9 +18,8 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // Each reader has a topic of its own, and finds nothing in the cache.
@@ -49,7 +48,7 @@ func TestEveryKindOfReaderGetsArchivedRecords(t *testing.T) {
 
 func (s readSite) consumerInASession(topic string) {
 	s.tier(topic, 200, 220)
-	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*inproc.Timeout), kgo.FetchMaxPartitionBytes(1500))
+	c := s.NewClient(kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*rig.Timeout), kgo.FetchMaxPartitionBytes(1500))
 	s.pollFilled(c, 220)
 }
 
@@ -142,7 +141,7 @@ func (s readSite) searchesByTime(topic string) {
 func (s readSite) abortedTransactions(topic string) {
 	s.CreateTopic(topic, 1, tiered, keepsNone)
 	begin := func(id string) *kgo.Client {
-		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*inproc.Timeout))
+		c := s.NewClient(kgo.TransactionalID(id), kgo.TransactionTimeout(2*rig.Timeout))
 		s.Must(c.BeginTransaction())
 		s.Must(c.ProduceSync(s.Ctx(), &kgo.Record{Topic: topic, Value: []byte(id)}).FirstErr())
 		return c
@@ -182,7 +181,7 @@ func (s readSite) abortedTransactions(topic string) {
 
 func (s readSite) shareGroupWithDeadLetters(topic string) {
 	group := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: 32, ResourceName: topic}
-	for name, value := range inproc.Settings("share.auto.offset.reset=by_duration:PT1H",
+	for name, value := range rig.Settings("share.auto.offset.reset=by_duration:PT1H",
 		"errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true") {
 		group.Configs = append(group.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: name, Value: &value})
 	}
@@ -193,7 +192,7 @@ func (s readSite) shareGroupWithDeadLetters(topic string) {
 	s.tier(topic, 60, 70)
 	s.tier("filler", 300, 300)
 
-	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*inproc.Timeout))
+	worker := s.NewClient(kgo.ShareGroup(topic), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(2*rig.Timeout))
 	seen := map[int64]bool{}
 	for ctx := s.Ctx(); len(seen) < 70; {
 		fetches := worker.PollFetches(ctx)
@@ -213,7 +212,7 @@ func (s readSite) shareGroupWithDeadLetters(topic string) {
 
 func (s readSite) consolePages(topic string) {
 	get := func(path string) io.Reader {
-		address := "http://" + s.Brokers[0].Broker().HTTPAddr() + path + "&name=" + topic
+		address := "http://" + s.Brokers[0].Node().HTTPAddr().String() + path + "&name=" + topic
 		q, err := http.NewRequestWithContext(s.Ctx(), http.MethodGet, address, nil)
 		s.Must(err)
 		a, err := http.DefaultClient.Do(q)
@@ -249,7 +248,7 @@ func (s readSite) consolePages(topic string) {
 func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startReadSite(t, 1, "log.cleaner.backoff.ms=10")
-	target := startSiteOn(t, nil, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "100"))
+	target := startSiteOn(t, nil, 1, rig.Set("mirror.metadata.refresh.interval.ms=100"))
 	s.CreateTopic("t", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	for i := range 9 {
 		s.Produce("t", 0, []string{"a", "b", "b", "b", "c", "d", "d", "b", "e"}[i])
@@ -268,7 +267,7 @@ func TestReadersAndMirrorsStepOverTheGapsOfAFormerlyCompactedTopic(t *testing.T)
 		s.Must(a.Err())
 	}
 	s.Eventually(func() error {
-		q := private.CreateMirrorRequest{Name: "m", Settings: inproc.Settings("bootstrap.servers=" + s.Addresses()[0])}
+		q := private.CreateMirrorRequest{Name: "m", Settings: rig.Settings("bootstrap.servers=" + s.Addresses()[0])}
 		plan, err := private.CreateMirror.Call(s.Ctx(), target.Client, q)
 		s.Must(err)
 		return plan.Err()

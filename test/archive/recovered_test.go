@@ -10,16 +10,16 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // An old copy of a broker replaces the cluster, and a producer returns before the store is claimed.
 func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, original, saved := directory(t), t.TempDir(), filepath.Join(t.TempDir(), "copy")
-	s := startSiteOn(t, where, 1, karsttest.OnDisk(original))
+	s := startSiteOn(t, where, 1, rig.OnDisk(original))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.CreateTopic("orders", 1, "karst.backup=true")
 	write := func(from, end int64) {
@@ -31,10 +31,10 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 	}
 	write(0, 1)
 	s.Must(os.CopyFS(saved, os.DirFS(original)))
-	s = startSiteOn(t, where, 1, karsttest.OnDisk(original))
+	s = startSiteOn(t, where, 1, rig.OnDisk(original))
 	write(1, 3)
 
-	s = startSiteOn(t, nil, 1, karsttest.OnDisk(original))
+	s = startSiteOn(t, nil, 1, rig.OnDisk(original))
 	if halted := s.describe("")[0].Halted; !strings.Contains(halted, "karst.store is not set") {
 		t.Errorf("without its store, the broker reports %q", halted)
 	}
@@ -42,7 +42,7 @@ func TestClusterRecoveredFromAnOldCopy(t *testing.T) {
 
 	_, err := node.Recover(saved, false)
 	s.Must(err)
-	s = startSiteOn(t, where, 1, karsttest.OnDisk(saved))
+	s = startSiteOn(t, where, 1, rig.OnDisk(saved))
 	s.Produce("orders", 0, "new")
 	s.Eventually(func() error {
 		a, err := private.DescribeLogs.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.Empty{})

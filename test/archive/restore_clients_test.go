@@ -15,7 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // joinConsumers waits until a new member of a KIP-848 group has the partition of the topic t.
@@ -57,7 +57,7 @@ func (s *site) joinStreams(member string) {
 func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 	testkit.SlowParallel(t)
 	quick := []string{"group.streams.initial.rebalance.delay.ms=0"}
-	old := startSiteOn(t, directory(t), 1, restorable(inproc.Options(quick...)...)...)
+	old := startSiteOn(t, directory(t), 1, restorable(rig.Set(quick...))...)
 	old.CreateTopic("t", 1)
 	old.Produce("t", 0, "a", "b")
 	old.commitOffset("consumers", "t", 1)
@@ -71,7 +71,7 @@ func TestGroupsReplaceTheirOldMembersAfterATakeOver(t *testing.T) {
 		quick = append(quick, kind+"min.heartbeat.interval.ms=50", kind+"heartbeat.interval.ms=50",
 			kind+"min.session.timeout.ms=300", kind+"session.timeout.ms=300")
 	}
-	s := old.successor(1, restorable(inproc.Options(quick...)...)...)
+	s := old.successor(1, restorable(rig.Set(quick...))...)
 	s.restore(private.RestoreRequest{TakeOver: true})
 	s.joinConsumers("new")
 	s.joinStreams("new")

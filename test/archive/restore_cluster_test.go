@@ -22,14 +22,13 @@ import (
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // successor starts a new, empty cluster on the store of s.
-func (s *site) successor(n int, opts ...karsttest.Option) *site {
+func (s *site) successor(n int, opts ...rig.Option) *site {
 	s.T.Helper()
 	next := startSiteOn(s.T, s.where, n, opts...)
 	next.s3 = s.s3
@@ -76,7 +75,7 @@ func (s *site) addUser(name, password string) {
 
 func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, restorable(karsttest.Setting("log.retention.hours", "-1"))...)
+	old := startSite(t, 1, restorable(rig.Set("log.retention.hours=-1"))...)
 	old.CreateTopic("hot", 2, "leader.replication.throttled.replicas=0:1")
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("scratch", 1, "karst.backup=false")
@@ -105,7 +104,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 			}},
 			metadata.SetConfigs{
 				Resource: metadata.Resource{Type: metadata.ResourceBroker, Name: "1"},
-				Set:      inproc.Settings("message.max.bytes=99"),
+				Set:      rig.Settings("message.max.bytes=99"),
 			},
 		}
 	})
@@ -113,7 +112,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	hot, cold := old.detailOf("hot"), old.idOf("cold")
 	old.lose()
 
-	s := old.successor(3, restorable(karsttest.Setting("offsets.topic.num.partitions", "3"))...)
+	s := old.successor(3, restorable(rig.Set("offsets.topic.num.partitions=3"))...)
 	s.addUser("root", "new")
 	s.Alter("", "message.max.bytes=4321")
 	s.CreateTopic("early", 1)
@@ -135,7 +134,7 @@ func TestTakeOverRestoresAWholeCluster(t *testing.T) {
 	if now.ID != hot.ID || s.idOf("cold") != cold || now.Partitions[0].LeaderEpoch < hot.Partitions[0].LeaderEpoch+10_000 {
 		t.Errorf("hot was %+v and is %+v", hot, now)
 	}
-	for name, want := range inproc.Settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
+	for name, want := range rig.Settings("retention.ms=-1", "segment.bytes=2000000", "max.message.bytes=1234",
 		"leader.replication.throttled.replicas=") {
 		if got := s.settingOf("hot", name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
@@ -198,8 +197,8 @@ func TestRestoreOfAnOldPoint(t *testing.T) {
 	old.lose()
 	objects := old.list("")
 
-	s := startSiteOn(t, nil, 1, karsttest.Clock(func() time.Time { return time.Now().Add(age) }),
-		karsttest.Setting("offsets.retention.check.interval.ms", "20"))
+	s := startSiteOn(t, nil, 1, rig.Clock(func() time.Time { return time.Now().Add(age) }),
+		rig.Set("offsets.retention.check.interval.ms=20"))
 	s.refusesRestore(private.RestoreRequest{}, "has no object store")
 	s.wantNote(s.restore(private.RestoreRequest{From: old.where["karst.store"]}).Notes, "added to retention.ms")
 	if ms, _ := strconv.ParseInt(s.settingOf("t", "retention.ms"), 10, 64); ms < (age + time.Hour).Milliseconds() {
@@ -326,7 +325,7 @@ func (s *site) isTakenOver() bool {
 // The old cluster lives on, and has deleted since what the older point has. Its points expire.
 func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, restorable(karsttest.Setting("karst.backup.retention.ms", "1"))...)
+	old := startSite(t, 1, restorable(rig.Set("karst.backup.retention.ms=1"))...)
 	old.CreateTopic("cold", 1, tiered, keepsNone)
 	old.CreateTopic("hot", 1)
 	old.fill("cold", 0, 0, 50)
@@ -338,8 +337,8 @@ func TestTakeOverOfAnOlderPointOutlastsSweeps(t *testing.T) {
 	old.completePoint()
 	pieces := old.piecesOf(old.idOf("cold"), 0)
 
-	s := old.successor(1, restorable(karsttest.Setting("karst.store.sweep.interval.ms", "20"),
-		karsttest.Setting("karst.backup.retention.ms", "2000"))...)
+	s := old.successor(1, restorable(rig.Set("karst.store.sweep.interval.ms=20"),
+		rig.Set("karst.backup.retention.ms=2000"))...)
 	release := s.holdReads(old.idOf("hot"), 0, 0)
 	plan, err := s.startRestore(private.RestoreRequest{TakeOver: true, Point: first.Name})
 	s.Must(err)

@@ -21,16 +21,15 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // restorable are the options of a site that backs everything up, and whose groups are quick.
-func restorable(more ...karsttest.Option) []karsttest.Option {
-	return append([]karsttest.Option{
-		karsttest.Setting("karst.backup", "true"), karsttest.Setting("group.initial.rebalance.delay.ms", "0"),
-		karsttest.Setting("share.coordinator.state.topic.num.partitions", "2"),
+func restorable(more ...rig.Option) []rig.Option {
+	return append([]rig.Option{
+		rig.Set("karst.backup=true", "group.initial.rebalance.delay.ms=0"),
+		rig.Set("share.coordinator.state.topic.num.partitions=2"),
 	}, more...)
 }
 
@@ -61,7 +60,7 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 	s.T.Helper()
 	s.Eventually(func() error {
 		for _, i := range s.Running() {
-			ctx, cancel := context.WithTimeout(context.Background(), inproc.Timeout)
+			ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 			a, err = m.Call(ctx, s.Client.SeedBrokers()[i], q)
 			cancel()
 			if err != nil {

@@ -22,9 +22,8 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func (s *site) dropTopic(topic string) {
@@ -124,7 +123,7 @@ func (s *site) restoreAcrossAnElection(q private.RestoreRequest) {
 // The subtests share a broker, which runs one restore at a time.
 func TestRestoreOfATopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, restorable(karsttest.Setting("log.cleaner.backoff.ms", "20"))...)
+	s := startSite(t, 1, restorable(rig.Set("log.cleaner.backoff.ms=20"))...)
 	for _, c := range []struct {
 		name string
 		run  func(*site)
@@ -343,7 +342,7 @@ func restoreHoldsRetention(s *site) {
 	s.fill("short", 1, 0, 30)
 	s.editPoint(s.completePoint().Name, func(*metadata.Image) []metadata.Command {
 		topic := metadata.Resource{Type: metadata.ResourceTopic, Name: "short"}
-		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: inproc.Settings("retention.ms=1")}}
+		return []metadata.Command{metadata.SetConfigs{Resource: topic, Set: rig.Settings("retention.ms=1")}}
 	})
 	release := s.holdReads(s.idOf("short"), 1, 0)
 	q := private.RestoreRequest{Topic: "short", As: "short-2"}

@@ -15,9 +15,8 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/objects/objectstest/s3test"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // storeCheck returns the steps of the first broker's check that did not succeed.
@@ -44,7 +43,7 @@ func (s *site) storeCheck() string {
 
 func TestStoreCheckSaysWhatIsMissing(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
+	s := startSite(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered)
 	s.Produce("clicks", 0, "a")
 	s.awaitArchived("clicks", 0, 1)
@@ -147,7 +146,7 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 		}
 		p := a.Points[len(a.Points)-1] // its retention counts from the end of its uploads
 		lasts := time.Duration(p.ExpiresMs-p.TimeMs) * time.Millisecond
-		if lasts.Round(2*inproc.Timeout) != 3*time.Hour {
+		if lasts.Round(2*rig.Timeout) != 3*time.Hour {
 			return fmt.Errorf("the last backup is %+v", p)
 		}
 		return nil
@@ -156,14 +155,14 @@ func TestBackupIntervalAndRetentionChangeAtRunTime(t *testing.T) {
 
 func TestAStoreFromThePluginsSettingsOutlastsARestart(t *testing.T) {
 	testkit.SlowParallel(t)
-	server, dir := s3test.Start(t), karsttest.OnDisk(t.TempDir())
+	server, dir := s3test.Start(t), rig.OnDisk(t.TempDir())
 	start := func() *site {
-		opts := []karsttest.Option{dir, karsttest.Setting("remote.log.storage.system.enable", "true")}
-		for name, value := range inproc.Settings(
+		opts := []rig.Option{dir, rig.Set("remote.log.storage.system.enable=true")}
+		for name, value := range rig.Settings(
 			"storage.s3.bucket.name="+s3test.Bucket, "key.prefix=karst/", "storage.s3.endpoint.url="+server.Endpoint,
 			"storage.s3.region=us-east-1", "storage.aws.access.key.id=a", "storage.aws.secret.access.key=s",
 		) {
-			opts = append(opts, karsttest.Setting("rsm.config."+name, value))
+			opts = append(opts, rig.Set("rsm.config."+name+"="+value))
 		}
 		return startSiteOn(t, nil, 1, opts...)
 	}
@@ -214,7 +213,7 @@ func (s *site) verifyAll() (problems string) {
 func TestADirectoryThatIsCopiedIntoABucketRestores(t *testing.T) {
 	testkit.SlowParallel(t)
 	key, root := strings.Repeat("01", 32), t.TempDir()
-	old := startSiteOn(t, inproc.Settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
+	old := startSiteOn(t, rig.Settings("karst.store=file://"+root, "karst.store.key="+key, "karst.backup=true"), 1)
 	old.awaitOwner()
 	old.CreateTopic("orders", 1)
 	old.CreateTopic("clicks", 1, tiered, keepsNone)

@@ -16,11 +16,11 @@ import (
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
-func sweepsOften() karsttest.Option { return karsttest.Setting("karst.store.sweep.interval.ms", "100") }
+func sweepsOften() rig.Option { return rig.Set("karst.store.sweep.interval.ms=100") }
 
 // awaitNoGarbage waits until topics/ has one catalog of that many bytes and its pieces, and nothing
 // else. With 0 bytes it may also be empty.
@@ -107,7 +107,7 @@ func TestUploadsOfAStoppedLeaderLandLateAndLeaveNothing(t *testing.T) {
 
 func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.Setting("karst.store.timeout.ms", "1000"))
+	s := startSite(t, 1, rig.Set("karst.store.timeout.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.s3.SetFault(objectstest.Fault{Hold: make(chan struct{})}, objects.Put)
 	s.fill("clicks", 0, 0, 100)
@@ -129,7 +129,7 @@ func TestProducersGoOnWhileUploadsCannot(t *testing.T) {
 func TestCopyRateChangesAtRunTime(t *testing.T) {
 	testkit.SlowParallel(t)
 	const rate = "remote.log.manager.copy.max.bytes.per.second"
-	s := startSite(t, 1, karsttest.Setting(rate, "1")) // one piece passes, and the next takes an hour
+	s := startSite(t, 1, rig.Set(rate+"=1")) // one piece passes, and the next takes an hour
 	s.CreateTopic("clicks", 1, tiered)
 	s.fill("clicks", 0, 0, 100)
 	s.await("clicks", 0, "a lag", func(p private.ArchivedPartition) bool { return p.LagMs > 300 })
@@ -142,7 +142,7 @@ func TestCopyRateChangesAtRunTime(t *testing.T) {
 
 func TestRecordsLeaveTheStoreWhenTheyLeaveTheTopic(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, sweepsOften(), karsttest.Setting("karst.backup.retention.ms", "1000"))
+	s := startSite(t, 1, sweepsOften(), rig.Set("karst.backup.retention.ms=1000"))
 	s.CreateTopic("clicks", 1, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 200)
 	s.awaitTiered("clicks", 0, 200)
@@ -191,8 +191,8 @@ func inTurn[F ~func(T), T any](options ...F) F {
 func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 	testkit.SlowParallel(t)
 	where, elsewhere := directory(t), t.TempDir()
-	shared := karsttest.Setting("karst.store", where["karst.store"])
-	own := karsttest.Setting("karst.store", "file://"+elsewhere)
+	shared := rig.Set("karst.store=" + where["karst.store"])
+	own := rig.Set("karst.store=file://" + elsewhere)
 	s := startSiteOn(t, where, 2, inTurn(shared, own))
 	s.CreateTopic("clicks", 2, tiered, keepsNone)
 	s.fill("clicks", 0, 0, 50)
@@ -228,7 +228,7 @@ func TestBrokerWithADirectoryOfItsOwnNeitherUploadsNorDeletes(t *testing.T) {
 
 func TestFormerlyCompactedTopicIsReadAcrossItsGaps(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"))
+	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=20"))
 	s.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 	var want []string
 	for i := range 60 { // only every seventh key stays

@@ -14,14 +14,13 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // site has the topic t with three partitions of one replica.
 type site struct {
-	inproc.Cluster
+	rig.Cluster
 	dir      string
 	versions *kversion.Versions
 }
@@ -32,7 +31,7 @@ func withBothProtocols(t *testing.T, brokers int, run func(*site)) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			s := &site{dir: t.TempDir(), versions: versions}
-			s.Cluster = inproc.Start(t, brokers, karsttest.OnDisk(s.dir))
+			s.Cluster = rig.Start(t, brokers, rig.Light, rig.OnDisk(s.dir))
 			_, err := s.Admin.CreateTopic(s.Ctx(), 3, 1, nil, "t")
 			s.Must(err)
 			s.AwaitImage()
@@ -148,7 +147,8 @@ func TestRecoveryEndsTransactionsAsOtherBrokersMarkersSay(t *testing.T) {
 		for _, name := range []string{"2/raft", "2/cluster.json", "3/raft", "3/cluster.json"} {
 			s.Must(os.RemoveAll(filepath.Join(s.dir, name)))
 		}
-		s.Brokers[0].Restart()
+		s.Boot(s.Brokers...)
+		s.AwaitInSync()
 		if undecided.EndTransaction(s.Ctx(), kgo.TryCommit) == nil {
 			s.T.Error("a producer from before the recovery has committed")
 		}

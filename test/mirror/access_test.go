@@ -11,13 +11,13 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // startSiteWithACLs starts a broker with an authorizer, on which every client is a super user.
 func startSiteWithACLs(t *testing.T) *site {
-	return startSite(t, 1, inproc.Options("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
-		"offsets.topic.num.partitions=1")...)
+	return startSite(t, 1, rig.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS",
+		"offsets.topic.num.partitions=1"))
 }
 
 func readersOfT(users ...string) *kadm.ACLBuilder {

@@ -13,9 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // freshMetadata asks a broker about a topic, past the client's cache. Its first partition has a
@@ -89,7 +89,7 @@ func (s *site) recordsFrom(topic string, from kgo.Offset, n int) (got []*kgo.Rec
 
 func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("orders", 1), karsttest.Topic("other", 1))
+	old := startSite(t, 1, rig.Topic("orders", 1), rig.Topic("other", 1))
 	here := startSite(t, 3)
 	var ids []int64
 	var want []string
@@ -142,7 +142,7 @@ func TestLocalProducersWithTheSourcesIDsLoseNothing(t *testing.T) {
 // above that of the last copy, while that is following.
 func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 	t.Parallel()
-	first, middle, last := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
+	first, middle, last := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1), startSite(t, 1)
 	first.Produce("orders", 0, "first")
 	middle.create("first", first)
 	middle.awaitEnd("first", "orders", 0, 1)
@@ -180,7 +180,7 @@ func TestMirrorOfAMirrorFollowsItsEpochs(t *testing.T) {
 
 func TestCopiedTransactionStaysOpenUntilTheFailover(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(open.BeginTransaction())
 	old.Must(open.ProduceSync(old.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("undecided")}).FirstErr())

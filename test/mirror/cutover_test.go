@@ -13,8 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 var timed = flag.Bool("timed", false, "cut over 1,000 partitions, and require that it takes under 5 s")
@@ -38,10 +38,10 @@ func mentions(notes []private.MirrorNote, text string) bool {
 
 func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("orders", 1, "max.message.bytes=5000"))
+	old := startSite(t, 1, rig.Topic("orders", 1, "max.message.bytes=5000"))
 	// No poll comes by itself, so the cut-over must find the new topics and partitions.
-	here := startSite(t, 1, karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000"),
-		karsttest.Setting("mirror.num.replica.fetchers", "3"))
+	here := startSite(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=3600000"),
+		rig.Set("mirror.num.replica.fetchers=3"))
 	old.Produce("orders", 0, "a", "b")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 2)
@@ -82,7 +82,7 @@ func TestCutoverTakesWhatTheSourceGainsWhileItWaits(t *testing.T) {
 
 func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	here.create("old", old)
 	open := old.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(open.BeginTransaction())
@@ -111,7 +111,7 @@ func TestCutoverGivesUpAndNamesAnOpenTransaction(t *testing.T) {
 
 func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1, karsttest.Topic("moves", 1), karsttest.Topic("stays", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, rig.Topic("moves", 1), rig.Topic("stays", 1)), startSite(t, 1)
 	old.Produce("moves", 0, "a")
 	here.create("old", old)
 	q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, Topics: []string{"moves,mvoes"}}
@@ -133,8 +133,8 @@ func TestCutoverOfOneTopicReportsLateWrites(t *testing.T) {
 // freeze.
 func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("own", 1, "max.message.bytes=5000"), karsttest.Topic("plain", 1))
-	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
+	old := startSite(t, 1, rig.Topic("own", 1, "max.message.bytes=5000"), rig.Topic("plain", 1))
+	here := startSite(t, 1, rig.Set("offset.metadata.max.bytes=2"))
 	old.Produce("own", 0, "a")
 	old.commitAt("wordy", "own", 1)
 	here.create("old", old)
@@ -156,7 +156,7 @@ func TestFreezeIsLiftedWhenACutoverGivesUp(t *testing.T) {
 // The group keeps its members until the test lets it go, so the first cut-over cannot end.
 func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1, karsttest.Topic("orders", 3)), startSite(t, 3)
+	old, here := startSite(t, 1, rig.Topic("orders", 3)), startSite(t, 3)
 	old.Produce("orders", 0, "a")
 	reader := old.NewClient(kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"))
 	old.Must(reader.PollRecords(old.Ctx(), 1).Err())
@@ -189,7 +189,7 @@ func TestCutoverOfAThousandPartitions(t *testing.T) {
 	if !*timed {
 		t.Skip("it measures time: pass -timed")
 	}
-	old, here := startSite(t, 1), startSite(t, 3, karsttest.Setting("mirror.metadata.refresh.interval.ms", "10000"))
+	old, here := startSite(t, 1), startSite(t, 3, rig.Set("mirror.metadata.refresh.interval.ms=10000"))
 	var records []*kgo.Record
 	for i := range 1000 {
 		topic := fmt.Sprint("t", i/20)

@@ -5,13 +5,10 @@ import (
 	"cmp"
 	"crypto/rand"
 	"fmt"
-	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -21,28 +18,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// takeDown stops the nth broker, from 1. Its port refuses connections until start is called, and no
-// broker of another test can take it meanwhile.
+// takeDown stops the nth broker, from 1.
 func (s *site) takeDown(n int32) (start func()) {
 	s.T.Helper()
-	b := s.Brokers[n-1]
-	addr := netip.MustParseAddrPort(b.Bootstrap()[0])
-	b.Stop()
-	fd, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
-	s.Must(err)
-	release := sync.OnceFunc(func() { s.Must(syscall.Close(fd)) })
-	s.T.Cleanup(release)
-	s.Must(syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1))
-	s.Must(syscall.Bind(fd, &syscall.SockaddrInet4{Addr: addr.Addr().As4(), Port: int(addr.Port())}))
-	return func() {
-		release()
-		b.Restart()
-	}
+	s.Brokers[n-1].Stop()
+	return s.Brokers[n-1].Restart
 }
 
 // trim deletes the records of partition 0 below an offset.
@@ -112,7 +96,7 @@ func (s *site) place(topic string, replicas [][]int32, configs ...string) {
 		t.ReplicaAssignment = append(t.ReplicaAssignment,
 			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: r})
 	}
-	for name, value := range inproc.Settings(configs...) {
+	for name, value := range rig.Settings(configs...) {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
@@ -139,7 +123,7 @@ func (s *site) awaitKnown(topic string, known bool) {
 
 func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, karsttest.Topic("empty", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, rig.Topic("empty", 1)), startSite(t, 3)
 	source.Produce("empty", 0, slices.Repeat([]string{"gone"}, 1000)...)
 	source.trim("empty", 1000)
 	local.create("old", source)
@@ -154,8 +138,8 @@ func TestEmptyPartitionGetsTheSourcesOffsets(t *testing.T) {
 
 func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("t", 1))
-	local := startSite(t, 3, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	source := startSite(t, 1, rig.Topic("t", 1))
+	local := startSite(t, 3, rig.Set("karst.mirror.delete.delay.ms=0"))
 	source.Produce("t", 0, "a", "b", "c", "d")
 	local.create("old", source)
 	leader := topicOf(local.awaitEnd("old", "t", 0, 4), "t").Partitions[0].Leader
@@ -169,8 +153,8 @@ func TestLogStartFollowsAnIdleSourceAndANewLeader(t *testing.T) {
 
 func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("kept", 1))
-	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	source := startSite(t, 1, rig.Topic("kept", 1))
+	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=0"))
 	source.Produce("kept", 0, "a", "b")
 	local.create("old", source, "topic.properties.exclude=retention.*")
 	local.awaitEnd("old", "kept", 0, 2)
@@ -184,7 +168,7 @@ func TestLogStartStaysWhereRetentionIsLocal(t *testing.T) {
 
 func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, karsttest.Topic("cut", 1), karsttest.Topic("t", 1)), startSite(t, 3)
+	source, local := startSite(t, 1, rig.Topic("cut", 1), rig.Topic("t", 1)), startSite(t, 3)
 	local.create("old", source)
 	for _, topic := range []string{"cut", "t"} {
 		source.Produce(topic, 0, "a", "b", "c")
@@ -216,8 +200,8 @@ func TestPendingLogStartOutlivesItsLeader(t *testing.T) {
 
 func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("t", 1))
-	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "300"))
+	source := startSite(t, 1, rig.Topic("t", 1))
+	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=300"))
 	source.Produce("t", 0, "a", "b")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 2)
@@ -228,7 +212,7 @@ func TestPendingLogStartIsAppliedWhenDue(t *testing.T) {
 
 func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 	t.Parallel()
-	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source, local := startSite(t, 1, rig.Topic("t", 1)), startSite(t, 1, rig.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)
@@ -247,8 +231,8 @@ func TestRecordsDeletedDuringAPauseAreCounted(t *testing.T) {
 
 func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, dir := startSite(t, 5, karsttest.OnDisk(t.TempDir())), t.TempDir()
-	local := startSite(t, 3, karsttest.OnDisk(dir))
+	source, dir := startSite(t, 5, rig.OnDisk(t.TempDir())), t.TempDir()
+	local := startSite(t, 3, rig.OnDisk(dir))
 	source.place("t", [][]int32{{4, 5}, {1, 2}}, "unclean.leader.election.enable=true", "min.insync.replicas=1")
 	source.Produce("t", 0, "both")
 	startFifth := source.takeDown(5)
@@ -297,8 +281,8 @@ func TestUncleanElectionAtTheSourceFailsTheCopyUntilRecover(t *testing.T) {
 
 func TestDeletedSourceTopicLeavesTheCopyIntact(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("deleted", 1), karsttest.Topic("replaced", 1))
-	local := startSite(t, 1, karsttest.Setting("karst.mirror.delete.delay.ms", "0"))
+	source := startSite(t, 1, rig.Topic("deleted", 1), rig.Topic("replaced", 1))
+	local := startSite(t, 1, rig.Set("karst.mirror.delete.delay.ms=0"))
 	local.create("old", source)
 	for _, topic := range []string{"deleted", "replaced"} {
 		source.Produce(topic, 0, "a", "b")
@@ -332,7 +316,7 @@ func (s *site) onlyBroker() int32 {
 
 func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, local := startSite(t, 1, karsttest.Topic("t", 1)), startSite(t, 1)
+	source, local := startSite(t, 1, rig.Topic("t", 1)), startSite(t, 1)
 	const batches, rate = 24, "mirror.replication.throttled.rate"
 	for range batches { // more than one large fetch
 		r := &kgo.Record{Topic: "t", Value: make([]byte, 300<<10)}
@@ -353,8 +337,8 @@ func TestThrottleHoldsTheCopyBackUntilItIsLifted(t *testing.T) {
 
 func TestLagIsUnknownUntilTheSourceAnswers(t *testing.T) {
 	t.Parallel()
-	source := startSite(t, 1, karsttest.Topic("t", 1), karsttest.OnDisk(t.TempDir()))
-	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source := startSite(t, 1, rig.Topic("t", 1), rig.OnDisk(t.TempDir()))
+	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
 	source.Produce("t", 0, "a")
 	local.create("old", source)
 	local.awaitEnd("old", "t", 0, 1)

@@ -12,9 +12,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // pauseAndRestart pauses the mirror "old" so that no fetch is in flight afterwards.
@@ -45,8 +44,8 @@ func (s *site) keysBelow(topic string) string {
 
 func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, inproc.Options("log.cleaner.backoff.ms=50")...)
-	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=50"))
+	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
 	put := func(topic, key string, value []byte) {
 		t.Helper()
 		r := &kgo.Record{Topic: topic, Key: []byte(key), Value: value}
@@ -90,8 +89,8 @@ func TestKeyWhoseTombstoneWasMissedFailsTheCopyUntilRecover(t *testing.T) {
 
 func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("ended", 1), karsttest.Topic("open", 1))
-	local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+	source := startSite(t, 1, rig.Topic("ended", 1), rig.Topic("open", 1))
+	local := startSite(t, 1, rig.OnDisk(t.TempDir()))
 	begin := func(topic string) *kgo.Client {
 		source.Produce(topic, 0, "before")
 		p := source.NewClient(kgo.TransactionalID(topic), kgo.DefaultProduceTopic(topic))
@@ -132,8 +131,8 @@ func TestTrimmedMarkerFailsTheCopyUntilRecover(t *testing.T) {
 
 func TestCopyCompactsOnlyWhatTheSourceCompacts(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, inproc.Options("log.cleaner.backoff.ms=3600000")...)
-	local := startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000")...)
+	source := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=3600000"))
+	local := startSite(t, 3, rig.Set("log.cleaner.backoff.ms=5", "mirror.metadata.refresh.interval.ms=1000"))
 	for _, topic := range []string{"kept", "compacted"} {
 		source.CreateTopic(topic, 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
 	}

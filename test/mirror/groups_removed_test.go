@@ -9,8 +9,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 const isolationLevel = "share.isolation.level"
@@ -81,16 +81,16 @@ func (s *site) awaitShareStart(group, topic string, want int64) {
 	})
 }
 
-var smallGroupTopics = []karsttest.Option{
-	karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"),
-	karsttest.Setting("offsets.topic.num.partitions", "3"),
-	karsttest.Setting("group.share.min.heartbeat.interval.ms", "100"),
-	karsttest.Setting("group.share.heartbeat.interval.ms", "100"),
+var smallGroupTopics = []rig.Option{
+	rig.Set("share.coordinator.state.topic.num.partitions=1"),
+	rig.Set("offsets.topic.num.partitions=3"),
+	rig.Set("group.share.min.heartbeat.interval.ms=100"),
+	rig.Set("group.share.heartbeat.interval.ms=100"),
 }
 
 func TestGroupsOfEveryKindFollowTheSourcesRemovals(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, append(smallGroupTopics, karsttest.Topic("t", 1))...)
+	old := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
 	here := startSite(t, 3, smallGroupTopics...)
 	old.Produce("t", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "reused"} { // on every coordinator
@@ -131,7 +131,7 @@ func TestGroupsOfEveryKindFollowTheSourcesRemovals(t *testing.T) {
 
 func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 	testkit.SlowParallel(t)
-	main := startSite(t, 1, append(smallGroupTopics, karsttest.Topic("t", 1))...)
+	main := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
 	standby := startSite(t, 1, smallGroupTopics...)
 	main.Produce("t", 0, tenValues...)
 	main.commitAt("app", "t", 8)
@@ -176,8 +176,8 @@ func TestReturnTakesTheGroupsOfTheLiveSite(t *testing.T) {
 
 func TestTwoActiveSitesCopyNoGroupSettingBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	east := startSite(t, 1, append(smallGroupTopics, karsttest.Topic("e", 1))...)
-	west := startSite(t, 1, append(smallGroupTopics, karsttest.Topic("w", 1))...)
+	east := startSite(t, 1, append(smallGroupTopics, rig.Topic("e", 1))...)
+	west := startSite(t, 1, append(smallGroupTopics, rig.Topic("w", 1))...)
 	east.Produce("e", 0, tenValues...)
 	west.Produce("w", 0, tenValues...)
 	east.commitAt("g", "e", 1)

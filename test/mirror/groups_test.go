@@ -13,10 +13,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 var tenValues = strings.Split("0123456789", "")
@@ -110,9 +109,9 @@ func notesName(notes []private.MirrorNote, group, text string) bool {
 
 func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("t", 1), karsttest.Topic("other", 1), karsttest.Topic("private", 1))
-	here := startSite(t, 3, karsttest.Setting("offsets.topic.num.partitions", "3"),
-		karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
+	old := startSite(t, 1, rig.Topic("t", 1), rig.Topic("other", 1), rig.Topic("private", 1))
+	here := startSite(t, 3, rig.Set("offsets.topic.num.partitions=3"),
+		rig.Set("group.initial.rebalance.delay.ms=0"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, tenValues...)
 	for _, group := range []string{"a", "b", "c", "moved", "test-1"} { // on every coordinator
@@ -135,7 +134,7 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 	here.change("old", private.MirrorPause)
 	old.commitAt("a", "t", 1)
 	here.Must(here.try(private.ChangeMirrorRequest{
-		Name: "old", Action: private.MirrorAlter, Settings: inproc.Settings("groups.exclude=test-.*,nobody"),
+		Name: "old", Action: private.MirrorAlter, Settings: rig.Settings("groups.exclude=test-.*,nobody"),
 	}).Err())
 	here.change("old", private.MirrorResume)
 	here.awaitPosition("a", "t", 1)
@@ -170,8 +169,8 @@ func TestGroupOffsetsFollowTheSourceAndSpareLocalReaders(t *testing.T) {
 
 func TestMirrorHasCaughtUpOnlyWithTheOffsetsOfItsGroups(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, append(smallGroupTopics, karsttest.Topic("t", 1))...)
-	hourly := karsttest.Setting("mirror.metadata.refresh.interval.ms", "3600000")
+	old := startSite(t, 1, append(smallGroupTopics, rig.Topic("t", 1))...)
+	hourly := rig.Set("mirror.metadata.refresh.interval.ms=3600000")
 	here := startSite(t, 1, append(smallGroupTopics, hourly)...)
 	old.Produce("t", 0, tenValues...)
 	old.commitAt("app", "t", 4)
@@ -256,16 +255,16 @@ func (s *site) shareBeat(epoch int32) {
 
 func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 	testkit.SlowParallel(t)
-	small := karsttest.Setting("share.coordinator.state.topic.num.partitions", "1")
-	prompt := karsttest.Setting("group.initial.rebalance.delay.ms", "0")
+	small := rig.Set("share.coordinator.state.topic.num.partitions=1")
+	prompt := rig.Set("group.initial.rebalance.delay.ms=0")
 	// The members below send no heartbeats.
-	patient := []karsttest.Option{small, prompt}
+	patient := []rig.Option{small, prompt}
 	for _, kind := range []string{"consumer", "share", "streams"} {
-		patient = append(patient, karsttest.Setting("group."+kind+".session.timeout.ms", "60000"))
+		patient = append(patient, rig.Set("group."+kind+".session.timeout.ms=60000"))
 	}
-	old := startSite(t, 1, append(patient, karsttest.Topic("t", 1), karsttest.Topic("other", 1))...)
-	here := startSite(t, 1, small, prompt, karsttest.Setting("group.share.min.heartbeat.interval.ms", "100"),
-		karsttest.Setting("group.share.heartbeat.interval.ms", "100"))
+	old := startSite(t, 1, append(patient, rig.Topic("t", 1), rig.Topic("other", 1))...)
+	here := startSite(t, 1, small, prompt, rig.Set("group.share.min.heartbeat.interval.ms=100"),
+		rig.Set("group.share.heartbeat.interval.ms=100"))
 	old.Produce("t", 0, tenValues...)
 	old.Produce("other", 0, "x")
 	classic, _ := old.member("classic", "t", 3)
@@ -309,8 +308,8 @@ func TestCutoverWaitsForGroupsOfEveryType(t *testing.T) {
 
 func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("t", 1))
-	here := startSite(t, 1, karsttest.Setting("offset.metadata.max.bytes", "2"))
+	old := startSite(t, 1, rig.Topic("t", 1))
+	here := startSite(t, 1, rig.Set("offset.metadata.max.bytes=2"))
 	old.Produce("t", 0, "a")
 	old.commitAt("wordy", "t", 1)
 	here.create("old", old)
@@ -325,8 +324,8 @@ func TestCutoverWaitsForAnOffsetThatCannotBeCopied(t *testing.T) {
 
 func TestCutoverWaitsForAGroupThatReadsAnotherTopicHere(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("t", 1))
-	here := startSite(t, 1, karsttest.Topic("moved", 1), karsttest.Setting("group.initial.rebalance.delay.ms", "0"))
+	old := startSite(t, 1, rig.Topic("t", 1))
+	here := startSite(t, 1, rig.Topic("moved", 1), rig.Set("group.initial.rebalance.delay.ms=0"))
 	here.Produce("moved", 0, "m")
 	reader, _ := here.member("both", "moved", 1)
 	old.Produce("t", 0, tenValues...)

@@ -6,19 +6,18 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // site is a cluster with a client. Its methods fail the test on any error.
-type site struct{ inproc.Cluster }
+type site struct{ rig.Cluster }
 
 // startSite starts n brokers whose mirrors poll often. The caller's options come last, and win.
-func startSite(t *testing.T, n int, opts ...karsttest.Option) *site {
+func startSite(t *testing.T, n int, opts ...rig.Option) *site {
 	t.Helper()
-	opts = append(inproc.Options("mirror.metadata.refresh.interval.ms=200"), opts...)
-	return &site{inproc.Start(t, n, opts...)}
+	often := rig.Set("mirror.metadata.refresh.interval.ms=200")
+	return &site{rig.Start(t, n, rig.Loopback, rig.Light, often, rig.All(opts...))}
 }
 
 // address is the value of bootstrap.servers for a mirror of this site.
@@ -28,7 +27,7 @@ func (s *site) address() string { return strings.Join(s.Addresses(), ",") }
 func (s *site) tryCreate(name string, from *site, dryRun bool, pairs ...string) private.MirrorPlan {
 	s.T.Helper()
 	pairs = append([]string{"bootstrap.servers=" + from.address()}, pairs...)
-	q := private.CreateMirrorRequest{Name: name, DryRun: dryRun, Settings: inproc.Settings(pairs...)}
+	q := private.CreateMirrorRequest{Name: name, DryRun: dryRun, Settings: rig.Settings(pairs...)}
 	plan, err := private.CreateMirror.Call(s.Ctx(), s.Client, q)
 	s.Must(err)
 	return plan

@@ -8,8 +8,8 @@ import (
 
 	"github.com/karstlog/karst/internal/hostedtest"
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestOffsetsThatTransactionsHideCauseNoRereading(t *testing.T) {
@@ -19,8 +19,8 @@ func TestOffsetsThatTransactionsHideCauseNoRereading(t *testing.T) {
 	for policy, rereads := range map[string]float64{"delete": 0, "compact": 2} {
 		t.Run(policy, func(t *testing.T) {
 			t.Parallel()
-			source := startSite(t, 1, karsttest.Topic("t", 1, "cleanup.policy="+policy))
-			local := startSite(t, 1, karsttest.OnDisk(t.TempDir()))
+			source := startSite(t, 1, rig.Topic("t", 1, "cleanup.policy="+policy))
+			local := startSite(t, 1, rig.OnDisk(t.TempDir()))
 			proxy := hostedtest.Start(t, source.address(), hostedtest.Redpanda)
 			p := source.NewClient(kgo.TransactionalID("app"), kgo.DefaultProduceTopic("t"),
 				kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))

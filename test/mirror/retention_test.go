@@ -8,8 +8,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 const expiringPartitions = 6 // so that both a leader and a follower are first to apply retention
@@ -27,8 +27,8 @@ func (s *site) awaitStarts(topic string, start int64) {
 // of that, although no record follows.
 func TestLogStartsThatRetentionHasRaisedAreReported(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("brief", expiringPartitions, "retention.ms=4000"), karsttest.Topic("held", 1))
-	here := startSite(t, 3, karsttest.Setting("log.retention.check.interval.ms", "500"))
+	old := startSite(t, 1, rig.Topic("brief", expiringPartitions, "retention.ms=4000"), rig.Topic("held", 1))
+	here := startSite(t, 3, rig.Set("log.retention.check.interval.ms=500"))
 	here.create("old", old)
 	holder := old.NewClient(kgo.TransactionalID("holds the cut-over up"), kgo.TransactionTimeout(10*time.Minute))
 	old.Must(holder.BeginTransaction())

@@ -10,9 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // end ends a mirror's copy, and waits until its topics take writes.
@@ -34,7 +33,7 @@ func (s *site) deleteTopic(topic string) {
 
 func TestReturnBringsBackWhatAFailoverHasRescued(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, karsttest.Topic("all", 1), karsttest.Topic("part", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, rig.Topic("all", 1), rig.Topic("part", 1)), startSite(t, 1)
 	standby.create("main", main)
 	for topic, to := range map[string]int64{"all": 3, "part": 1} {
 		main.Produce(topic, 0, "a", "b", "c")
@@ -61,8 +60,8 @@ func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			cleaner := map[bool]string{true: "log.cleaner.backoff.ms=5", false: "log.cleaner.backoff.ms=3600000"}
-			main := startSite(t, 1, inproc.Options(cleaner[leaderCompacts])...)
-			standby := startSite(t, 1, inproc.Options(cleaner[false])...)
+			main := startSite(t, 1, rig.Set(cleaner[leaderCompacts]))
+			standby := startSite(t, 1, rig.Set(cleaner[false]))
 			main.CreateTopic("table", 1, "cleanup.policy=compact", "segment.ms=50", "min.cleanable.dirty.ratio=0")
 			stamp := time.Now()
 			put := func(s *site, key string) {
@@ -97,7 +96,7 @@ func TestReturnBringsBackAValueThatADiscardedOneHadReplaced(t *testing.T) {
 
 func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	open := main.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
 	main.Must(open.BeginTransaction())
 	main.Must(open.ProduceSync(main.Ctx(), &kgo.Record{Topic: "orders", Value: []byte("aborted")}).FirstErr())
@@ -114,7 +113,7 @@ func TestReturnAbortsTheTransactionsThatTheFailoverHasAborted(t *testing.T) {
 
 func TestReturnOfATopicWithMorePartitionsFollowsTheAdvice(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	main.Produce("orders", 0, "a")
 	standby.create("main", main)
 	standby.awaitEnd("main", "orders", 0, 1)
@@ -135,7 +134,7 @@ func TestReturnOfATopicWithMorePartitionsFollowsTheAdvice(t *testing.T) {
 
 func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
 	testkit.SlowParallel(t)
-	quick := karsttest.Setting("log.retention.check.interval.ms", "50")
+	quick := rig.Set("log.retention.check.interval.ms=50")
 	main, standby := startSite(t, 1, quick), startSite(t, 1, quick)
 	main.CreateTopic("ledger", 1, "retention.ms=-1")
 	main.produceYearOld("ledger")
@@ -165,7 +164,7 @@ func TestReturnKeepsTheHistoryOfTheMainSite(t *testing.T) {
 
 func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Topic("emptied", 1), karsttest.Topic("trimmed", 1))
+	source := startSite(t, 1, rig.Topic("emptied", 1), rig.Topic("trimmed", 1))
 	keeps, follows := startSite(t, 1), startSite(t, 1)
 	for _, local := range []*site{keeps, follows} {
 		local.create("old", source)
@@ -202,8 +201,8 @@ func TestCutoverListsDeletionsAndEmptiesNothingUnasked(t *testing.T) {
 
 func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
 	testkit.SlowParallel(t)
-	source := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "3600000"), karsttest.Topic("t", 1))
-	local := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "50"))
+	source := startSite(t, 1, rig.Set("log.retention.check.interval.ms=3600000"), rig.Topic("t", 1))
+	local := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
 	source.produceYearOld("t")
 	local.create("old", source)
 	local.awaitOffsets("t", 1, 1)
@@ -220,7 +219,7 @@ func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
 
 func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	main, standby := startSite(t, 1, karsttest.Topic("deleted", 1), karsttest.Topic("replaced", 1)), startSite(t, 1)
+	main, standby := startSite(t, 1, rig.Topic("deleted", 1), rig.Topic("replaced", 1)), startSite(t, 1)
 	main.Produce("replaced", 0, "a", "b")
 	main.commitAt("g", "replaced", 2)
 	main.Alter("replaced", "min.insync.replicas=1")
@@ -252,7 +251,7 @@ func TestTopicsThatTheLiveSiteHasDeletedDoNotComeBack(t *testing.T) {
 
 func TestTopicsAreNotCopiedBackToWhereTheyCameFrom(t *testing.T) {
 	t.Parallel()
-	east, west := startSite(t, 1, karsttest.Topic("e", 1)), startSite(t, 1, karsttest.Topic("w", 1))
+	east, west := startSite(t, 1, rig.Topic("e", 1)), startSite(t, 1, rig.Topic("w", 1))
 	west.create("east", east)
 	west.awaitEnd("east", "e", 0, 0)
 	if plan := east.create("west", west); len(plan.Topics) != 1 || !mentions(plan.Skipped, "still copying them") {

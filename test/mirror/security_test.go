@@ -18,12 +18,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/security/dial"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 const (
@@ -41,7 +40,7 @@ type guardedSource struct {
 func startGuardedSource(t *testing.T) guardedSource {
 	ca := certstest.NewCA("ca")
 	server, client := ca.Issue("broker"), ca.Issue("client")
-	opts := inproc.Options(
+	opts := rig.Set(
 		"listener.security.protocol.map=PLAINTEXT:SASL_SSL", "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512",
 		"listener.name.plaintext.plain.sasl.jaas.config="+
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root";`,
@@ -49,7 +48,7 @@ func startGuardedSource(t *testing.T) guardedSource {
 		"ssl.truststore.certificates="+ca.CertPEM, "listener.name.plaintext.ssl.client.auth=required",
 		"authorizer.class.name="+authorizer, "super.users=User:root", "offsets.topic.num.partitions=1",
 	)
-	s := guardedSource{site: &site{inproc.Start(t, 1, opts...)}}
+	s := guardedSource{site: &site{rig.Start(t, 1, rig.Loopback, rig.Light, opts)}}
 	s.login = dial.Settings{
 		dial.Bootstrap: s.address(), dial.Protocol: "SASL_SSL", dial.Mechanism: "PLAIN", dial.Username: "root",
 		dial.Password: "root", dial.Trusted: ca.CertPEM, dial.Chain: client.CertPEM, dial.Key: client.KeyPEM,
@@ -129,8 +128,8 @@ func (s *site) awaitAccess(want ...string) {
 func TestMirrorOfAGuardedSource(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, audit := startGuardedSource(t), filepath.Join(t.TempDir(), "audit.log")
-	here := startSite(t, 1, karsttest.Setting("karst.mirror.key", mirrorKey), karsttest.Setting("karst.audit.log", audit),
-		karsttest.Setting("authorizer.class.name", authorizer), karsttest.Setting("super.users", "User:ANONYMOUS"))
+	here := startSite(t, 1, rig.Set("karst.mirror.key="+mirrorKey, "karst.audit.log="+audit),
+		rig.Set("authorizer.class.name="+authorizer, "super.users=User:ANONYMOUS"))
 	old.grant(allowing("alice", kadm.OpRead).Topics("t"))
 	old.grant(allowing("bob", kadm.OpRead).Topics("t"))
 	old.setQuota(kadm.AlterClientQuotaOp{Value: 1000})
@@ -197,30 +196,25 @@ func TestMirrorOfAGuardedSource(t *testing.T) {
 
 // keptLog keeps what a broker logs.
 type keptLog struct {
-	testing.TB
 	mu   sync.Mutex
 	text []byte
 }
 
-func (l *keptLog) Log(args ...any) {
+func (l *keptLog) Write(line []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.text = fmt.Appendln(l.text, args...)
+	l.text = append(l.text, line...)
+	return len(line), nil
 }
 
 func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	t.Parallel()
-	old, dir, log := startGuardedSource(t), t.TempDir(), &keptLog{TB: t}
+	old, dir, log := startGuardedSource(t), t.TempDir(), &keptLog{}
 	shown := map[string][]byte{}
 	show := func(answer any) { shown[fmt.Sprint("answer ", len(shown))] = certstest.Must(json.Marshal(answer)) }
 	start := func(key string) *site {
-		b := karsttest.Start(log, karsttest.OnDisk(dir), karsttest.Logs(), karsttest.Setting("karst.mirror.key", key),
-			karsttest.Setting("karst.audit.log", filepath.Join(dir, "audit.log")),
-			karsttest.Setting("offsets.topic.num.partitions", "1"),
-			karsttest.Setting("mirror.metadata.refresh.interval.ms", "200"))
-		s := &site{inproc.Cluster{T: t, Brokers: []*karsttest.Broker{b}}}
-		s.Connect()
-		return s
+		return startSite(t, 1, rig.OnDisk(dir), rig.Logs(log), rig.Set("karst.mirror.key="+key,
+			"karst.audit.log="+filepath.Join(dir, "audit.log"), "offsets.topic.num.partitions=1"))
 	}
 	refused := func(answer any, f private.Failure, want string) {
 		t.Helper()
@@ -250,7 +244,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	refused(plan, plan.Failure, "reads no files")
 	show(here.awaitEnd("old", "t", 0, 2))
 	for _, change := range []string{"bootstrap.servers=" + here.address(), "security.protocol=SASL_PLAINTEXT"} {
-		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: inproc.Settings(change)}
+		q := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorAlter, Settings: rig.Settings(change)}
 		answer := here.try(q)
 		refused(answer, answer.Failure, "give sasl.password and ssl.keystore.key again")
 	}

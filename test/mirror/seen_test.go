@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // awaitPages waits until the answers of all brokers to a GET, joined, have some texts.
@@ -19,7 +19,7 @@ func (s *site) awaitPages(path string, texts ...string) (all string) {
 	s.Eventually(func() error {
 		all = ""
 		for _, b := range s.Brokers {
-			resp, err := http.Get("http://" + b.Broker().HTTPAddr() + path)
+			resp, err := http.Get("http://" + b.Node().HTTPAddr().String() + path)
 			if err != nil {
 				return err
 			}
@@ -38,9 +38,9 @@ func (s *site) awaitPages(path string, texts ...string) (all string) {
 // The console's doctor runs the operations of `kctl doctor` and `kctl cluster health`.
 func TestMetricsDoctorAndConsoleShowAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := startSite(t, 1, karsttest.Topic("kept", 1), karsttest.Topic("lost", 1))
-	here := startSite(t, 1, karsttest.Setting("karst.console", "true"),
-		karsttest.Setting("karst.http.addr", "127.0.0.1:0"))
+	old := startSite(t, 1, rig.Topic("kept", 1), rig.Topic("lost", 1))
+	here := startSite(t, 1, rig.Set("karst.console=true"),
+		rig.Set("karst.http.addr=127.0.0.1:0"))
 	if text := here.awaitPages("/metrics", "karst_ready 1"); strings.Contains(text, "karst_mirror_") {
 		t.Error("a cluster without mirrors has their metrics")
 	}

@@ -8,8 +8,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestBrokerFetchesTokensOnlyFromAllowedURLs(t *testing.T) {
@@ -22,10 +21,10 @@ func TestBrokerFetchesTokensOnlyFromAllowedURLs(t *testing.T) {
 		http.Redirect(w, r, inner.URL, http.StatusFound)
 	}))
 	defer issuer.Close()
-	old := startSite(t, 1, inproc.Options("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
-		"sasl.enabled.mechanisms=OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true")...)
-	here := startSite(t, 1, karsttest.Setting("karst.mirror.key", mirrorKey),
-		karsttest.Setting("karst.sasl.oauthbearer.allowed.urls", issuer.URL+"/token"))
+	old := startSite(t, 1, rig.Set("listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+		"sasl.enabled.mechanisms=OAUTHBEARER", "karst.sasl.oauthbearer.unsecured=true"))
+	here := startSite(t, 1, rig.Set("karst.mirror.key="+mirrorKey),
+		rig.Set("karst.sasl.oauthbearer.allowed.urls="+issuer.URL+"/token"))
 	preview := func(url string) string {
 		return here.tryCreate("old", old, true, "security.protocol=SASL_PLAINTEXT", "sasl.mechanism=OAUTHBEARER",
 			"sasl.oauthbearer.token.endpoint.url="+url, "sasl.oauthbearer.client.id=c",

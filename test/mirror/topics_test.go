@@ -11,9 +11,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func (s *site) awaitSetting(topic, name, want string) {
@@ -56,8 +55,8 @@ func (s *site) produceYearOld(topic string) {
 
 func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, karsttest.Setting("log.retention.hours", "-1"), karsttest.Topic("ledger", 1))
-	here := startSite(t, 1, karsttest.Setting("log.retention.check.interval.ms", "50"))
+	old := startSite(t, 1, rig.Set("log.retention.hours=-1"), rig.Topic("ledger", 1))
+	here := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
 	old.produceYearOld("ledger")
 	here.create("old", old)
 	here.awaitEnd("old", "ledger", 0, 1)
@@ -81,8 +80,8 @@ func TestRecordsThatTheSourceKeepsByDefaultStay(t *testing.T) {
 
 func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 	t.Parallel()
-	old := startSite(t, 1, karsttest.Topic("orders", 2), karsttest.Topic("taken", 1))
-	here := startSite(t, 1, karsttest.Topic("taken", 1))
+	old := startSite(t, 1, rig.Topic("orders", 2), rig.Topic("taken", 1))
+	here := startSite(t, 1, rig.Topic("taken", 1))
 	old.Produce("orders", 1, "a", "b", "c")
 	here.create("empty", old, "topics.include=^$")
 
@@ -120,11 +119,11 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 	}
 
 	alter := private.ChangeMirrorRequest{Name: "empty", Action: private.MirrorAlter}
-	alter.Settings = inproc.Settings("bootstrap.servers=" + here.address())
+	alter.Settings = rig.Settings("bootstrap.servers=" + here.address())
 	if refusal := here.try(alter); !strings.Contains(refusal.Reason, "and the mirror's source is") {
 		t.Errorf("the address of another cluster: %+v", refusal)
 	}
-	alter.Settings = inproc.Settings("topics.include=.*")
+	alter.Settings = rig.Settings("topics.include=.*")
 	if answer := here.try(alter); answer.Err() != nil || !mentions(answer.Notes, "topic taken cannot be copied") {
 		t.Errorf("more topics: %+v", answer)
 	}
@@ -137,7 +136,7 @@ func TestCreateSaysWhatItCopiesAndRefusesTheRest(t *testing.T) {
 
 func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 	t.Parallel()
-	old, here := startSite(t, 1, karsttest.Topic("orders", 1)), startSite(t, 1)
+	old, here := startSite(t, 1, rig.Topic("orders", 1)), startSite(t, 1)
 	old.Produce("orders", 0, "a")
 	here.create("old", old)
 	here.awaitEnd("old", "orders", 0, 1)
@@ -157,7 +156,7 @@ func TestMirrorFollowsNewTopicsAndRestoresADeletedCopy(t *testing.T) {
 
 func TestMirrorInTheOtherDirectionCopiesOnlyTheRest(t *testing.T) {
 	t.Parallel()
-	first, second := startSite(t, 1, karsttest.Topic("equal", 1), karsttest.Topic("ahead", 1)), startSite(t, 1)
+	first, second := startSite(t, 1, rig.Topic("equal", 1), rig.Topic("ahead", 1)), startSite(t, 1)
 	first.Produce("equal", 0, "a")
 	first.Produce("ahead", 0, "a")
 	second.create("there", first)

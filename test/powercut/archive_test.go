@@ -10,14 +10,14 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
-// tiering and backingUp are topic settings, as pairs of name and value.
+// tiering and backingUp are topic settings.
 var (
-	tiering   = []string{"remote.storage.enable", "true", "local.retention.ms", "1"}
-	backingUp = []string{"karst.backup", "true"}
+	tiering   = []string{"remote.storage.enable=true", "local.retention.ms=1"}
+	backingUp = []string{"karst.backup=true"}
 )
 
 // withStore returns the settings of a store that outlives every machine, and gets each record at
@@ -29,22 +29,11 @@ func withStore(t *testing.T) []string {
 	}
 }
 
-func (s *site) alter(topic string, pairs ...string) {
-	s.Helper()
-	var changes []kadm.AlterConfig
-	for pair := range slices.Chunk(pairs, 2) {
-		changes = append(changes, kadm.AlterConfig{Name: pair[0], Value: &pair[1]})
-	}
-	answers, err := s.admin().AlterTopicConfigs(s.patience(), changes, topic)
-	s.must(err)
-	s.must(answers[0].Err)
-}
-
 // awaitArchived waits until the store has a topic up to end. If it is tiered, its leader has no
 // more.
 func (s *site) awaitArchived(topic string, end int64, tiered bool) {
 	s.Helper()
-	cl := s.client(kgo.SoftwareNameAndVersion("kctl", "test"), kgo.MaxVersions(nil), kgo.RequestRetries(0))
+	cl := s.NewClient(kgo.RequestRetries(0))
 	done := func(p private.ArchivedPartition) bool {
 		return p.ArchivedEnd >= end && (!tiered || p.LocalStart >= end)
 	}
@@ -58,15 +47,15 @@ func (s *site) awaitArchived(topic string, end int64, tiered bool) {
 
 // leadPreferred waits until all replicas of a topic are in sync and the first leads. It returns
 // that one.
-func (s *site) leadPreferred(topic string) *machine {
+func (s *site) leadPreferred(topic string) *rig.Broker {
 	s.Helper()
 	admin, partition := s.admin(), kadm.TopicsSet{topic: {0: {}}}
 	req := &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: &topic}}}
 	var p kmsg.MetadataResponseTopicPartition
-	for _, b := range s.client().SeedBrokers() { // a broker that is behind may name an earlier leader
+	for _, b := range s.NewClient().SeedBrokers() { // a broker that is behind may name an earlier leader
 		testkit.Eventually(s, "the first replica of "+topic+" leads", func() bool {
-			_, _ = admin.ElectLeaders(s.patience(), kadm.ElectPreferredReplica, partition) // fails until it is in sync
-			resp, err := req.RequestWith(s.patience(), b)
+			_, _ = admin.ElectLeaders(s.Ctx(), kadm.ElectPreferredReplica, partition) // fails until it is in sync
+			resp, err := req.RequestWith(s.Ctx(), b)
 			if err != nil || len(resp.Topics[0].Partitions) == 0 {
 				return false
 			}
@@ -74,7 +63,7 @@ func (s *site) leadPreferred(topic string) *machine {
 			return p.Leader == p.Replicas[0] && len(p.ISR) == len(p.Replicas)
 		})
 	}
-	return s.machines[p.Leader-1]
+	return s.Brokers[p.Leader-1]
 }
 
 // No log is synced in the background, and no checkpoint is written. A transaction is open in the
@@ -85,30 +74,30 @@ func TestStartOfATieredTopicDoesNotJump(t *testing.T) {
 	run := func(s *site) {
 		x := s.transactor("tiered", false)
 		x.loseFromHere()
-		s.alter(x.name, tiering...)
+		s.Alter(x.name, tiering...)
 		s.produce(x.name, "first")
 		x.write("aborted")
 		s.awaitArchived(x.name, 2, true)
 		s.cycle()
 		x.end(abort)
 		x.write("aborted too") // before the cut: its client would stay with a dead coordinator
-		var absent []*machine
-		if len(s.machines) > 1 {
+		var absent []*rig.Broker
+		if len(s.Brokers) > 1 {
 			absent = append(absent, s.leadPreferred(x.name))
-			cut(absent)
+			s.cut(absent...)
 		}
 		s.produce(x.name, "second")
 		s.awaitArchived(x.name, 5, true)
-		s.boot(absent...)
+		s.Boot(absent...)
 		s.leadPreferred(x.name)
 		x.end(abort)
 		x.wantCommitted("[first second]")
 
-		first := s.poll(s.client(kgo.ConsumeTopics(x.name)), "end 1")[0]
+		first := s.poll(s.NewClient(kgo.ConsumeTopics(x.name)), "end 1")[0]
 		var ask kadm.OffsetForLeaderEpochRequest
 		ask.Add(x.name, 0, first.LeaderEpoch)
-		ends, err := s.admin().OffsetForLeaderEpoch(s.patience(), ask)
-		s.must(err)
+		ends, err := s.admin().OffsetForLeaderEpoch(s.Ctx(), ask)
+		s.Must(err)
 		if end := ends[x.name][0]; first.Offset != 0 || end.LeaderEpoch != first.LeaderEpoch || end.EndOffset > 2 {
 			s.Errorf("offset %d is first, and its epoch %d ends at %+v", first.Offset, first.LeaderEpoch, end)
 		}
@@ -126,13 +115,13 @@ func (s *site) createOn(topic string, replicas []int32, pairs ...string) {
 	s.Helper()
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	t.ReplicaAssignment = []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}}
-	pairs = append([]string{"unclean.leader.election.enable", "true", "min.insync.replicas", "1"}, pairs...)
-	for pair := range slices.Chunk(pairs, 2) {
-		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: pair[0], Value: &pair[1]})
+	pairs = append([]string{"unclean.leader.election.enable=true", "min.insync.replicas=1"}, pairs...)
+	for name, value := range rig.Settings(pairs...) {
+		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: name, Value: &value})
 	}
 	req := &kmsg.CreateTopicsRequest{TimeoutMillis: 60_000, Topics: []kmsg.CreateTopicsRequestTopic{t}}
-	resp, err := req.RequestWith(s.patience(), s.client())
-	s.must(err)
+	resp, err := req.RequestWith(s.Ctx(), s.NewClient())
+	s.Must(err)
 	s.want(resp.Topics[0].ErrorCode, "0")
 }
 
@@ -142,26 +131,26 @@ func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 3, withStore(t)...)
 	kinds := map[string][]string{"tiered": tiering, "backed-up": backingUp}
-	two, three := s.machines[1], s.machines[2]
+	two, three := s.Brokers[1], s.Brokers[2]
 	for topic, settings := range kinds {
 		s.createOn(topic, []int32{2, 3}, settings...)
 		s.createOn(topic+"-alone", []int32{2}, settings...)
 		s.produce(topic, "a")
 		s.produce(topic+"-alone", "a", "b")
 	}
-	cut([]*machine{three})
+	s.cut(three)
 	for topic := range kinds {
 		s.produce(topic, "b", "c")
 		s.awaitArchived(topic, 3, topic == "tiered")
 		s.awaitArchived(topic+"-alone", 2, false)
 	}
-	s.alter("tiered", "local.retention.ms", "-2", "remote.log.copy.disable", "true")
+	s.Alter("tiered", "local.retention.ms=-2", "remote.log.copy.disable=true")
 	s.createOn("later", []int32{2})
 	s.produce("later", "broker 2 has the new settings")
 	s.produce("tiered", "lost")
-	cut([]*machine{two})
+	s.cut(two)
 
-	s.boot(three)
+	s.Boot(three)
 	served := map[string]string{}
 	for topic := range kinds {
 		s.produce(topic, "d")
@@ -177,11 +166,11 @@ func TestEmptyLeaderLosesNothingThatIsArchived(t *testing.T) {
 			s.want(s.read(topic+"-alone"), "[a b]")
 		}
 	}
-	s.boot(two)
+	s.Boot(two)
 	leadOnTwo()
 
-	cut([]*machine{two})
-	two.disk, two.settings[0] = vfs.NewMem(2), "karst.data="+t.TempDir()
-	s.boot(two)
+	s.cut(two)
+	two.ReplaceDisk()
+	s.Boot(two)
 	leadOnTwo()
 }

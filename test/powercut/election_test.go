@@ -12,11 +12,11 @@ import (
 func TestEmptyPartitionGetsALeaderAfterAStaggeredCut(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 3)
-	s.create("idle", unsynced, "min.insync.replicas", "2")
+	s.create("idle", unsynced, "min.insync.replicas=2")
 	admin := s.admin()
-	cut(s.machines[2:])
+	s.cut(s.Brokers[2:]...)
 	testkit.Eventually(s, "broker 3 has left the ISR", func() bool {
-		topics, err := admin.ListTopics(s.patience(), "idle")
+		topics, err := admin.ListTopics(s.Ctx(), "idle")
 		isr := topics["idle"].Partitions[0].ISR
 		return err == nil && len(isr) == 2 && !slices.Contains(isr, 3)
 	})

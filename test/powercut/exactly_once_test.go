@@ -60,13 +60,8 @@ func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 		late.sendOffset(late.name, 5)
 		all := append(s.bothOrders(func(*transactor) {}), late)
 		s.cycle()
-		for _, m := range s.machines { // a clean restart must not make a broker forget the cut
-			m.stop(nil)
-			<-m.ended
-			if m.unplug != nil {
-				m.unplug()
-			}
-			s.boot(m)
+		for _, m := range s.Brokers { // a clean restart must not make a broker forget the cut
+			m.Restart()
 		}
 		late.write("a") // only now it has a synced partition
 		for _, x := range all {
@@ -112,9 +107,9 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 			x := s.transactor("failover", true)
 			x.sendOffset(x.name, 5)
 			x.write("a")
-			coordinator := find(s.admin(), s.patience(), x.name)[x.name]
-			s.must(coordinator.Err)
-			cut(s.machines[coordinator.NodeID-1 : coordinator.NodeID])
+			coordinator := find(s.admin(), s.Ctx(), x.name)[x.name]
+			s.Must(coordinator.Err)
+			s.cut(s.Brokers[coordinator.NodeID-1])
 			x.end(commit)
 			s.cycle()
 			x.wantOffset(x.name, 5)
@@ -142,7 +137,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 				want = append(want, fmt.Sprint(len(want)))
 				records[i] = kgo.StringRecord(want[len(want)-1])
 			}
-			s.must(s.client(kgo.DefaultProduceTopic("in")).ProduceSync(s.patience(), records...).FirstErr())
+			s.Must(s.NewClient(kgo.DefaultProduceTopic("in")).ProduceSync(s.Ctx(), records...).FirstErr())
 			// Odd rounds keep the copier, which is then cut off at any step of a transaction.
 			if round%2 == 0 {
 				stop()
@@ -157,7 +152,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 				s.cycle()
 			}
 		}
-		reader := s.client(kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		reader := s.NewClient(kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 		if got := values(s.poll(reader, want[len(want)-1])); !slices.Equal(got, want) {
 			s.Errorf("%d records were copied as %d: %v", len(want), len(got), got)
 		}
@@ -168,7 +163,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 // offset of its last committed record in copied.
 func (s *site) copy(ctx context.Context, copied *atomic.Int64) {
 	for ctx.Err() == nil {
-		session, err := kgo.NewGroupTransactSession(s.options(
+		session, err := kgo.NewGroupTransactSession(s.ClientOptions(
 			kgo.TransactionalID("copier"), kgo.ConsumerGroup("copier"), kgo.ConsumeTopics("in"),
 			kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 			kgo.InstanceID("copier"), kgo.HeartbeatInterval(100*time.Millisecond), kgo.WithContext(ctx),

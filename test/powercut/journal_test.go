@@ -20,22 +20,22 @@ func (s *site) trickle(value string) {
 	for i := range records {
 		records[i] = &kgo.Record{Topic: "slow", Partition: int32(i), Value: fmt.Append(nil, value, i)}
 	}
-	s.must(s.client(kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(s.patience(), records...).FirstErr())
+	s.Must(s.NewClient().ProduceSync(s.Ctx(), records...).FirstErr())
 }
 
 // allSynced reports whether no broker has an unsynced record.
 func (s *site) allSynced() bool {
 	idle := 0
-	for _, m := range s.machines {
-		families, err := m.node.Gatherer().Gather()
-		s.must(err)
+	for _, m := range s.Brokers {
+		families, err := m.Node().Gatherer().Gather()
+		s.Must(err)
 		for _, f := range families {
 			if f.GetName() == "karst_storage_unsynced_age_seconds" && f.GetMetric()[0].GetGauge().GetValue() == 0 {
 				idle++
 			}
 		}
 	}
-	return idle == len(s.machines)
+	return idle == len(s.Brokers)
 }
 
 // A thousand slow partitions lose nothing that only the journal has synced, in two power cuts. With
@@ -52,8 +52,8 @@ func TestSlowPartitionsSurvive(t *testing.T) {
 
 func slowPartitionsSurvive(s *site, durability string) {
 	configs := map[string]*string{"karst.durability": &durability}
-	_, err := s.admin().CreateTopic(s.patience(), slowPartitions, int16(len(s.machines)), configs, "slow")
-	s.must(err)
+	_, err := s.admin().CreateTopic(s.Ctx(), slowPartitions, int16(len(s.Brokers)), configs, "slow")
+	s.Must(err)
 	values := []string{"a", "b", "c", "d"}
 	for round := range slices.Chunk(values, 2) {
 		for _, value := range round {
@@ -62,16 +62,16 @@ func slowPartitionsSurvive(s *site, durability string) {
 		if durability == unsynced {
 			testkit.Eventually(s, "all replicas have synced their records", s.allSynced)
 		}
-		s.cut()
-		for i, m := range s.machines {
-			if entries, err := m.disk.ReadDir(m.logDir); err != nil || !dirstate.HasJournalList(entries) {
+		s.cutAll()
+		for i, m := range s.Brokers {
+			if entries, err := m.Disk.ReadDir(m.Data + "/log"); err != nil || !dirstate.HasJournalList(entries) {
 				s.Fatalf("broker %d has no journal: %v", i+1, err)
 			}
 		}
 		s.start()
 	}
-	cl, next := s.client(kgo.ConsumeTopics("slow")), make([]int, slowPartitions)
-	for ctx, left := s.patience(), slowPartitions*len(values); left > 0; {
+	cl, next := s.NewClient(kgo.ConsumeTopics("slow")), make([]int, slowPartitions)
+	for ctx, left := s.Ctx(), slowPartitions*len(values); left > 0; {
 		for _, r := range cl.PollFetches(ctx).Records() {
 			if want := fmt.Sprint(values[next[r.Partition]], r.Partition); string(r.Value) != want {
 				s.Fatalf("offset %d has %q, want %q", r.Offset, r.Value, want)

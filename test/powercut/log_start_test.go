@@ -13,9 +13,9 @@ func TestDeletedRecordsStayDeleted(t *testing.T) {
 			s.produce(topic, "secret", "secret", "kept")
 			var offsets kadm.Offsets
 			offsets.AddOffset(topic, 0, 2, -1)
-			deleted, err := s.admin().DeleteRecords(s.patience(), offsets)
-			s.must(err)
-			s.must(deleted.Error())
+			deleted, err := s.admin().DeleteRecords(s.Ctx(), offsets)
+			s.Must(err)
+			s.Must(deleted.Error())
 		}
 		s.cycle()
 		for _, topic := range []string{"synced", "unsynced"} {

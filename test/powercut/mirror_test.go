@@ -14,11 +14,10 @@ import (
 )
 
 func (s *site) mirrors() mirrorops.Client {
-	software := []kgo.Opt{kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "1")}
-	cl := s.client(software...)
+	cl := s.NewClient()
 	return mirrorops.Client{Client: ops.Client{
 		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now, Warn: s.Logf,
-		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.client(append(opts, software...)...), nil },
+		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.NewClient(opts...), nil },
 	}}
 }
 
@@ -27,7 +26,7 @@ func (s *site) awaitEnd(topic string, end int64) {
 	s.Helper()
 	admin := s.admin()
 	testkit.Eventually(s, topic+" is copied", func() bool {
-		ends, err := admin.ListEndOffsets(s.patience(), topic)
+		ends, err := admin.ListEndOffsets(s.Ctx(), topic)
 		o, ok := ends.Lookup(topic, 0)
 		return err == nil && ok && o.Err == nil && o.Offset == end
 	})
@@ -38,39 +37,39 @@ func (s *site) awaitEnd(topic string, end int64) {
 func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
-		source := newSite(s.T, 1)
+		source := newSource(s.T)
 		for _, topic := range []string{"moved", "failed"} {
 			source.create(topic, unsynced)
 			source.produce(topic, "a", "b")
 		}
 		create := func(dryRun bool) error {
-			_, err := s.mirrors().Create(s.patience(), private.CreateMirrorRequest{
-				Name: "old", Settings: map[string]string{"bootstrap.servers": source.machines[0].addr}, DryRun: dryRun,
+			_, err := s.mirrors().Create(s.Ctx(), private.CreateMirrorRequest{
+				Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr}, DryRun: dryRun,
 			})
 			return err
 		}
 		testkit.Eventually(s, "the cluster has the level for mirrors", func() bool { return create(true) == nil })
-		s.must(create(false))
+		s.Must(create(false))
 		s.awaitEnd("moved", 2)
 		s.cycle()
 
 		source.produce("moved", "c")
-		open := source.client(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
-		s.must(open.BeginTransaction())
-		s.must(open.ProduceSync(s.patience(), &kgo.Record{Topic: "failed", Value: []byte("open")}).FirstErr())
+		open := source.NewClient(kgo.TransactionalID("open"), kgo.TransactionTimeout(10*time.Minute))
+		s.Must(open.BeginTransaction())
+		s.Must(open.ProduceSync(s.Ctx(), &kgo.Record{Topic: "failed", Value: []byte("open")}).FirstErr())
 		var offsets kadm.Offsets
 		offsets.AddOffset("moved", 0, 2, -1)
 		testkit.Eventually(s, "the source takes the offset", func() bool {
-			return source.admin().CommitAllOffsets(s.patience(), "g", offsets) == nil
+			return source.admin().CommitAllOffsets(s.Ctx(), "g", offsets) == nil
 		})
 		s.awaitEnd("failed", 3)
 		endings := map[string]private.MirrorAction{"moved": private.MirrorCutover, "failed": private.MirrorFailover}
 		for topic, action := range endings {
 			q := private.ChangeMirrorRequest{Name: "old", Action: action, Topics: []string{topic}, TimeoutMs: 60_000}
-			_, err := s.mirrors().End(s.patience(), q, func(private.Mirror) {})
-			s.must(err)
+			_, err := s.mirrors().End(s.Ctx(), q, func(private.Mirror) {})
+			s.Must(err)
 		}
-		source.cut()
+		source.cutAll()
 		s.cycle()
 
 		s.want(s.read("moved"), "[a b c]")
@@ -79,7 +78,7 @@ func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 		var fetched kadm.OffsetResponses
 		testkit.Eventually(s, "the coordinator answers", func() bool {
 			var err error
-			fetched, err = s.admin().FetchOffsets(s.patience(), "g")
+			fetched, err = s.admin().FetchOffsets(s.Ctx(), "g")
 			return err == nil && fetched.Error() == nil
 		})
 		s.want(fetched["moved"][0].At, "2")

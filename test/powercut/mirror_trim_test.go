@@ -13,27 +13,27 @@ import (
 func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
 	testkit.Slow(t)
 	onEachSize(t, func(s *site) {
-		source := newSite(s.T, 1)
+		source := newSource(s.T)
 		source.create("t", unsynced)
 		source.produce("t", "secret", "secret", "kept")
 		create := private.CreateMirrorRequest{
-			Name: "old", Settings: map[string]string{"bootstrap.servers": source.machines[0].addr},
+			Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr},
 		}
 		mirrors := s.mirrors()
 		testkit.Await(s, func() error {
-			_, err := mirrors.Create(s.patience(), create)
+			_, err := mirrors.Create(s.Ctx(), create)
 			return err
 		})
 		s.awaitEnd("t", 3)
 		var below kadm.Offsets
 		below.AddOffset("t", 0, 2, -1)
-		deleted, err := source.admin().DeleteRecords(s.patience(), below)
-		s.must(err)
-		s.must(deleted.Error())
+		deleted, err := source.admin().DeleteRecords(s.Ctx(), below)
+		s.Must(err)
+		s.Must(deleted.Error())
 
 		cutover := private.ChangeMirrorRequest{Name: "old", Action: private.MirrorCutover, TimeoutMs: 60_000}
-		_, err = mirrors.End(s.patience(), cutover, func(private.Mirror) {})
-		s.must(err)
+		_, err = mirrors.End(s.Ctx(), cutover, func(private.Mirror) {})
+		s.Must(err)
 		s.cycle()
 		s.want(s.read("t"), "[kept]")
 	}, byDefault, "mirror.metadata.refresh.interval.ms=200", "replica.high.watermark.checkpoint.interval.ms=3600000")

@@ -15,14 +15,14 @@ func (s *site) commit(group, topic string, offset int64, epoch int32) {
 	s.Helper()
 	var offsets kadm.Offsets
 	offsets.AddOffset(topic, 0, offset, epoch)
-	s.must(s.admin().CommitAllOffsets(s.patience(), group, offsets))
+	s.Must(s.admin().CommitAllOffsets(s.Ctx(), group, offsets))
 }
 
 // committed is the group's offset in a topic, or -1.
 func (s *site) committed(group, topic string) int64 {
 	s.Helper()
-	offsets, err := s.admin().FetchOffsets(s.patience(), group)
-	s.must(err)
+	offsets, err := s.admin().FetchOffsets(s.Ctx(), group)
+	s.Must(err)
 	if o, ok := offsets.Lookup(topic, 0); ok {
 		return o.At
 	}
@@ -32,11 +32,11 @@ func (s *site) committed(group, topic string) int64 {
 // The commit is synced and the records below it are not. New records take their offsets.
 func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 	onEachSize(t, func(s *site) {
-		s.create("some-lost", unsynced, "flush.messages", "2")
+		s.create("some-lost", unsynced, "flush.messages=2")
 		s.create("all-lost", unsynced)
 		for _, topic := range []string{"some-lost", "all-lost"} {
 			s.produce(topic, "a", "b", "c")
-			read := s.poll(s.client(kgo.ConsumeTopics(topic)), "c")
+			read := s.poll(s.NewClient(kgo.ConsumeTopics(topic)), "c")
 			s.commit("with-epoch", topic, 3, read[2].LeaderEpoch)
 			s.commit("without-epoch", topic, 3, -1)
 			s.commit("ahead", topic, 100, -1)
@@ -45,7 +45,7 @@ func TestGroupReadsTheRecordsAtReusedOffsets(t *testing.T) {
 		for _, topic := range []string{"some-lost", "all-lost"} {
 			s.produce(topic, "d", "e", "f", "g")
 			for _, group := range []string{"with-epoch", "without-epoch"} {
-				cl := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
+				cl := s.NewClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(),
 					kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 				s.want(values(s.poll(cl, "g")), "[d e f g]")
 				cl.Close()
@@ -66,19 +66,19 @@ func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
 		old.Topics = []kmsg.OffsetCommitRequestTopic{
 			{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 5}}},
 		}
-		_, err := old.RequestWith(s.patience(), s.client(upToVersion(kmsg.OffsetCommit, 2)))
-		s.must(err)
+		_, err := old.RequestWith(s.Ctx(), s.NewClient(upToVersion(kmsg.OffsetCommit, 2)))
+		s.Must(err)
 		s.want(s.committed("old", "orders"), "5")
 		s.setDurability("__consumer_offsets", unsynced)
-		_, err = s.admin().DeleteTopic(s.patience(), "orders")
-		s.must(err)
+		_, err = s.admin().DeleteTopic(s.Ctx(), "orders")
+		s.Must(err)
 
 		s.cycle()
 		// Version 10 names topics by id, and therefore lists none that is gone.
-		byName := kadm.NewClient(s.client(upToVersion(kmsg.OffsetFetch, 9)))
+		byName := kadm.NewClient(s.NewClient(upToVersion(kmsg.OffsetFetch, 9)))
 		for _, group := range []string{"new", "old"} {
 			testkit.Eventually(s, group+" has no offsets", func() bool {
-				offsets, err := byName.FetchOffsets(s.patience(), group)
+				offsets, err := byName.FetchOffsets(s.Ctx(), group)
 				return err == nil && len(offsets) == 0
 			})
 		}

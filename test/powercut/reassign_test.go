@@ -14,13 +14,13 @@ func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
 	t.Parallel()
 	s := newSite(t, 3)
 	admin := s.admin()
-	_, err := admin.CreateTopic(s.patience(), 1, 1, nil, "ledger")
-	s.must(err)
+	_, err := admin.CreateTopic(s.Ctx(), 1, 1, nil, "ledger")
+	s.Must(err)
 	s.produce("ledger", "old")
 	s.setDurability("ledger", unsynced)
 	replicas := func() []int32 {
-		topics, err := s.admin().ListTopics(s.patience(), "ledger")
-		s.must(err)
+		topics, err := s.admin().ListTopics(s.Ctx(), "ledger")
+		s.Must(err)
 		return topics["ledger"].Partitions[0].Replicas
 	}
 	var from []int32
@@ -28,9 +28,9 @@ func TestMovedPartitionKeepsWhatWasSynced(t *testing.T) {
 	to := []int32{from[0]%3 + 1}
 	var move kadm.AlterPartitionAssignmentsReq
 	move.Assign("ledger", 0, to)
-	moved, err := admin.AlterPartitionAssignments(s.patience(), move)
-	s.must(err)
-	s.must(moved.Error())
+	moved, err := admin.AlterPartitionAssignments(s.Ctx(), move)
+	s.Must(err)
+	s.Must(moved.Error())
 	testkit.Eventually(t, "the partition has moved", func() bool { return slices.Equal(replicas(), to) })
 	s.cycle()
 	s.want(s.read("ledger"), "[old]")

@@ -20,14 +20,14 @@ func (s *site) archives() *archiveops.Client { return &archiveops.Client{Client:
 
 // blockLastPiece makes the reads of a topic's last piece fail in a way that may pass.
 func (s *site) blockLastPiece(store, topic string) (unblock func()) {
-	topics, err := s.admin().ListTopics(s.patience(), topic)
-	s.must(err)
+	topics, err := s.admin().ListTopics(s.Ctx(), topic)
+	s.Must(err)
 	pieces, err := filepath.Glob(filepath.Join(store, "topics", uuid.UUID(topics[topic].ID).String(), "0", "*.piece"))
-	s.must(err)
+	s.Must(err)
 	s.want(len(pieces) > 1, "true")
 	last, aside := pieces[len(pieces)-1], filepath.Join(s.TempDir(), "piece")
-	s.must(errors.Join(os.Rename(last, aside), os.Symlink(last, last)))
-	return func() { s.must(os.Rename(aside, last)) }
+	s.Must(errors.Join(os.Rename(last, aside), os.Symlink(last, last)))
+	return func() { s.Must(os.Rename(aside, last)) }
 }
 
 // The first cut takes records that were copied, and the restore copies them again. After it is
@@ -52,12 +52,12 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			x.write("open")
 			old.commit(x.name, "hot", 1, -1) // of the group that wantOffset asks for
 			testkit.Eventually(t, "a complete backup", func() bool {
-				a, err := old.archives().Create(old.patience(), false, func(archiveops.Progress) {})
+				a, err := old.archives().Create(old.Ctx(), false, func(archiveops.Progress) {})
 				return err == nil && !a.Point.Partial
 			})
 			url := strings.TrimPrefix(settings[0], "karst.store=")
 			unblock := old.blockLastPiece(strings.TrimPrefix(url, "file://"), "hot")
-			old.cut()
+			old.cutAll()
 
 			q := private.RestoreRequest{TakeOver: true, OwnerIsGone: true}
 			if n == 1 { // without a store of its own, no upload syncs the logs
@@ -67,14 +67,14 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			var plan private.RestorePlan
 			testkit.Eventually(t, "the cluster has the level for a restore", func() bool {
 				var err error
-				plan, err = s.archives().StartRestore(s.patience(), q, func(archiveops.Progress) {})
+				plan, err = s.archives().StartRestore(s.Ctx(), q, func(archiveops.Progress) {})
 				return err == nil
 			})
-			s.poll(s.client(kgo.ConsumeTopics("early")), "b")
+			s.poll(s.NewClient(kgo.ConsumeTopics("early")), "b")
 			s.cycle()
 			unblock()
-			_, err := s.archives().FollowRestore(s.patience(), plan.ID, func(archiveops.Progress) {})
-			s.must(err)
+			_, err := s.archives().FollowRestore(s.Ctx(), plan.ID, func(archiveops.Progress) {})
+			s.Must(err)
 			s.cycle()
 
 			s.want(s.read("hot"), "[first open]")

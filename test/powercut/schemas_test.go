@@ -5,18 +5,16 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kgo"
-
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 // registry returns the first answer to a call that is no failure of the registry.
 func (s *site) registry(method, uri, body string) (answer string) {
-	cl := s.client(kgo.MaxVersions(nil), kgo.SoftwareNameAndVersion("kctl", "test"))
+	cl := s.NewClient()
 	defer cl.Close()
 	testkit.Eventually(s, "the registry answers", func() bool {
-		a, err := private.Schemas.Call(s.patience(), cl, private.SchemaCall{Method: method, URI: uri, Body: []byte(body)})
+		a, err := private.Schemas.Call(s.Ctx(), cl, private.SchemaCall{Method: method, URI: uri, Body: []byte(body)})
 		answer = string(a.Body)
 		return err == nil && a.Status < 500
 	})

@@ -18,18 +18,18 @@ func (s *site) configureGroup(group string, configs ...string) {
 		r.Configs = append(r.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: configs[i], Value: &configs[i+1]})
 	}
 	req := &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{r}}
-	resp, err := req.RequestWith(s.patience(), s.client())
-	s.must(err)
+	resp, err := req.RequestWith(s.Ctx(), s.NewClient())
+	s.Must(err)
 	s.want(resp.Resources[0].ErrorCode, "0")
 }
 
 // shareStart waits until a share group has a start offset, and returns it.
 func (s *site) shareStart(group string) (start int64) {
 	s.Helper()
-	cl := s.client()
+	cl := s.NewClient()
 	testkit.Eventually(s, "the group has a start offset", func() bool {
 		req := &kmsg.DescribeShareGroupOffsetsRequest{Groups: []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: group}}}
-		resp, err := req.RequestWith(s.patience(), cl)
+		resp, err := req.RequestWith(s.Ctx(), cl)
 		if err != nil || len(resp.Groups[0].Topics) == 0 {
 			return false
 		}
@@ -45,12 +45,12 @@ func (s *site) reject() {
 	s.Helper()
 	s.configureGroup("workers", "share.auto.offset.reset", "earliest",
 		"errors.deadletterqueue.topic.name", "dlq.jobs", "errors.deadletterqueue.copy.record.enable", "true")
-	s.create("dlq.jobs", unsynced, "errors.deadletterqueue.group.enable", "true")
+	s.create("dlq.jobs", unsynced, "errors.deadletterqueue.group.enable=true")
 	s.create("jobs", synced)
 	s.produce("jobs", "bad")
-	worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+	worker := s.NewClient(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 	s.poll(worker, "bad")[0].Ack(kgo.AckReject)
-	s.must(worker.FlushAcks(s.patience()))
+	s.Must(worker.FlushAcks(s.Ctx()))
 	testkit.Eventually(s, "the record is done", func() bool { return s.shareStart("workers") == 1 })
 	worker.Close()
 }
@@ -71,12 +71,12 @@ func TestDeadLetterOutlivesItsLeader(t *testing.T) {
 	s := newSite(t, 3)
 	s.reject()
 	admin := s.admin()
-	topics, err := admin.ListTopics(s.patience(), "dlq.jobs")
-	s.must(err)
+	topics, err := admin.ListTopics(s.Ctx(), "dlq.jobs")
+	s.Must(err)
 	leader := topics["dlq.jobs"].Partitions[0].Leader
-	cut(s.machines[leader-1 : leader])
+	s.cut(s.Brokers[leader-1])
 	testkit.Eventually(s, "the leader has left the ISR", func() bool {
-		topics, err := admin.ListTopics(s.patience(), "dlq.jobs")
+		topics, err := admin.ListTopics(s.Ctx(), "dlq.jobs")
 		isr := topics["dlq.jobs"].Partitions[0].ISR
 		return err == nil && len(isr) == 2 && !slices.Contains(isr, leader)
 	})
@@ -93,12 +93,12 @@ func TestShareGroupKeepsItsBeginning(t *testing.T) {
 		s.produce("jobs", "before")
 		s.commit("other", "jobs", 0, -1) // creates the topic of the groups
 		s.setDurability("__consumer_offsets", synced)
-		worker := s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+		worker := s.NewClient(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 		s.want(s.shareStart("workers"), "1")
 		worker.Close()
 		s.produce("jobs", "first")
 		s.cycle()
-		worker = s.client(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
+		worker = s.NewClient(kgo.ShareGroup("workers"), kgo.ConsumeTopics("jobs"))
 		s.want(s.shareStart("workers"), "1")
 		s.want(values(s.poll(worker, "first")), "[first]")
 	}, "karst.durability="+unsynced)

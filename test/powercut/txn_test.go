@@ -44,7 +44,7 @@ func (s *site) transactor(name string, bumps bool) *transactor {
 		versions.SetMaxKeyVersion(kmsg.EndTxn.Int16(), 3)
 		versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 3)
 	}
-	x := &transactor{site: s, name: name, bumps: bumps, cl: s.client(kgo.MaxVersions(versions))}
+	x := &transactor{site: s, name: name, bumps: bumps, cl: s.NewClient(kgo.MaxVersions(versions))}
 	x.init()
 	return x
 }
@@ -53,7 +53,7 @@ func (s *site) transactor(name string, bumps bool) *transactor {
 func (x *transactor) retry(what string, send func(context.Context) (int16, error)) {
 	x.Helper()
 	testkit.Eventually(x, x.name+": "+what, func() bool {
-		code, err := send(x.patience())
+		code, err := send(x.Ctx())
 		refused := kerr.ErrorForCode(code)
 		if refused != nil && !kerr.IsRetriable(refused) && !errors.Is(refused, kerr.ConcurrentTransactions) {
 			x.Fatalf("%s: %s: %v", x.name, what, refused)
@@ -99,15 +99,15 @@ func (x *transactor) write(value string) {
 	build := batch.NewBuilder(batch.BuilderOptions{
 		HasProducer: true, ProducerID: x.id, ProducerEpoch: x.epoch, BaseSequence: x.sequence, Transactional: true,
 	})
-	x.must(build.Append(batch.Record{Value: []byte(value), Timestamp: time.Now().UnixMilli()}))
+	x.Must(build.Append(batch.Record{Value: []byte(value), Timestamp: time.Now().UnixMilli()}))
 	b, err := build.Build()
-	x.must(err)
+	x.Must(err)
 	req := &kmsg.ProduceRequest{TransactionID: &x.name, Acks: -1, TimeoutMillis: 30_000}
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: x.name, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b}}}}
 	turn := 0
 	x.retry("Produce "+value, func(ctx context.Context) (int16, error) {
 		turn++ // one of them leads
-		resp, err := req.RequestWith(ctx, x.cl.SeedBrokers()[turn%len(x.machines)])
+		resp, err := req.RequestWith(ctx, x.cl.SeedBrokers()[turn%len(x.Brokers)])
 		if err != nil {
 			return 0, err
 		}
@@ -147,7 +147,7 @@ func (x *transactor) refusedCommit() (refusal error) {
 	x.Helper()
 	req := &kmsg.EndTxnRequest{TransactionalID: x.name, ProducerID: x.id, ProducerEpoch: x.epoch, Commit: true}
 	testkit.Eventually(x, x.name+": EndTxn", func() bool {
-		resp, err := req.RequestWith(x.patience(), x.cl)
+		resp, err := req.RequestWith(x.Ctx(), x.cl)
 		if err != nil {
 			return false
 		}
@@ -172,7 +172,7 @@ func (x *transactor) end(outcome bool) {
 		return resp.ErrorCode, nil
 	})
 	testkit.Eventually(x, x.name+" is complete", func() bool {
-		txns, err := kadm.NewClient(x.cl).DescribeTransactions(x.patience(), x.name)
+		txns, err := kadm.NewClient(x.cl).DescribeTransactions(x.Ctx(), x.name)
 		return err == nil && (txns[x.name].State == "CompleteCommit" || txns[x.name].State == "CompleteAbort")
 	})
 }
@@ -193,7 +193,7 @@ func (x *transactor) wantOffset(topic string, want int64) {
 	x.Helper()
 	req := &kmsg.OffsetFetchRequest{RequireStable: true, Group: x.name}
 	req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}}
-	cl := x.client(upToVersion(kmsg.OffsetFetch, 7))
+	cl := x.NewClient(upToVersion(kmsg.OffsetFetch, 7))
 	got := int64(-2)
 	x.retry("OffsetFetch", func(ctx context.Context) (int16, error) {
 		resp, err := req.RequestWith(ctx, cl)
@@ -315,15 +315,15 @@ func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 		kept.write("a")
 		kept.loseFromHere()
 		kept.end(commit)
-		_, err := s.admin().AlterTopicConfigs(s.patience(), []kadm.AlterConfig{
+		_, err := s.admin().AlterTopicConfigs(s.Ctx(), []kadm.AlterConfig{
 			{Name: "karst.durability", Value: kadm.StringPtr(unsynced)}, {Name: "flush.ms", Value: kadm.StringPtr("100")},
 		}, "released")
-		s.must(err)
+		s.Must(err)
 		released.write("a")
 		released.end(commit)
-		s.ahead.Store(int64(20 * time.Minute)) // both are due now, and neither was while it was in use
+		s.Leap(20 * time.Minute) // both are due now, and neither was while it was in use
 		testkit.Eventually(s, "only the id with an unsynced marker is left", func() bool {
-			txns, err := kadm.NewClient(kept.cl).ListTransactions(s.patience(), nil, nil)
+			txns, err := kadm.NewClient(kept.cl).ListTransactions(s.Ctx(), nil, nil)
 			return err == nil && fmt.Sprint(txns.TransactionalIDs()) == "[kept]"
 		})
 		s.cycle()

@@ -33,15 +33,15 @@ func TestATopicThatRefusesWritesNamesItsWriter(t *testing.T) {
 	r := start(t, nil)
 	r.mustKctl("topic create orders -c max.message.bytes=1000")
 	cl := r.client()
-	r.must(write(t, cl, "orders", "small"))
+	r.Must(write(t, cl, "orders", "small"))
 	r.forAMinute(func() { _ = write(t, cl, "orders", strings.Repeat("x", 2000)) })
-	r.must(has(r.doctor(), "clients-refused", "orders", victim, "MESSAGE_TOO_LARGE", "exceeds the limit of 1000"))
-	r.must(has(r.mustKctl("cluster health"), "MESSAGE_TOO_LARGE"))
-	r.must(has(r.mustKctl("topic describe orders"), `writer "victim" at 127.0.0.1`, "last write", "8 refusals"))
-	r.must(has(r.mustKctl("topic describe orders -o json"), `"records": 1,`, `"refusals": 8,`))
-	r.must(has(r.get("/topic/producers?name=orders"), victim, "MESSAGE_TOO_LARGE"))
-	r.pass(time.Minute)
-	r.must(has(r.doctor(), "[]"))
+	r.Must(has(r.doctor(), "clients-refused", "orders", victim, "MESSAGE_TOO_LARGE", "exceeds the limit of 1000"))
+	r.Must(has(r.mustKctl("cluster health"), "MESSAGE_TOO_LARGE"))
+	r.Must(has(r.mustKctl("topic describe orders"), `writer "victim" at 127.0.0.1`, "last write", "8 refusals"))
+	r.Must(has(r.mustKctl("topic describe orders -o json"), `"records": 1,`, `"refusals": 8,`))
+	r.Must(has(r.get("/topic/producers?name=orders"), victim, "MESSAGE_TOO_LARGE"))
+	r.Leap(time.Minute)
+	r.Must(has(r.doctor(), "[]"))
 }
 
 func TestAProducerWithoutAcksIsNamedToo(t *testing.T) {
@@ -50,7 +50,7 @@ func TestAProducerWithoutAcksIsNamedToo(t *testing.T) {
 	r.mustKctl("topic create orders -c cleanup.policy=compact")
 	testkit.Await(t, func() error {
 		r.forAMinute(func() {
-			r.must(write(t, r.client(kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()), "orders", "no key"))
+			r.Must(write(t, r.client(kgo.RequiredAcks(kgo.NoAck()), kgo.DisableIdempotentWrite()), "orders", "no key"))
 		})
 		return has(r.doctor(), "clients-refused", "orders", "INVALID_RECORD")
 	})
@@ -66,7 +66,7 @@ func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
 			InstanceID: new("only"), MemberID: member, Protocols: []kmsg.JoinGroupRequestProtocol{{Name: "range"}},
 		}
 		joined, err := join.RequestWith(t.Context(), cl)
-		r.must(err)
+		r.Must(err)
 		member = joined.MemberID
 		return r.send(cl, &kmsg.SyncGroupRequest{
 			Group: "sink", Generation: joined.Generation, MemberID: member, InstanceID: join.InstanceID,
@@ -78,7 +78,7 @@ func TestAGroupThatIsTooLargeIsToldItsSetting(t *testing.T) {
 	testkit.Eventually(t, "the default takes the group", func() bool { return assign() == 0 })
 	r.mustKctl(raise + "1000000")
 	r.forAMinute(func() { assign() })
-	r.must(has(r.doctor(), "group sink", "SyncGroup", "exceeds the limit", raise))
+	r.Must(has(r.doctor(), "group sink", "SyncGroup", "exceeds the limit", raise))
 	r.mustKctl(raise + "5000000")
 	testkit.Eventually(t, "the group gets its partitions", func() bool { return assign() == 0 })
 }
@@ -97,9 +97,9 @@ func TestTheLimitOnTransactionalIDsFailsHealth(t *testing.T) {
 	id := "flink-"
 	r.forAMinute(func() { id += "1"; r.send(r.client(), &kmsg.InitProducerIDRequest{TransactionalID: &id}) })
 	out, status := r.kctl("cluster health")
-	r.must(has(out, "InitProducerId", "the limit", id))
-	r.must(testkit.Unless(status != 0, "cluster health passes"))
-	r.pass(25 * time.Second)
+	r.Must(has(out, "InitProducerId", "the limit", id))
+	r.Must(testkit.Unless(status != 0, "cluster health passes"))
+	r.Leap(25 * time.Second)
 	r.mustKctl("cluster health")
 }
 
@@ -120,7 +120,7 @@ func TestWrongRequestsDoNotBlameTheCluster(t *testing.T) {
 			}
 		}
 	})
-	r.must(has(r.doctor(), "UNKNOWN_SERVER_ERROR", "!requests-failing"))
+	r.Must(has(r.doctor(), "UNKNOWN_SERVER_ERROR", "!requests-failing"))
 	r.mustKctl("cluster health")
 }
 
@@ -132,7 +132,7 @@ func TestAskingAboutGroupsBeforeTheFirstDoesNotBlameTheCluster(t *testing.T) {
 		r.send(cl, &kmsg.DescribeGroupsRequest{Groups: []string{"g"}})
 		r.send(cl, &kmsg.ListGroupsRequest{})
 	})
-	r.must(has(r.doctor(), "COORDINATOR_NOT_AVAILABLE", "!requests-failing"))
+	r.Must(has(r.doctor(), "COORDINATOR_NOT_AVAILABLE", "!requests-failing"))
 }
 
 func TestPortChecksAreNoFinding(t *testing.T) {
@@ -141,35 +141,35 @@ func TestPortChecksAreNoFinding(t *testing.T) {
 	r.forAMinute(func() {
 		for _, text := range []string{"", "GET / HTTP/1.1\r\n\r\n"} {
 			conn, err := net.Dial("tcp", r.addr)
-			r.must(err)
+			r.Must(err)
 			_, err = io.WriteString(conn, text)
-			r.must(err)
-			r.must(conn.Close())
+			r.Must(err)
+			r.Must(conn.Close())
 		}
 		for _, path := range []string{"/v1/", "/registry/health", "/registry/config/t-value", "/nothing"} {
 			r.get(path)
 		}
 	})
-	r.must(has(r.doctor(), "[]"))
+	r.Must(has(r.doctor(), "[]"))
 }
 
 func TestHTTPAndTheRegistryAreCountedWithoutTheirRecords(t *testing.T) {
 	t.Parallel()
 	r := start(t, nil)
 	r.mustKctl("topic create cards -c karst.schema.validation=payload -c confluent.value.schema.validation=true")
-	r.must(has(r.call(http.MethodPost, "/registry/subjects/cards-value/versions",
+	r.Must(has(r.call(http.MethodPost, "/registry/subjects/cards-value/versions",
 		`{"schemaType": "JSON", "schema": "{\"type\": \"object\", \"additionalProperties\": false}"}`), `"id":1`))
 	cl, record := r.client(), `{"4111-1111": 1}`
 	r.forAMinute(func() {
-		r.must(has(r.call(http.MethodPost, "/v1/topics/cards/records?value_schema=1", record), "4111"))
+		r.Must(has(r.call(http.MethodPost, "/v1/topics/cards/records?value_schema=1", record), "4111"))
 		_ = write(t, cl, "cards", "\x00\x00\x00\x00\x01"+record)
 		r.call(http.MethodPost, "/registry/subjects/pay-value/versions", `{"schema": "nonsense"}`)
 		r.get("/v1/topics/missing/records")
 		r.call(http.MethodPost, "/v1/misspelt", record)
 		_, _ = tls.Dial("tcp", r.http, nil)
 	})
-	r.must(has(r.doctor(), "no such path", "the port has no TLS"))
-	r.must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
+	r.Must(has(r.doctor(), "no such path", "the port has no TLS"))
+	r.Must(has(r.doctor(), "HTTP requests", "does not match schema", "!4111-", "Registry requests", "pay-value", "missing"))
 }
 
 func TestALimitOnConnectionsIsSeenFromInside(t *testing.T) {
@@ -209,21 +209,21 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 		r.get("/registry/subjects")
 	})
 	all := r.doctor()
-	r.must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
-	r.must(has(all, "before the SASL login", "password"))
-	r.must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
+	r.Must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
+	r.Must(has(all, "before the SASL login", "password"))
+	r.Must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
 	testkit.AwaitCostly(t, func() error { return has(r.mustKctl("events"), "User:app") })
 	file := filepath.Join(t.TempDir(), "bundle")
-	r.must(exec.Command(proc.Binary(t), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
+	r.Must(exec.Command(proc.Binary(t), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
 	packed, err := os.ReadFile(file)
-	r.must(err)
+	r.Must(err)
 	unpacked, err := gzip.NewReader(bytes.NewReader(packed))
-	r.must(err)
+	r.Must(err)
 	bundle, err := io.ReadAll(unpacked)
-	r.must(err)
-	r.must(has(string(bundle), "TOPIC_AUTHORIZATION_FAILED", "!User:app", "!mallory"))
+	r.Must(err)
+	r.Must(has(string(bundle), "TOPIC_AUTHORIZATION_FAILED", "!User:app", "!mallory"))
 
 	as("watch")
-	r.must(has(r.mustKctl("events"), "clients-refused", "!salaries", "!User:app", "!mallory"))
-	r.must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
+	r.Must(has(r.mustKctl("events"), "clients-refused", "!salaries", "!User:app", "!mallory"))
+	r.Must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
 }

@@ -103,7 +103,7 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 	t.Cleanup(server.Close)
 	r := start(t, failForVictim, "karst.notify.url="+server.URL, "karst.notify.after.ms=0")
 	tcp, err := net.Dial("tcp", r.addr)
-	r.must(err)
+	r.Must(err)
 	defer tcp.Close()
 	conn := rawconn.Conn{Conn: tcp, ClientID: victim, MaxResponseBytes: 1 << 20}
 
@@ -116,14 +116,14 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 			id, why = "clients-refused", "malformed"
 		}
 		req.SetVersion(api.Max)
-		r.forAMinute(func() { r.must(conn.Call(req, req.ResponseKind())) })
+		r.forAMinute(func() { r.Must(conn.Call(req, req.ResponseKind())) })
 		what, series := api.Name+" requests", `karst_findings{id="`+id+`"`
-		r.must(has(r.doctor(), id, what, why, victim))
+		r.Must(has(r.doctor(), id, what, why, victim))
 		testkit.Await(t, func() error { return chat.got("began:", what, why, victim) })
 		testkit.Await(t, func() error { return errors.Join(has(r.findings(), what, why), has(r.get("/metrics"), series)) })
 
-		r.pass(time.Minute)
-		r.must(has(r.doctor(), "[]"))
+		r.Leap(time.Minute)
+		r.Must(has(r.doctor(), "[]"))
 		testkit.Await(t, func() error { return chat.got("ended:", " "+what) })
 		testkit.Await(t, func() error { return errors.Join(has(r.findings(), "!"+id), has(r.get("/metrics"), "!"+series)) })
 		testkit.Await(t, func() error {
@@ -134,4 +134,4 @@ func TestAnUnknownErrorOfEachAPIIsToldEverywhere(t *testing.T) {
 }
 
 // findings returns the overview's table of findings.
-func (r *rig) findings() string { return r.get("/?format=csv&table=findings") }
+func (r *site) findings() string { return r.get("/?format=csv&table=findings") }

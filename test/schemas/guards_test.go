@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/schema/registry/state"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
@@ -56,7 +56,7 @@ func TestReleasingTheRegistryBySettingNeedsAlterOnTheCluster(t *testing.T) {
 
 func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
 	t.Parallel()
-	root := startGuardedSite(t, 1, []string{"app"}, inproc.Options("karst.memory.limit=128MiB")...)
+	root := startGuardedSite(t, 1, []string{"app"}, rig.Set("karst.memory.limit=128MiB"))
 	root.grant("app", "t", kadm.OpWrite)
 	app := root.as("app")
 	large := fmt.Sprintf(`{"schema":"\"int\"","metadata":{"properties":{"a":%q}}}`, strings.Repeat("x", 1000<<10))
@@ -72,7 +72,7 @@ func TestAFullRegistryKeepsAShareForOthers(t *testing.T) {
 func TestReadsOverHTTPAndValuesOfSettingsAreAudited(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit")
-	s := startGuardedSite(t, 1, nil, withREST("karst.audit.log="+log)...)
+	s := startGuardedSite(t, 1, nil, withREST("karst.audit.log="+log))
 	root := s.caller().loggedIn("root")
 	path := root.newTopic("t", 1, "retention.ms=7000000")
 	for range 3 {

@@ -16,15 +16,14 @@ import (
 	"github.com/google/jsonschema-go/jsonschema"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 const ndjson = "application/x-ndjson"
 
 // withREST opens the port of the HTTP API, and sets "name=value".
-func withREST(pairs ...string) []karsttest.Option {
-	return inproc.Options(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
+func withREST(pairs ...string) rig.Option {
+	return rig.Set(append(pairs, "karst.rest.addr=127.0.0.1:0")...)
 }
 
 // caller is an HTTP client of one broker. It holds every answer of /v1 against the OpenAPI file.
@@ -36,10 +35,10 @@ type caller struct {
 }
 
 func (s *site) caller() caller {
-	addr, _ := s.Brokers[s.via].Broker().APIAddrs()
+	addr, _ := s.Brokers[s.via].Node().APIAddrs()
 	// A client that sends a refused body without waiting may get a reset instead of the answer.
-	transport := &http.Transport{ExpectContinueTimeout: inproc.Timeout}
-	c := caller{site: s, base: "http://" + addr, agent: &http.Client{Transport: transport}}
+	transport := &http.Transport{ExpectContinueTimeout: rig.Timeout}
+	c := caller{site: s, base: "http://" + addr.String(), agent: &http.Client{Transport: transport}}
 	s.T.Cleanup(c.agent.CloseIdleConnections)
 	return c
 }

@@ -20,7 +20,7 @@ import (
 // A cursor never jumps: deleted or lost records and a recreated topic give 410.
 func TestHTTPRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB")...)
+	s := startSite(t, 1, withREST("log.cleaner.backoff.ms=20", "karst.memory.limit=1GiB"))
 	for name, test := range map[string]func(caller){
 		"bytes": everyByteSurvives, "keys": keysGoWhereJavaPutsThem, "refusals": refusalsWriteNothing,
 		"partial": failuresAreReportedByRecord, "pages": pagesTakeTurnsAndHaveLimits, "positions": readsBeginAnywhere,
@@ -352,7 +352,7 @@ func schemasEncodeAndValidate(c caller) {
 
 func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 3, withREST()...)
+	s := startSite(t, 3, withREST())
 	c, last := s.caller(), s.at(2).caller()
 	path := c.newTopic("t", 3)
 	all := func(value string) string {
@@ -380,7 +380,7 @@ func TestHTTPGoesOnWhenABrokerLeaves(t *testing.T) {
 func TestHTTPReadsTieredRecords(t *testing.T) {
 	t.Parallel()
 	c := startSite(t, 1, withREST("karst.store=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
-		"log.retention.check.interval.ms=50")...).caller()
+		"log.retention.check.interval.ms=50")).caller()
 	path := c.newTopic("tiered", 1, "remote.storage.enable=true", "local.retention.ms=1", "segment.ms=1")
 	c.typed(ndjson).expect("POST "+path, `{"value":"a"} {"value":"b"} {"value":"c"}`, 200)
 	first := c.wantValues(c.page(path+"?max=1"), "a")

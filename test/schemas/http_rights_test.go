@@ -13,7 +13,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/security/certs/certstest"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // httpRoute is a call that succeeds on the topic t.
@@ -60,7 +60,7 @@ func (s *site) revokeAll(user string) {
 func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 	t.Parallel()
 	audit := filepath.Join(t.TempDir(), "audit")
-	s := startGuardedSite(t, 1, []string{"ann"}, withREST("karst.audit.log="+audit)...)
+	s := startGuardedSite(t, 1, []string{"ann"}, withREST("karst.audit.log="+audit))
 	c := s.caller()
 	root, ann := c.loggedIn("root"), c.loggedIn("ann")
 	path := root.newTopic("t", 1)
@@ -113,7 +113,7 @@ func TestEveryHTTPRouteNeedsItsRight(t *testing.T) {
 
 func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startGuardedSite(t, 1, nil, withREST()...)
+	s := startGuardedSite(t, 1, nil, withREST())
 	path := s.caller().loggedIn("root").newTopic("t", 1)
 	setPassword := func(password string) {
 		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
@@ -130,7 +130,7 @@ func TestHTTPStreamEndsWithItsLogin(t *testing.T) {
 
 func TestEveryHTTPRouteObeysItsQuota(t *testing.T) {
 	t.Parallel()
-	s := startGuardedSite(t, 1, []string{"ann"}, withREST("quota.window.size.seconds=100")...)
+	s := startGuardedSite(t, 1, []string{"ann"}, withREST("quota.window.size.seconds=100"))
 	root, ann := s.caller().loggedIn("root"), s.caller().loggedIn("ann")
 	path := root.newTopic("t", 1)
 	root.expect("POST "+path, strings.Repeat("x", 5000), 200)
@@ -174,12 +174,12 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	t.Parallel()
 	const friend = "https://app.example"
 	s := startSite(t, 1, withREST("karst.http.addr=127.0.0.1:0", "karst.console=true", "karst.registry.addr=127.0.0.1:0",
-		"karst.http.origins=HTTPS://app.example:443/", "karst.http.hosts=broker.example")...)
+		"karst.http.origins=HTTPS://app.example:443/", "karst.http.hosts=broker.example"))
 	own := s.caller()
 	path := own.newTopic("t", 1)
 	main, registry := own, own
-	_, addr := s.Brokers[0].Broker().APIAddrs()
-	main.base, registry.base = "http://"+s.Brokers[0].Broker().HTTPAddr(), "http://"+addr
+	_, addr := s.Brokers[0].Node().APIAddrs()
+	main.base, registry.base = "http://"+s.Brokers[0].Node().HTTPAddr().String(), "http://"+addr.String()
 	schema := registration("", `"string"`)
 	for _, p := range []struct {
 		caller
@@ -217,8 +217,8 @@ func TestHTTPPortsKeepOutPagesAndProxies(t *testing.T) {
 	main.expect("GET /registry", "", 200, "{}")
 	main.expect("GET /v3/clusters", "", 404)
 
-	forwarded := startSite(t, 1, inproc.Options("karst.http.addr=127.0.0.1:0", "karst.console=false")...)
-	main.base = "http://" + forwarded.Brokers[0].Broker().HTTPAddr()
+	forwarded := startSite(t, 1, rig.Set("karst.http.addr=127.0.0.1:0", "karst.console=false"))
+	main.base = "http://" + forwarded.Brokers[0].Node().HTTPAddr().String()
 	main.expect("GET /registry/subjects", "", 403, "karst.registry.addr")
 }
 
@@ -226,22 +226,22 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	testkit.SlowParallel(t)
 	ca := certstest.NewCA("ca")
 	server, user := ca.Issue("broker"), ca.Issue("ann")
-	s := startGuardedSite(t, 1, nil, inproc.Options("karst.http.addr=127.0.0.1:0",
+	s := startGuardedSite(t, 1, nil, rig.Set("karst.http.addr=127.0.0.1:0",
 		"karst.rest.addr=https://127.0.0.1:0", "karst.registry.addr=https://127.0.0.1:0",
 		"listener.name.http.ssl.keystore.location="+certstest.File(t, server.KeyPEM+server.CertPEM),
 		"listener.name.http.ssl.truststore.location="+certstest.File(t, ca.CertPEM),
-		"listener.name.http.ssl.client.auth=requested")...)
+		"listener.name.http.ssl.client.auth=requested"))
 	s.CreateTopic("t", 1)
 	s.grant("CN=ann", "t", kadm.OpWrite)
 	pair, err := tls.X509KeyPair([]byte(user.CertPEM), []byte(user.KeyPEM))
 	s.Must(err)
-	at := func(addr string, certificates ...tls.Certificate) caller {
+	at := func(addr fmt.Stringer, certificates ...tls.Certificate) caller {
 		c := s.caller()
-		c.base = "https://" + addr
+		c.base = "https://" + addr.String()
 		c.agent.Transport.(*http.Transport).TLSClientConfig = &tls.Config{RootCAs: ca.Pool(), Certificates: certificates}
 		return c
 	}
-	rest, registry := s.Brokers[0].Broker().APIAddrs()
+	rest, registry := s.Brokers[0].Node().APIAddrs()
 	at(rest, pair).expect("POST /v1/topics/t/records", "v", 200)
 	at(rest, pair).expect("GET /v1/topics/t/records", "", 403, "User:CN=ann")
 	at(rest).expect("POST /v1/topics/t/records", "v", 401)
@@ -251,7 +251,7 @@ func TestHTTPPortsLogInByCertificate(t *testing.T) {
 	at(registry).expect("GET /subjects", "", 401, `"error_code":40101`)
 
 	plain := s.caller().loggedIn("root") // the HTTP port stays plain, and has no /v1 without the console
-	plain.base = "http://" + s.Brokers[0].Broker().HTTPAddr()
+	plain.base = "http://" + s.Brokers[0].Node().HTTPAddr().String()
 	plain.expect("GET /registry/subjects", "", 200, "t-value")
 	plain.expect("GET /v1/", "", 404, "page not found")
 }

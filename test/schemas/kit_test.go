@@ -14,46 +14,44 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/plain"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // site is a cluster with a client of one user. Its methods fail the test on any error.
 type site struct {
-	inproc.Cluster
+	rig.Cluster
 	via int // the index in Brokers of the broker that gets the registry's calls
 }
 
 // startSite starts n brokers, and waits until each serves the registry. The caller's options come
 // last, and win.
-func startSite(t *testing.T, n int, opts ...karsttest.Option) *site {
+func startSite(t *testing.T, n int, opts ...rig.Option) *site {
 	t.Helper()
-	return start(t, n, nil, opts)
+	return start(t, n, nil, opts...)
 }
 
 // startGuardedSite is startSite with an authorizer and PLAIN. A password is the user's name. The
 // site's client is that of the super user root; see as.
-func startGuardedSite(t *testing.T, n int, users []string, opts ...karsttest.Option) *site {
+func startGuardedSite(t *testing.T, n int, users []string, opts ...rig.Option) *site {
 	t.Helper()
 	jaas := `org.apache.kafka.common.security.plain.PlainLoginModule required user_root="root"`
 	for _, name := range users {
 		jaas += fmt.Sprintf(" user_%s=%q", name, name)
 	}
-	return start(t, n, loginOf("root"), append(inproc.Options(
+	return start(t, n, loginOf("root"), rig.Set(
 		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		"listener.name.plaintext.plain.sasl.jaas.config="+jaas+";", "authorizer.class.name=karst", "super.users=User:root",
-	), opts...))
+	), rig.All(opts...))
 }
 
 func loginOf(user string) []kgo.Opt {
 	return []kgo.Opt{kgo.SASL(plain.Auth{User: user, Pass: user}.AsMechanism())}
 }
 
-func start(t *testing.T, n int, login []kgo.Opt, opts []karsttest.Option) *site {
+func start(t *testing.T, n int, login []kgo.Opt, opts ...rig.Option) *site {
 	t.Helper()
-	opts = append(inproc.Options("group.initial.rebalance.delay.ms=0"), opts...)
-	s := &site{Cluster: inproc.Start(t, n, opts...)}
+	s := &site{Cluster: rig.Start(t, n, rig.Loopback, rig.Light, rig.Set("karst.console=false"), rig.All(opts...))}
 	if login != nil {
 		s.Login = login
 		s.Connect()

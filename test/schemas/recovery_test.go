@@ -18,7 +18,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 // history registers schemas in two contexts, and returns those of the default one. The highest id
@@ -108,7 +108,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 	for _, action := range []private.MirrorAction{private.MirrorCutover, private.MirrorFailover} {
 		t.Run(string(action), func(t *testing.T) {
 			t.Parallel()
-			old, here := startSite(t, 1), startSite(t, 1, inproc.Options("mirror.metadata.refresh.interval.ms=200")...)
+			old, here := startSite(t, 1), startSite(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
 			texts, highest := old.history()
 			old.CreateTopic("t", 1, "confluent.value.schema.validation=true")
 			here.mirror(old)
@@ -139,7 +139,7 @@ func TestIDsOutliveTheEndOfAMirror(t *testing.T) {
 // The source's registry is an idempotent producer, so the end of the copy leaves a marker.
 func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, here := startSite(t, 1), startSite(t, 1, inproc.Options("mirror.metadata.refresh.interval.ms=200")...)
+	old, here := startSite(t, 1), startSite(t, 1, rig.Set("mirror.metadata.refresh.interval.ms=200"))
 	old.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	old.Must(old.writeForeign("a", 1, avroRecord("a")))
 	here.mirror(old)
@@ -151,8 +151,8 @@ func TestAFailoverSkipsTheIDsThatAnotherRegistryMayHaveGivenOut(t *testing.T) {
 }
 
 func startWithStore(t *testing.T, dir string, pairs ...string) *site {
-	return startSite(t, 1, inproc.Options(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
-		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...)...)
+	return startSite(t, 1, rig.Set(append(pairs, "karst.store=file://"+dir, "karst.backup.interval.ms=0",
+		"karst.store.upload.interval.ms=50", "remote.log.manager.task.interval.ms=20")...))
 }
 
 // backUp makes a complete point.

@@ -14,13 +14,13 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema/registry/state"
 	"github.com/karstlog/karst/security/audit"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestTheBrokersACLsAndAuditLogCoverTheRegistry(t *testing.T) {
 	t.Parallel()
 	log := filepath.Join(t.TempDir(), "audit.log")
-	root := startGuardedSite(t, 1, []string{"app"}, inproc.Options("karst.audit.log="+log)...)
+	root := startGuardedSite(t, 1, []string{"app"}, rig.Set("karst.audit.log="+log))
 	app := root.as("app")
 	body := registration("", avroRecord("own"))
 

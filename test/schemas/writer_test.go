@@ -15,10 +15,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/schema/registry/state"
-	"github.com/karstlog/karst/test/internal/inproc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 const schemasTopic = "_schemas"
@@ -170,7 +169,7 @@ func TestWithoutALeaderKnownIDsAreServedAndNothingIsNotFound(t *testing.T) {
 
 func TestClientsCannotDamageTheRegistrysTopic(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, inproc.Options("karst.registry.topic=ids")...)
+	s := startSite(t, 1, rig.Set("karst.registry.topic=ids"))
 	id := s.register("s", "", avroRecord("a"))
 	want := func(what string, err, code error) {
 		t.Helper()
@@ -223,7 +222,7 @@ func (s *site) writeForeign(subject string, id int32, text string) error {
 func (s *site) joinAsRegistry() (leave func()) {
 	c := s.NewClient(kgo.ConsumerGroup("schema-registry"), kgo.GroupProtocol("sr"), kgo.ConsumeTopics(schemasTopic),
 		kgo.DisableAutoCommit())
-	ctx, cancel := context.WithTimeout(context.Background(), inproc.Timeout)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 	defer cancel()
 	s.Must(c.PollFetches(ctx).Err())
 	return c.Close
@@ -318,12 +317,12 @@ func (s *site) tombstones(last string) (n int) {
 // A broker that has missed a tombstone of `_schemas` reads it anew.
 func TestCompactionChangesNoAnswer(t *testing.T) {
 	testkit.SlowParallel(t)
-	compactHistory(startSite(t, 3, inproc.Options("log.cleaner.backoff.ms=20")...), 1, func() {})
+	compactHistory(startSite(t, 3, rig.Set("log.cleaner.backoff.ms=20")), 1, func() {})
 }
 
 func TestCompactionAndRestartChangeNoAnswer(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, 1, karsttest.Setting("log.cleaner.backoff.ms", "20"), karsttest.OnDisk(t.TempDir()))
+	s := startSite(t, 1, rig.Set("log.cleaner.backoff.ms=20"), rig.OnDisk(t.TempDir()))
 	compactHistory(s, 2, s.Brokers[0].Restart)
 }
 
@@ -383,7 +382,7 @@ func compactHistory(s *site, seed uint64, afterwards func()) {
 
 func TestAFullRegistryRefusesNewSchemasUntilSomeAreDeleted(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startSite(t, 1, inproc.Options("karst.memory.limit=128MiB")...)
+	s := startSite(t, 1, rig.Set("karst.memory.limit=128MiB"))
 	large := func(size int) string { return `{"type":"string","doc":"` + strings.Repeat("x", size) + `"}` }
 	s.CreateTopic(schemasTopic, 1, "cleanup.policy=compact")
 	for i := range 6 { // nearly all that fits; to register them would take several times as long

@@ -10,7 +10,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"slices"
 	"strings"
@@ -23,9 +22,8 @@ import (
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node"
-	"github.com/karstlog/karst/node/settings"
 	"github.com/karstlog/karst/test/internal/proc"
+	"github.com/karstlog/karst/test/internal/rig"
 )
 
 func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
@@ -34,71 +32,39 @@ func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
 type site struct {
 	*testing.T
 	*proc.Cluster
-	part     failing.Part
-	settings []string
-	disks    []*vfs.Faulty
-	stops    []func()
+	part  failing.Part
+	nodes rig.Cluster
 }
 
 // start starts n brokers. In a setting, {data} stands for the broker's data directory, {addr} for
-// its address, and {spare} for another one that a single broker does not use.
+// its address, and {spare} for a free one.
 func (s *site) start(n int, extra ...string) {
 	s.Cluster = proc.NewCluster(s.T, n)
-	s.settings = append([]string{
+	settings := append([]string{
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 		"group.initial.rebalance.delay.ms=0", "log.retention.check.interval.ms=100", "log.cleaner.backoff.ms=100",
 		"replica.high.watermark.checkpoint.interval.ms=200", "karst.disk.reserve=1MiB",
 	}, extra...)
-	for range n {
-		s.disks = append(s.disks, vfs.NewFaulty(vfs.NewMem(1)))
-	}
+	s.nodes = rig.Start(s.T, n, rig.Logs(s.Output()), func(b *rig.Broker) {
+		at := s.Broker(b.ID)
+		b.Data, b.Addr, b.Settings = at.Data, at.Addr, []string{"karst.http.addr=" + at.HTTP}
+		places := strings.NewReplacer("{data}", at.Data, "{addr}", at.Addr, "{spare}", at.Cluster)
+		for _, set := range settings {
+			b.Settings = append(b.Settings, places.Replace(set))
+		}
+	})
 	s.Cleanup(s.stop)
-	s.boot()
 }
 
-func (s *site) boot() {
-	s.Helper()
-	var nodes []*node.Node
-	for i, b := range s.Brokers {
-		sets := []string{
-			"karst.data=" + b.Data, "listeners=" + b.Addr, "karst.http.addr=" + b.HTTP, fmt.Sprint("node.id=", i+1),
-		}
-		if len(s.Brokers) > 1 {
-			sets = append(sets, "karst.cluster.addr="+b.Cluster, "karst.gossip.addr="+b.Gossip, "karst.join="+s.Seeds(),
-				fmt.Sprint("karst.bootstrap.expect=", len(s.Brokers)))
-		}
-		places := strings.NewReplacer("{data}", b.Data, "{addr}", b.Addr, "{spare}", b.Cluster)
-		for _, set := range s.settings {
-			sets = append(sets, places.Replace(set))
-		}
-		loaded, err := settings.Load(settings.Options{Sets: sets, Embedded: true})
-		s.must(err)
-		logger := slog.New(slog.NewTextHandler(s.Output(), nil)).With("broker", i+1)
-		n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, FS: s.disks[i], Logger: logger})
-		run := func(ctx context.Context) error {
-			err := n.Run(ctx)
-			if ctx.Err() != nil && errors.Is(err, errDisk) { // a log that could not be opened spoils the stop
-				return nil
-			}
-			return err
-		}
-		nodes, s.stops = append(nodes, n), append(s.stops, testkit.Run(s.T, run))
-	}
-	for _, n := range nodes {
-		select {
-		case <-n.Ready():
-		case <-time.After(time.Minute):
-			s.Fatal("a broker is not ready")
-		}
-	}
-}
+func (s *site) boot() { s.nodes.Boot(s.nodes.Brokers...) }
 
 func (s *site) stop() {
 	s.mend()
-	for _, stop := range s.stops {
-		stop()
+	for _, b := range s.nodes.Brokers {
+		if err := b.TryStop(); !errors.Is(err, errDisk) { // a log that could not be opened spoils the stop
+			s.must(err)
+		}
 	}
-	s.stops = nil
 }
 
 func (s *site) must(err error) {
@@ -117,7 +83,7 @@ func (s *site) breakDisk(kind vfs.Kind, text string) {
 }
 
 func (s *site) breakDiskIf(fails func(vfs.Op) bool) {
-	s.disks[len(s.disks)-1].SetHook(func(op vfs.Op) *vfs.Fault {
+	s.nodes.Brokers[len(s.Brokers)-1].Files.SetHook(func(op vfs.Op) *vfs.Fault {
 		if fails(op) {
 			return &vfs.Fault{Err: errDisk}
 		}
@@ -126,8 +92,8 @@ func (s *site) breakDiskIf(fails func(vfs.Op) bool) {
 }
 
 func (s *site) mend() {
-	for _, d := range s.disks {
-		d.SetHook(nil)
+	for _, b := range s.nodes.Brokers {
+		b.Files.SetHook(nil)
 	}
 }
 

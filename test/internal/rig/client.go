@@ -1,13 +1,9 @@
-// Package inproc runs a cluster of brokers in the test's own process, with a client and the steps
-// that most tests of a whole cluster take. Package proc runs brokers as processes.
-package inproc
+package rig
 
 import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
-	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -15,56 +11,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/karsttest"
 )
 
 // Timeout bounds each request. It is generous, for overloaded machines.
 const Timeout = time.Minute
-
-// Cluster is running brokers and a client of them. Its methods fail the test on any error that
-// they do not return. A copy with another T serves a subtest.
-type Cluster struct {
-	T       *testing.T
-	Brokers []*karsttest.Broker // broker n is at n-1
-	Client  *kgo.Client         // it produces to the partition that a record names
-	Admin   *kadm.Client        // it uses Client
-	Login   []kgo.Opt           // SASL and TLS options, for Connect and NewClient
-}
-
-// Start starts n brokers and connects a client without a login. Later options win.
-func Start(t *testing.T, n int, opts ...karsttest.Option) Cluster {
-	t.Helper()
-	opts = append(Options("offsets.topic.num.partitions=2"), opts...)
-	c := Cluster{T: t}
-	if n == 1 {
-		c.Brokers = append(c.Brokers, karsttest.Start(t, opts...))
-	} else {
-		started := karsttest.StartCluster(t, n, opts...)
-		for id := 1; id <= n; id++ {
-			c.Brokers = append(c.Brokers, started.Broker(id))
-		}
-	}
-	c.Connect()
-	return c
-}
-
-// Options makes broker settings of "name=value" pairs.
-func Options(pairs ...string) (opts []karsttest.Option) {
-	for name, value := range Settings(pairs...) {
-		opts = append(opts, karsttest.Setting(name, value))
-	}
-	return opts
-}
-
-// Settings makes a map of "name=value" pairs. Of two pairs with one name, the later wins.
-func Settings(pairs ...string) map[string]string {
-	values := map[string]string{}
-	for _, pair := range pairs {
-		name, value, _ := strings.Cut(pair, "=")
-		values[name] = value
-	}
-	return values
-}
 
 // Connect replaces Client and Admin with new clients. The old ones stay open until the test ends.
 func (c *Cluster) Connect() {
@@ -77,7 +27,7 @@ func (c *Cluster) Connect() {
 // Addresses returns the brokers' addresses for clients, in the order of Brokers.
 func (c *Cluster) Addresses() (all []string) {
 	for _, b := range c.Brokers {
-		all = append(all, b.Bootstrap()...)
+		all = append(all, b.Addr)
 	}
 	return all
 }
@@ -85,7 +35,15 @@ func (c *Cluster) Addresses() (all []string) {
 // NewClient returns a client that retries quickly, and is closed when the test ends.
 func (c *Cluster) NewClient(opts ...kgo.Opt) *kgo.Client {
 	c.T.Helper()
-	client, err := kgo.NewClient(slices.Concat([]kgo.Opt{
+	client, err := kgo.NewClient(c.ClientOptions(opts...)...)
+	c.Must(err)
+	c.T.Cleanup(client.Close)
+	return client
+}
+
+// ClientOptions returns the options of NewClient.
+func (c *Cluster) ClientOptions(opts ...kgo.Opt) []kgo.Opt {
+	return slices.Concat([]kgo.Opt{
 		kgo.SeedBrokers(c.Addresses()...), kgo.MaxVersions(nil),
 		kgo.SoftwareNameAndVersion("kctl", "test"), // only kctl is offered the private requests
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(10 * time.Millisecond),
@@ -93,10 +51,15 @@ func (c *Cluster) NewClient(opts ...kgo.Opt) *kgo.Client {
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
 		kgo.RequestRetries(3000), kgo.RetryTimeout(Timeout), kgo.RequestTimeoutOverhead(Timeout),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0),
-	}, c.Login, opts)...)
-	c.Must(err)
-	c.T.Cleanup(client.Close)
-	return client
+	}, c.Reach(), c.Login, opts)
+}
+
+// Reach returns the options without which a client cannot connect to the brokers' addresses.
+func (c *Cluster) Reach() []kgo.Opt {
+	if !inMemory(c.Brokers[0].Addr) {
+		return nil
+	}
+	return []kgo.Opt{kgo.Dialer(c.clients.DialContext)}
 }
 
 // Must fails the test if err is not nil.
@@ -120,13 +83,10 @@ func (c *Cluster) Eventually(check func() error) {
 	testkit.Await(c.T, check)
 }
 
-// Running returns the indexes in Brokers of the brokers that were not stopped. Another test may
-// have the port of a stopped one by now.
+// Running returns the indexes in Brokers of the brokers that were not stopped.
 func (c *Cluster) Running() (indexes []int) {
 	for i, b := range c.Brokers {
-		select {
-		case <-b.Broker().Done():
-		default:
+		if b.Running() {
 			indexes = append(indexes, i)
 		}
 	}
@@ -137,7 +97,7 @@ func (c *Cluster) Running() (indexes []int) {
 // Brokers. If label is not empty, only the series whose first label has that value count.
 func (c *Cluster) Metric(broker int, name, label string) (sum float64) {
 	c.T.Helper()
-	families, err := c.Brokers[broker].Broker().Metrics().Gather()
+	families, err := c.Brokers[broker].Node().Gatherer().Gather()
 	c.Must(err)
 	found := false
 	for _, f := range families {

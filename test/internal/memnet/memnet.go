@@ -1,0 +1,146 @@
+// Package memnet is a network in memory. It waits only on conditions and timers, so the clock of a
+// testing/synctest bubble can advance. It has no names and no send window: a write never waits.
+package memnet
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"os"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+)
+
+// Network connects processes. One lock guards all of it.
+type Network struct {
+	delay    time.Duration
+	mu       sync.Mutex
+	bound    map[binding]*socket
+	open     map[*socket]bool
+	cut      map[[2]netip.Addr]bool
+	lastPort uint16
+}
+
+type binding struct {
+	network string
+	addr    netip.AddrPort
+}
+
+// New returns a network in which everything takes delay to arrive.
+func New(delay time.Duration) *Network {
+	return &Network{delay: delay, bound: map[binding]*socket{}, open: map[*socket]bool{}, cut: map[[2]netip.Addr]bool{}}
+}
+
+// SetCut cuts or heals the way between two machines. Streams keep their bytes, and packets are lost.
+func (n *Network) SetCut(a, b string, cut bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	x, y := netip.MustParseAddr(a), netip.MustParseAddr(b)
+	n.cut[[2]netip.Addr{x, y}], n.cut[[2]netip.Addr{y, x}] = cut, cut
+	for s := range n.open {
+		s.changed.Broadcast()
+	}
+}
+
+func (n *Network) isCut(a, b netip.AddrPort) bool { return n.cut[[2]netip.Addr{a.Addr(), b.Addr()}] }
+
+// Process is a vnet.Net.
+type Process struct {
+	n    *Network
+	ip   netip.Addr
+	dead bool
+}
+
+// Process returns a new process on the machine with that address.
+func (n *Network) Process(ip string) *Process { return &Process{n: n, ip: netip.MustParseAddr(ip)} }
+
+// Kill closes all sockets of some processes at the same moment, and gives them no new ones.
+func (n *Network) Kill(processes ...*Process) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, p := range processes {
+		p.dead = true
+	}
+	for s := range n.open {
+		if s.p.dead {
+			s.closeLocked()
+		}
+	}
+}
+
+// Listen implements vnet.Net.
+func (p *Process) Listen(network, addr string) (net.Listener, error) { return p.bind(network, addr) }
+
+// ListenPacket implements vnet.Net.
+func (p *Process) ListenPacket(network, addr string) (net.PacketConn, error) {
+	return p.bind(network, addr)
+}
+
+type port interface {
+	net.Listener
+	net.PacketConn
+}
+
+func (p *Process) bind(network, addr string) (port, error) {
+	at, err := netip.ParseAddrPort(addr)
+	if err != nil || at.Addr() != p.ip {
+		return nil, opError("listen", syscall.EADDRNOTAVAIL)
+	}
+	p.n.mu.Lock()
+	defer p.n.mu.Unlock()
+	if p.dead || p.n.bound[binding{network, at}] != nil {
+		return nil, opError("listen", syscall.EADDRINUSE)
+	}
+	s := p.newSocket(at.Port())
+	s.binding = binding{network, s.local}
+	p.n.bound[s.binding] = s
+	return s, nil
+}
+
+func (p *Process) newSocket(port uint16) *socket {
+	if port == 0 {
+		p.n.lastPort++
+		port = p.n.lastPort | 1<<15
+	}
+	s := &socket{p: p, local: netip.AddrPortFrom(p.ip, port), changed: sync.NewCond(&p.n.mu)}
+	p.n.open[s] = true
+	return s
+}
+
+// DialContext implements vnet.Net. Across a cut it tries again each second.
+func (p *Process) DialContext(ctx context.Context, _, addr string) (net.Conn, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, opError("dial", err)
+	}
+	for pause := 2 * p.n.delay; tick.Sleep(ctx.Done(), pause); pause = time.Second {
+		if c, err := p.connect(to); c != nil || err != nil {
+			return c, err
+		}
+	}
+	return nil, opError("dial", ctx.Err())
+}
+
+// connect returns neither a connection nor an error if the way is cut.
+func (p *Process) connect(to netip.AddrPort) (net.Conn, error) {
+	p.n.mu.Lock()
+	defer p.n.mu.Unlock()
+	l := p.n.bound[binding{"tcp", to}]
+	switch {
+	case p.dead:
+		return nil, opError("dial", syscall.ENETDOWN)
+	case p.n.cut[[2]netip.Addr{p.ip, to.Addr()}]:
+		return nil, nil
+	case l == nil:
+		return nil, opError("dial", os.NewSyscallError("connect", syscall.ECONNREFUSED))
+	}
+	near, far := p.newSocket(0), l.p.newSocket(to.Port())
+	near.peer, far.peer = far, near
+	l.deliver(arrival{conn: far})
+	return near, nil
+}
+
+func opError(op string, err error) error { return &net.OpError{Op: op, Net: "tcp", Err: err} }

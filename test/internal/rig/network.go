@@ -1,0 +1,53 @@
+package rig
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/internal/vnet"
+	"github.com/karstlog/karst/test/internal/memnet"
+)
+
+const (
+	// The hosts in memory look like loopback addresses, so that brokers want no TLS between them.
+	subnet     = "127.0.255."
+	clientHost = subnet + "100"
+	// Without a latency, a client that retries at once would keep the virtual clock from advancing.
+	latency = 250 * time.Microsecond
+)
+
+func hostOf(id int) string { return fmt.Sprint(subnet, id) }
+
+func inMemory(addr string) bool { return strings.HasPrefix(addr, subnet) }
+
+// sockets is the network of a broker. Addresses outside the subnet are real ones.
+type sockets struct{ *memnet.Process }
+
+func (s sockets) networkOf(addr string) vnet.Net {
+	if inMemory(addr) {
+		return s.Process
+	}
+	return vnet.OrOS(nil)
+}
+
+func (s sockets) Listen(network, addr string) (net.Listener, error) {
+	return s.networkOf(addr).Listen(network, addr)
+}
+
+func (s sockets) DialContext(ctx context.Context, network, addr string) (net.Conn, error) {
+	return s.networkOf(addr).DialContext(ctx, network, addr)
+}
+
+// Isolate cuts the broker off from the other brokers, but not from clients.
+func (b *Broker) Isolate() (heal func()) {
+	set := func(cut bool) {
+		for id := 1; id <= b.world.size; id++ {
+			b.world.net.SetCut(hostOf(b.ID), hostOf(id), cut && id != b.ID)
+		}
+	}
+	set(true)
+	return func() { set(false) }
+}

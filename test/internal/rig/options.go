@@ -1,0 +1,112 @@
+package rig
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"path/filepath"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/protocol"
+)
+
+// Option prepares each broker before its first start.
+type Option func(*Broker)
+
+// Set gives the brokers settings, as "name=value" pairs.
+func Set(pairs ...string) Option {
+	return func(b *Broker) { b.Settings = append(b.Settings, pairs...) }
+}
+
+// All makes one option of several.
+func All(opts ...Option) Option {
+	return func(b *Broker) {
+		for _, opt := range opts {
+			opt(b)
+		}
+	}
+}
+
+// Settings makes a map of "name=value" pairs. Of two pairs with one name, the later wins.
+func Settings(pairs ...string) map[string]string {
+	values := map[string]string{}
+	for _, pair := range pairs {
+		name, value, _ := strings.Cut(pair, "=")
+		values[name] = value
+	}
+	return values
+}
+
+// Loopback serves clients on a real port, which kctl, a mirror and foreign programs need. A real
+// socket stops the virtual clock.
+func Loopback(b *Broker) { b.Addr = testkit.ReserveAddr(b.world.t, "127.0.0.1") }
+
+// Light is for tests of features rather than of faults. The metadata log is in memory too, and
+// groups form at once.
+func Light(b *Broker) {
+	b.options.Memory = true
+	b.Settings = append(b.Settings, "offsets.topic.num.partitions=2",
+		"group.initial.rebalance.delay.ms=0", "group.streams.initial.rebalance.delay.ms=0")
+}
+
+// OnDisk keeps all data in a real directory. Each of several brokers has a subdirectory with its id
+// as the name. Such a broker cannot be killed.
+func OnDisk(dir string) Option {
+	return func(b *Broker) {
+		b.Data, b.Disk, b.Files, b.options.Memory = dir, nil, nil, false
+		if b.world.size > 1 {
+			b.Data = filepath.Join(dir, fmt.Sprint(b.ID))
+		}
+	}
+}
+
+type topic struct {
+	name       string
+	partitions int32
+	pairs      []string
+}
+
+// Topic has Start call CreateTopic.
+func Topic(name string, partitions int32, pairs ...string) Option {
+	return func(b *Broker) { b.topics = append(b.topics, topic{name, partitions, pairs}) }
+}
+
+// Clock replaces the wall clock that Leap moves.
+func Clock(now func() time.Time) Option { return func(b *Broker) { b.options.Wall = now } }
+
+// Logs writes each line of the brokers' logs to w.
+func Logs(w io.Writer) Option {
+	handler := slog.NewTextHandler(w, nil)
+	return func(b *Broker) { b.options.Logger = slog.New(handler).With("broker", b.ID) }
+}
+
+// WrapAPI replaces each handler of clients' requests.
+func WrapAPI(wrap func(protocol.API) protocol.API) Option {
+	return func(b *Broker) { b.options.WrapAPI = wrap }
+}
+
+// Receiver serves the brokers' webhook on the network in memory.
+func Receiver(h http.Handler) Option {
+	const addr = clientHost + ":8080"
+	return func(b *Broker) {
+		b.Settings = append(b.Settings, "karst.notify.url=http://"+addr)
+		if b.ID > 1 {
+			return
+		}
+		l, err := b.world.clients.Listen("tcp", addr)
+		if err != nil {
+			b.world.t.Fatal(err)
+		}
+		server := &http.Server{Handler: h}
+		var serving sync.WaitGroup
+		serving.Go(func() { _ = server.Serve(l) }) // it ends with Close
+		b.world.t.Cleanup(func() {
+			_ = server.Close()
+			serving.Wait()
+		})
+	}
+}
