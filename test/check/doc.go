@@ -78,6 +78,14 @@ const (
 	Stuck          Kind = "stuck"
 )
 
+// The anomalies of readers and of retention.
+const (
+	Missed   Kind = "missed"   // a reader that keeps up was not given a record
+	Replayed Kind = "replayed" // a reader that begins at the end was given an older record
+	Overdue  Kind = "overdue"  // a record is still there long after it has expired
+	Returned Kind = "returned" // a deleted record, or the value of a deleted key, is there again
+)
+
 // Anomaly is one violated guarantee.
 type Anomaly struct {
 	Kind      Kind

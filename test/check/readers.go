@@ -1,0 +1,53 @@
+package check
+
+import "time"
+
+// Reader is an application that keeps up with a topic. All its instances read as one process.
+type Reader struct {
+	Name    string
+	Process int
+	Topic   string
+	// It is owed the records that were sent from From on, and acknowledged before To. 0 is no limit.
+	From, To time.Duration
+	// Began, unless 0, is when it began at the topic's end. It must get nothing older.
+	Began time.Duration
+	// Within, unless 0, is the longest time from a record's acknowledgement to its first delivery.
+	Within time.Duration
+}
+
+// Deliveries checks that readers were given what they are owed. It does not need Final, so it also
+// suits topics that delete records.
+func Deliveries(h History, readers ...Reader) []Anomaly {
+	type delivery struct {
+		process int
+		value   int64
+	}
+	first := map[delivery]time.Duration{}
+	for _, x := range h.Reads {
+		d := delivery{x.Process, x.Value}
+		if at, again := first[d]; !again || x.Complete < at {
+			first[d] = x.Complete
+		}
+	}
+	var r report
+	txns := h.txnsByID()
+	for _, c := range readers {
+		for _, w := range h.Writes {
+			uncommitted := w.Txn != 0 && (txns[w.Txn] == nil || !txns[w.Txn].committed())
+			if w.Partition.Topic != c.Topic || w.Outcome != OK || uncommitted {
+				continue
+			}
+			at, given := first[delivery{c.Process, w.Value}]
+			switch {
+			case given && w.Complete < c.Began:
+				r.add(Replayed, w.Partition, "%s began at %s, and got offset %d of %s", c.Name, c.Began, w.Offset, w.Complete)
+			case w.Invoke < c.From, c.To > 0 && w.Complete >= c.To:
+			case !given:
+				r.add(Missed, w.Partition, "%s never got offset %d of %s", c.Name, w.Offset, w.Complete)
+			case c.Within > 0 && at-w.Complete > c.Within:
+				r.add(Stuck, w.Partition, "%s got offset %d of %s only at %s", c.Name, w.Offset, w.Complete, at)
+			}
+		}
+	}
+	return r
+}

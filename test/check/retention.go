@@ -1,0 +1,75 @@
+package check
+
+import "time"
+
+// Retention follows one partition through retention, compaction and trims. Unlike a History, it goes
+// by the brokers' wall clock.
+type Retention struct {
+	Partition Partition
+	Compacted bool
+	// Keep is retention.ms, or delete.retention.ms if the partition is compacted.
+	Keep time.Duration
+	// Slack is how long a record may stay once it may go, since segments go whole and in rounds.
+	Slack time.Duration
+
+	records []*retained
+	newest  map[string]*retained // by key
+}
+
+type retained struct {
+	offset        int64
+	key           string
+	mayGo, mustGo time.Time // zero: never
+	gone          bool      // it was seen to be absent, or was trimmed
+}
+
+// Wrote adds a record that was acknowledged at now. Records must be added in the order of offsets.
+func (t *Retention) Wrote(now time.Time, offset int64, stamp time.Time, key string, tombstone bool) {
+	x := &retained{offset: offset, key: key}
+	t.records = append(t.records, x)
+	if !t.Compacted {
+		x.mayGo = stamp.Add(t.Keep)
+		x.mustGo = now.Add(max(0, x.mayGo.Sub(now)) + t.Slack)
+		return
+	}
+	if tombstone { // one pass of compaction starts its term, and another one removes it
+		x.mayGo, x.mustGo = now.Add(t.Keep), now.Add(t.Keep+2*t.Slack)
+	}
+	if old := t.newest[key]; old != nil {
+		old.mayGo, old.mustGo = now, now.Add(t.Slack)
+	}
+	if t.newest == nil {
+		t.newest = map[string]*retained{}
+	}
+	t.newest[key] = x
+}
+
+// Trimmed says that the deletion of the records below an offset was acknowledged.
+func (t *Retention) Trimmed(below int64) {
+	for _, x := range t.records {
+		x.gone = x.gone || x.offset < below
+	}
+}
+
+// Found judges the offsets that a new reader has found at now, while nobody wrote.
+//
+// Each replica compacts by itself, so another leader may show a replaced value again. That value
+// has returned only if the record that replaced it is gone.
+func (t *Retention) Found(now time.Time, offsets map[int64]bool) []Anomaly {
+	var r report
+	for _, x := range t.records {
+		there := offsets[x.offset]
+		switch {
+		case there && x.gone && !t.Compacted:
+			r.add(Returned, t.Partition, "offset %d had been deleted", x.offset)
+		case there && t.Compacted && !offsets[t.newest[x.key].offset]:
+			r.add(Returned, t.Partition, "offset %d has outlived the last record of the key %s", x.offset, x.key)
+		case there && !x.mustGo.IsZero() && now.After(x.mustGo):
+			r.add(Overdue, t.Partition, "offset %d expired %s ago", x.offset, now.Sub(x.mayGo))
+		case !there && !x.gone && (x.mayGo.IsZero() || now.Before(x.mayGo)):
+			r.add(Lost, t.Partition, "offset %d is gone before its time", x.offset)
+		}
+		x.gone = x.gone || !there
+	}
+	return r
+}
