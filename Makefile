@@ -20,7 +20,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-full race-quick race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced test-others
-.PHONY: sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
+.PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
 
@@ -87,19 +87,20 @@ lint: ## vet, staticcheck, errcheck, formatting, dead code, the hosted workflows
 vet:
 	go vet ./...
 vet-tagged:
-	go vet -tags ostest,consoleload,compare,zones ./test/process ./test/chaos ./test/compare ./test/zones
+	go vet -tags ostest,consoleload,compare,zones,virtualclock ./test/process ./test/chaos ./test/compare ./test/zones \
+		./test/stories ./test/internal/rig
 gofumpt:
 	@out=$$($(TOOL) gofumpt -l $$(git ls-files '*.go' | grep -v '\.pb\.go$$')) && test -z "$$out" || { echo "gofumpt: $$out"; exit 1; }
 staticcheck:
-	$(TOOL) staticcheck -tags zones ./...
+	$(TOOL) staticcheck -tags zones,virtualclock ./...
 errcheck:
-	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload,zones ./...
+	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload,zones,virtualclock ./...
 vet-packaging:
 	go vet -C packaging -tags kubernetes .
 staticcheck-packaging:
 	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && $$staticcheck -tags kubernetes .
 deadcode:
-	@out=$$($(TOOL) deadcode -test -tags compare,zones -filter '^github.com/karstlog/karst' ./...) && test -z "$$out" || { echo "$$out"; exit 1; }
+	@out=$$($(TOOL) deadcode -test -tags compare,zones,virtualclock -filter '^github.com/karstlog/karst' ./...) && test -z "$$out" || { echo "$$out"; exit 1; }
 actionlint:
 	$(TOOL) actionlint -shellcheck= -pyflakes= .github/workflows/*.yml
 
@@ -139,6 +140,14 @@ fuzz: ## every fuzz target for FUZZTIME
 
 sim: ## a cluster under a seed, SEEDS times: crashes, cuts, lost power and disks; SEED=n replays one and tells all
 	@go test -count=1 -timeout 50m -v -run 'TestSimulation$(if $(SEED),,|TestZones)' ./test/sim -args $(if $(SEED),-seed=$(SEED),-seeds=$(SEEDS) -first=$(or $(FIRST),1))
+
+MONTHS ?= $(if $(SEED),1,2)
+FAULTS ?= $(if $(SEED),1,20)
+
+# The virtual clock advances only when all goroutines wait, so a second core would only add work.
+stories: ## whole brokers on a virtual clock: MONTHS ordinary months and FAULTS stories with faults; SEED=n tells one of each
+	@GOGC=400 go test -tags virtualclock -ldflags='-w -checklinkname=0' -vet=off -count=1 -cpu 1 -timeout 85m $(if $(SEED),-v) \
+		./test/stories -first=$(or $(SEED),$(FIRST),1) -months=$(MONTHS) -faults=$(FAULTS) $(FLAGS)
 
 groupsim: ## consumer, share and streams groups under SEEDS seeds
 	go test -count=1 -timeout 50m -run TestSimulation ./group/consumer ./group/share -args -seeds=$(SEEDS)

@@ -75,7 +75,11 @@ var failure = regexp.MustCompile(`(?m)^ *--- FAIL: (\S+)|^(panic): `)
 func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	t := c.tests
 	binary := b.path(t.pkg + ".test")
-	err := b.link(binary, t.pkg, "test", "-c", "-vet=off")
+	command := []string{"test", "-c", "-vet=off"}
+	if t.pkg == stories {
+		command = append(command, "-tags=virtualclock", "-ldflags=-w -checklinkname=0")
+	}
+	err := b.link(binary, t.pkg, command...)
 	if err == nil && t.pkg == processTests {
 		err = b.link(b.path("kctl"), "./cmd/kctl", "build")
 	}
@@ -101,6 +105,9 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 
 // processTests start brokers as processes, so the mutants must be in that binary too.
 const processTests = "./test/process"
+
+// stories exist only with the flags of `make stories`.
+const stories = "./test/stories"
 
 // link builds a package with the given go command, unless its binary exists.
 func (b *build) link(binary, pkg string, command ...string) error {

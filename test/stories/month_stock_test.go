@@ -1,0 +1,89 @@
+//go:build virtualclock
+
+package stories
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/workload"
+)
+
+// By default a segment is rolled after a week. The rounds of retention and compaction come on top.
+var (
+	deleting  = check.Retention{Keep: week, Slack: week + 2*day}
+	compacted = check.Retention{Keep: day, Slack: week + 2*day, Compacted: true}
+)
+
+// stock knows what the month's topics must hold. It is a hook of all producers.
+type stock struct {
+	story *story
+	// mu is for the hooks. The month changes topics and reads the records only while nobody produces.
+	mu     sync.Mutex
+	topics map[string][]*check.Retention
+}
+
+func (s *stock) create(topic string, partitions int32, rule check.Retention) {
+	s.story.T.Helper()
+	if rule.Compacted {
+		s.story.create(topic, partitions, "cleanup.policy=compact")
+	} else {
+		s.story.create(topic, partitions)
+	}
+	s.grow(topic, partitions, rule)
+}
+
+func (s *stock) grow(topic string, more int32, rule check.Retention) {
+	for range more {
+		rule.Partition = check.Partition{Topic: topic, Index: s.partitions(topic)}
+		s.topics[topic] = append(s.topics[topic], new(rule))
+	}
+}
+
+func (s *stock) partitions(topic string) int32 { return int32(len(s.topics[topic])) }
+
+// OnProduceRecordBuffered adds the leaps so far to a timestamp.
+func (s *stock) OnProduceRecordBuffered(r *kgo.Record) {
+	r.Timestamp = r.Timestamp.Add(time.Until(s.story.Wall()))
+}
+
+func (s *stock) OnProduceRecordUnbuffered(r *kgo.Record, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err == nil {
+		s.topics[r.Topic][r.Partition].Wrote(s.story.Wall(), r.Offset, r.Timestamp, string(r.Key), r.Value == nil)
+	}
+}
+
+// take reads all topics from their starts, and judges what is there. It reads until nothing more
+// comes, because the last records of a log may expire meanwhile.
+func (s *stock) take() {
+	cl := s.story.load.Client(kgo.ConsumeTopics(slices.Collect(maps.Keys(s.topics))...), kgo.FetchMaxWait(time.Second/2))
+	defer cl.Close()
+	found := map[check.Partition]map[int64]bool{}
+	for more := true; more; {
+		ctx, cancel := context.WithTimeout(s.story.T.Context(), 2*time.Second)
+		for _, r := range cl.PollFetches(ctx).Records() {
+			p := partitionOf(r)
+			if found[p] == nil {
+				found[p] = map[int64]bool{}
+			}
+			found[p][r.Offset] = true
+		}
+		more = ctx.Err() == nil
+		cancel()
+	}
+	var anomalies []check.Anomaly
+	for _, partitions := range s.topics {
+		for _, p := range partitions {
+			anomalies = append(anomalies, p.Found(s.story.Wall(), found[p.Partition])...)
+		}
+	}
+	workload.Report(s.story.T, anomalies)
+}

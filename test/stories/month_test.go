@@ -1,0 +1,134 @@
+//go:build virtualclock
+
+package stories
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/test/check"
+	"github.com/karstlog/karst/test/internal/rig"
+	"github.com/karstlog/karst/test/internal/workload"
+)
+
+// A month with every heartbeat would take hours to compute. So it passes in steps: the applications
+// and the operator do what is due, the wall clocks leap, and the cluster runs for a moment. Timers do
+// not leap, so the intervals of what must happen each day are shorter than by default.
+const (
+	day  = 24 * time.Hour
+	week = 7 * day
+	// A leap of more than an hour would be taken for a wrong clock.
+	stepsPerDay = 25
+	// The brokers compare their clocks once in this time.
+	stepTime = 2 * time.Second
+	// Clients notice new partitions within this time.
+	metadataAge = 20 * time.Second
+)
+
+var dailyRounds = rig.Set("log.retention.check.interval.ms=20000", "offsets.retention.check.interval.ms=20000")
+
+type month struct {
+	*story
+	draw     *rand.Rand
+	agenda   [30 * stepsPerDay][]func()
+	atEnd    []func()
+	stock    *stock
+	producer *workload.Producer
+	direct   *kgo.Client // for records that no application is owed
+}
+
+// In a month without any accident, every reader that keeps up gets every record, nothing deleted
+// returns, what has expired goes, and no client is refused for long.
+func TestMonth(t *testing.T) {
+	eachSeed(t, *months, func(t *testing.T, draw *rand.Rand) {
+		m := &month{story: begin(t, 3, dailyRounds, wellFilled), draw: draw}
+		m.stock = &stock{story: m.story, topics: map[string][]*check.Retention{}}
+		m.load.Options = append(m.load.Options, kgo.WithHooks(m.stock), kgo.MetadataMaxAge(metadataAge))
+		m.producer, m.direct = m.load.NewProducer(t.Context(), m.load.NewProcess()), m.load.Client()
+		t.Cleanup(m.direct.Close)
+		for _, plan := range []func(){
+			m.orders, m.service, m.sink, m.report, m.abandonedGroup, m.invoices, m.prices, m.payments, m.queue,
+			m.profiles, m.backfills, m.snapshots, m.trims, m.machines,
+		} {
+			plan()
+		}
+		m.every(day, day, m.stock.take)
+		for _, due := range m.agenda {
+			m.run(due)
+			m.Leap(day/stepsPerDay - stepTime)
+			time.Sleep(stepTime)
+		}
+		m.run(m.atEnd)
+		m.stock.take()
+		m.load.DemandNoErrors()
+		m.finish(10 * time.Second)
+		h := m.history()
+		workload.Report(t, slices.Concat(check.Set(h, check.SetOptions{}), check.Order(h)))
+		workload.Report(t, check.Illegal(check.Transactions(h)))
+	})
+}
+
+func (m *month) run(actions []func()) {
+	for _, do := range actions {
+		do()
+		if m.T.Failed() {
+			m.say("the month ends early")
+			m.T.FailNow()
+		}
+	}
+}
+
+// steps draws a time, as a number of steps.
+func (m *month) steps(least, most time.Duration) int {
+	return max(1, int((least+time.Duration(m.draw.Int64N(int64(most-least)+1)))/(day/stepsPerDay)))
+}
+
+// once plans an action between two times of the month.
+func (m *month) once(from, to time.Duration, do func()) {
+	at := m.steps(from, to)
+	m.agenda[at] = append(m.agenda[at], do)
+}
+
+// every plans an action again and again, each time after a pause between least and most.
+func (m *month) every(least, most time.Duration, do func()) {
+	for at := m.steps(least, most); at < len(m.agenda); at += m.steps(least, most) {
+		m.agenda[at] = append(m.agenda[at], do)
+	}
+}
+
+// write sends a record to each partition of a topic.
+func (m *month) write(topic string) {
+	m.T.Helper()
+	m.Must(m.tryWrite(topic))
+}
+
+func (m *month) tryWrite(topics ...string) error {
+	var records []*kgo.Record
+	for _, topic := range topics {
+		for p := range m.stock.partitions(topic) {
+			records = append(records, &kgo.Record{Topic: topic, Partition: p})
+		}
+	}
+	giveUp := time.AfterFunc(time.Minute, m.producer.Close) // nothing else ends the retries of a batch
+	defer giveUp.Stop()
+	return m.producer.Write(m.T.Context(), records...)
+}
+
+// history has all that any application has read in place of the final logs, most of which are gone.
+func (m *month) history() check.History {
+	h := m.load.History()
+	h.Final = workload.Logs{}
+	for _, x := range h.Reads {
+		h.Final[x.Partition] = append(h.Final[x.Partition], check.Entry{Offset: x.Offset, Value: x.Value, Epoch: -1})
+	}
+	for p, log := range h.Final {
+		slices.SortFunc(log, func(a, b check.Entry) int { return cmp.Compare(a.Offset, b.Offset) })
+		h.Final[p] = slices.Compact(log)
+	}
+	return h
+}
