@@ -12,14 +12,15 @@ import (
 )
 
 // A consumer with auto.offset.reset=latest would skip what a new partition gets before the consumer
-// notices it. So a group that reads a topic, by subscription or by having an offset in it, gets
-// offset 0 in each partition that is added. That is an ordinary committed offset, so lag, expiry,
-// mirrors and backups need no rule for it.
+// notices it. So a group that has committed an offset in a topic gets offset 0 in each partition
+// that is added. That is an ordinary committed offset, so lag, expiry, mirrors and backups need no
+// rule for it. A subscription is not enough: a consumer that never commits would never move that
+// offset, and would read the whole partition again at each start.
 //
 // The metadata does not say when a partition was added, and the coordinator may be down at that
 // moment. So the group stores how many partitions of each of its topics it has accounted for, and
 // any coordinator compares that with the metadata. A count begins at the size that the topic has
-// when the group begins to read it. It passes a partition only after that has a committed offset,
+// at the group's first commit in it. It passes a partition only after that has a committed offset,
 // so a lost write is repeated, and an offset that is deleted later does not come back.
 
 // TagCounts is the tagged field that holds the counts, in a classic group's record or in the
@@ -78,15 +79,8 @@ type followedTopics struct {
 // MustFollowTopics reports whether the driver must call FollowTopics. It asks after each decision.
 func (g *Group) MustFollowTopics() bool { return g.topics.stale && g.conf.Image != nil }
 
-// TopicGrew says that partitions were added to a topic, which looked like before until then.
-func (g *Group) TopicGrew(before *metadata.Topic) {
-	size, counted := g.topics.counts.of(before)
-	if !counted && g.Subscribed(before.Name) { // it was created after the last rebalance
-		g.topics.counts, counted = append(slices.Clone(g.topics.counts), partitionCount{before.ID, size}), true
-		slices.SortFunc(g.topics.counts, compareCounts)
-	}
-	g.topics.stale = g.topics.stale || counted
-}
+// TopicGrew says that partitions were added to a topic.
+func (g *Group) TopicGrew(t *metadata.Topic) { g.topics.stale = g.topics.stale || g.Follows(t) }
 
 // Follows reports whether the group gets offsets in the partitions that are added to a topic.
 func (g *Group) Follows(t *metadata.Topic) bool {
@@ -124,7 +118,7 @@ func (g *Group) FollowTopics(now Now) Decision {
 	return s.out
 }
 
-// readTopics lists the topics that the group subscribes to or has an offset in, be it in flight.
+// readTopics lists the topics in which the group has committed an offset, or is committing one.
 func (g *Group) readTopics() (topics []*metadata.Topic) {
 	if g.kind.typ == Share { // its start offsets follow a rule of their own
 		return nil
@@ -132,9 +126,6 @@ func (g *Group) readTopics() (topics []*metadata.Topic) {
 	names := map[string]bool{} // false: by committed offsets only, which may be a deleted topic's
 	for name := range g.CommittedTopics() {
 		names[name] = false
-	}
-	for _, name := range g.Subscriptions() {
-		names[name] = true
 	}
 	for tp := range g.writes.partitionsInFlight() {
 		names[tp.Topic] = true
@@ -241,7 +232,7 @@ func (g *Group) loggedCounts() (counts PartitionCounts) {
 }
 
 // noteTopics sees all records before they are written. It puts the counts into a classic group's
-// record, and notes whether the group may read other topics afterwards.
+// record, and notes whether the counts may have to be written again afterwards.
 func (g *Group) noteTopics(rs []Record) {
 	if g.conf.Image == nil {
 		return

@@ -89,11 +89,13 @@ func (o *offsets) get(topic string, partition int32) (Offset, bool) {
 	return Offset{}, false
 }
 
-// newestIn returns the offset in a topic that was committed last, or nil.
+// newestIn returns the offset in a topic that was committed last, or nil. The start of a new
+// partition is no commit.
 func (o *offsets) newestIn(t *metadata.Topic) (newest *Offset) {
 	if in := o.byTopic.Get(t.Name); in != nil {
 		for _, p := range in.byPartition.All() {
-			if v := p.unpack(); v.IsOf(t) && (newest == nil || v.CommitTime > newest.CommitTime) {
+			v := p.unpack()
+			if v.IsOf(t) && v.Origin != NewPartition && (newest == nil || v.CommitTime > newest.CommitTime) {
 				newest = new(v)
 			}
 		}

@@ -152,7 +152,6 @@ func (g *Group) endJoinPhase(s *step) {
 		return
 	}
 	c.generation++
-	g.topics.stale = true
 	g.recordRebalance(s.now)
 	if len(c.members) == 0 {
 		c.protocol, c.leader = "", ""

@@ -3,6 +3,7 @@ package consumer
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -124,19 +125,50 @@ func (a *app) has(want string) {
 	}
 }
 
-func TestSubscriberGetsTheStartOfNewPartitions(t *testing.T) {
+func TestRunningGroupGetsTheStartOfNewPartitions(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
+		a.expect(nil, a.commit(7))
 		a.grow("t", 1) // the coordinator is down
 		a.reload()
-		a.has("2@0")
+		a.has("0@7 2@0")
 		a.addPartition()
 		a.reload() // the write is lost
-		a.has("2@0 3@0")
+		a.has("0@7 2@0 3@0")
 		a.addPartition()
 		a.refuseWrite()
-		a.has("2@0 3@0")
+		a.has("0@7 2@0 3@0")
 		a.pass(time.Minute)
-		a.has("2@0 3@0 4@0")
+		a.has("0@7 2@0 3@0 4@0")
+	})
+}
+
+func TestPartitionAddedBeforeTheFirstCommitGetsNoOffset(t *testing.T) {
+	eachSubscriber(t, func(_ *testing.T, a *app) {
+		a.addPartition()
+		a.has("")
+		a.grow("t", 1) // the coordinator is down
+		a.reload()
+		a.has("")
+		a.expect(nil, a.commit(7))
+		a.addPartition()
+		a.has("0@7 4@0")
+	})
+}
+
+func TestStartOfANewPartitionCountsAsNoCommit(t *testing.T) {
+	eachSubscriber(t, func(_ *testing.T, a *app) {
+		a.expect(nil, a.commit(7))
+		a.addPartition()
+		a.has("0@7 2@0")
+		// Without the commit, the log is what 0.6.0 has stored for a mere subscriber.
+		a.log = slices.DeleteFunc(a.log, func(r group.Record) bool {
+			o, ok := r.(*group.OffsetRecord)
+			return ok && o.Partition == 0
+		})
+		a.grow("t", 1)
+		a.reload()
+		a.addPartition()
+		a.has("2@0")
 	})
 }
 

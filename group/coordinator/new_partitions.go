@@ -15,7 +15,7 @@ import (
 const fetchTimeout = 2 * time.Second
 
 // followTopics lets each group catch up with the metadata. grown has the topics that have just got
-// more partitions, as they were before.
+// more partitions.
 func (s *shard) followTopics(grown []*metadata.Topic) {
 	if s == nil || s.c.groups.Image == nil {
 		return

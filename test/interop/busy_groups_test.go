@@ -204,6 +204,20 @@ func (b *busyGroups) expectCommitted(from int64) {
 	}
 }
 
+// awaitCommits writes to partition 0 until every group has committed an offset there.
+func (b *busyGroups) awaitCommits() {
+	testkit.AwaitCostly(b.t, func() error {
+		b.write(1, 0)
+		all := kadm.NewClient(b.client).FetchManyOffsets(b.t.Context(), b.names...)
+		for _, group := range b.names {
+			if all[group].Fetched["work"][0].At <= 0 {
+				return fmt.Errorf("%s has not committed", group)
+			}
+		}
+		return nil
+	})
+}
+
 const stretch = 20_000
 
 func TestLongBusyGroupsGetNewPartitionsAndLiveResets(t *testing.T) {
@@ -222,6 +236,7 @@ func TestLongBusyGroupsGetNewPartitionsAndLiveResets(t *testing.T) {
 		b.startFranz(group, group+"-2")
 	}
 	b.awaitMembers()
+	b.awaitCommits()
 
 	b.MustShell("kctl topic add-partitions work --to 4 --yes && for p in 2 3; do seq 300 | kctl produce work -p $p; done")
 	b.killCoordinator()

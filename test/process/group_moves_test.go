@@ -44,7 +44,7 @@ func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
 
 	restart(proc.Binary(t))
 	has("stopped", "0@4")
-	c.MustShell("kctl topic add-partitions t --to 3 --yes && " + live)
+	c.MustShell(live + " && kctl topic add-partitions t --to 3 --yes")
 	c.MustShell("kctl group wait running --state Stable --timeout 1m")
 	restart(released)
 	has("stopped", "0@4 2@0")
