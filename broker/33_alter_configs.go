@@ -18,7 +18,7 @@ import (
 )
 
 // AlterConfigs, key 33, versions 0-2: replaces the whole set of settings. Omitted ones return to
-// their defaults, except those that Karst chooses for a topic (see controller.LeftOut).
+// their defaults, except those that protect an internal topic, the registry's or an imported one.
 func (a *adminAPI) alterConfigs(c *protocol.Call, req *kmsg.AlterConfigsRequest) {
 	ctx, cancel := adminContext(c, 0)
 	defer cancel()

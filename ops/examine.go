@@ -227,7 +227,7 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 	if len(req.Resources) == 0 {
 		return
 	}
-	resp, err := req.RequestWith(ctx, Piecewise(c.preferController(s)))
+	resp, err := req.RequestWith(ctx, Piecewise(c.Via(c.preferController(s))))
 	if err != nil {
 		s.Gaps = append(s.Gaps, GapOf("settings of topics", err))
 		return
@@ -241,6 +241,7 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 			case t == nil || setting.Value == nil:
 			case setting.Name == minISR:
 				t.MinISR, _ = strconv.Atoi(*setting.Value)
+				t.OwnMinISR = setting.Source == kmsg.ConfigSourceDynamicTopicConfig
 			case setting.Name == unclean:
 				t.Unclean, _ = strconv.ParseBool(*setting.Value)
 			case setting.Name == policy:
@@ -249,25 +250,6 @@ func (c Client) gatherSettings(ctx context.Context, s *health.Snapshot) {
 		}
 	}
 	s.Gaps = append(s.Gaps, failed.gaps("settings")...)
-}
-
-// WarnOfLowMinISR warns of those among some topics, which are getting a third replica, that will
-// still acknowledge a record on one disk.
-func (c Client) WarnOfLowMinISR(ctx context.Context, topics []string) {
-	var s health.Snapshot
-	for _, name := range slices.Compact(slices.Sorted(slices.Values(topics))) {
-		s.Topics = append(s.Topics, health.Topic{Name: name})
-	}
-	c.gatherSettings(ctx, &s)
-	for _, gap := range s.Gaps {
-		c.Warn("min.insync.replicas stays as it is, and could not be checked: %s", gap.Why)
-	}
-	for _, t := range s.Topics {
-		if t.MinISR == 1 {
-			c.Warn("%s keeps min.insync.replicas=1, so acks=all can succeed with a record on one disk; once all its "+
-				"partitions have three replicas, run `%s`", t.Name, health.RaiseMinISR(t.Name))
-		}
-	}
 }
 
 // gatherMoves marks the replicas that reassignments are adding. If the request fails, no replica is

@@ -3,13 +3,11 @@ package ops
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops/fault"
-	"github.com/karstlog/karst/ops/health"
 )
 
 // TopicOutcome is the controller's answer for one topic of a request.
@@ -22,19 +20,6 @@ type TopicOutcome struct {
 
 // Failure is Err with the topic's name in front, or nil.
 func (o TopicOutcome) Failure() error { return fault.About("topic "+o.Topic, o.Err) }
-
-// caution returns a warning if a new topic has three replicas or more, and yet nobody has chosen a
-// min.insync.replicas for it. Karst raises Kafka's default only when it chooses the replicas too.
-func (o TopicOutcome) caution() string {
-	unchosen := func(c kmsg.CreateTopicsResponseTopicConfig) bool {
-		return c.Name == "min.insync.replicas" && kmsg.ConfigSource(c.Source) == kmsg.ConfigSourceDefaultConfig
-	}
-	if !o.explicit || o.Created.ReplicationFactor < 3 || !slices.ContainsFunc(o.Created.Configs, unchosen) {
-		return ""
-	}
-	return fmt.Sprintf("%s gets min.insync.replicas=1 because its replicas were chosen explicitly, so acks=all can "+
-		"succeed with a record on one disk; `%s` prevents that", o.Topic, health.RaiseMinISR(o.Topic))
-}
 
 // CreateTopics returns an outcome for each topic, or the error of the whole request. With dry, the
 // controller only validates. Other brokers may not know the topics yet: see WaitForTopics.

@@ -19,11 +19,7 @@ import (
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		outcomes, err := c.CreateTopics(ctx, dry, topics...)
-		for _, o := range outcomes {
-			if text := o.caution(); text != "" {
-				c.Warn("%s", text)
-			}
-		}
+		c.warnOfUnchosenMinISR(ctx, outcomes)
 		return outcomes, err
 	}, c.WaitForNewTopics)
 }

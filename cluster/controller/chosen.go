@@ -39,7 +39,9 @@ func LeftOut(l config.Layers, topic string, replicas int, named []string) map[st
 	return chosen
 }
 
-// leftOut is LeftOut for an AlterConfigs request about an existing topic.
+// leftOut is LeftOut for an AlterConfigs request about an existing topic. A user's topic loses its
+// min.insync.replicas, as in Kafka: tools such as Terraform wait until the topic's own settings are
+// exactly those that they have sent.
 func (v View) leftOut(c ConfigChange) map[string]string {
 	var named []string
 	for _, op := range c.Ops {
@@ -48,7 +50,11 @@ func (v View) leftOut(c ConfigChange) map[string]string {
 	l := v.Layers()
 	l.Topic = v.Image.Configs(c.Resource)
 	t, _ := v.Image.Topic(c.Resource.Name)
-	return LeftOut(l, t.Name, mostReplicas(t.Partitions), named)
+	kept := LeftOut(l, t.Name, mostReplicas(t.Partitions), named)
+	if !metadata.IsOwn(t.Name) && !isRegistryOwned(l.Topic) {
+		delete(kept, minInsync)
+	}
+	return kept
 }
 
 // mostReplicas returns the largest replication factor that the partitions have after their moves.

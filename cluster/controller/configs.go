@@ -34,7 +34,7 @@ type ConfigChange struct {
 	Resource metadata.Resource
 	Ops      []ConfigOp
 	// Replace is set for the AlterConfigs request, in which every setting that Ops does not name
-	// goes back to its default, or to the value that LeftOut gives it.
+	// goes back to its default, or to the value that leftOut gives it.
 	Replace bool
 	// MayRelease says that the client may take the schema registry's topic from it.
 	MayRelease bool

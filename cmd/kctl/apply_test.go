@@ -42,19 +42,13 @@ func TestApplyReadsAllOfItsInput(t *testing.T) {
 	w.says("kafka-topics --create --topic u --topic v", 1, "multiple arguments")
 }
 
-func TestLeavingASettingOutKeepsKarstsChoice(t *testing.T) {
+func TestPruningKeepsKarstsChoice(t *testing.T) {
 	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
 	prune := "apply --prune -f " + w.file("topics: [{name: t}, {name: explicit, replication_factor: 3}]")
 	w.says(prune, 0, "explicit gets min.insync.replicas=1")
 	w.says(prune+" --dry-run --detailed-exitcode", 0, "nothing to change")
 	w.says("topic alter t -c min.insync.replicas=3", 0)
 	w.says(prune, 0, "set +min.insync.replicas +3 +2 +done")
-
-	_, err := w.adm.AlterTopicConfigsState(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("77777")}}, "t")
-	w.check(err)
-	w.until("the change shows", func() bool {
-		return strings.Contains(w.says("config get topic t --changed", 0, "min.insync.replicas +2"), "77777")
-	})
 	w.says("config unset topic t min.insync.replicas", 0, "warning: .*from 2 to 1")
 
 	w.says("topic create old", 0)
@@ -62,6 +56,23 @@ func TestLeavingASettingOutKeepsKarstsChoice(t *testing.T) {
 		"configs: [{resource: broker default, set: {min.insync.replicas: 3}}]")
 	w.says(prune, 0, "old +unset +min.insync.replicas", "!unsetting")
 	w.says(prune, 0, "nothing to change")
+}
+
+// Terraform waits until a topic's own settings are those that it has sent.
+func TestAlterConfigsResetsTheMinimumOfAUsersTopic(t *testing.T) {
+	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
+	w.says("topic create chosen", 0)
+	w.says("topic create lowered -r 3 -c min.insync.replicas=1", 0)
+	w.commit("g", "chosen", 0)
+	for topic, want := range map[string]string{
+		"chosen": "!min.insync", "lowered": "!min.insync", "__consumer_offsets": "min.insync.replicas +2",
+	} {
+		_, err := w.adm.AlterTopicConfigsState(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("77777")}}, topic)
+		w.check(err)
+		get := "config get topic " + topic + " --changed"
+		w.until("the change shows", func() bool { return strings.Contains(w.says(get, 0), "77777") })
+		w.says(get, 0, want)
+	}
 }
 
 func TestApplyChangesADefaultAndItsExceptionsTogether(t *testing.T) {

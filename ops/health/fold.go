@@ -116,14 +116,19 @@ func joinedFix(all []Finding) string {
 		targets = append(targets, f.Target())
 	}
 	list := strings.Join(targets, " ")
-	// All findings of these checks have the same fix, so their id selects no topic too many.
-	uniform := []string{"low-min-isr", "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
+	// All targets of these checks have the same fix, so their id selects no topic too many.
+	uniform := []string{lowMinISRID, "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
 	if len(list) > maxTargetBytes && slices.Contains(uniform, first.ID) {
-		list = "-- $(kctl doctor --only " + first.ID + " -o 'go={{.target}}' 2>/dev/null)"
+		list = targetsOf(first.ID)
 	} else if strings.Contains(" "+list, " -") {
 		list = "-- " + list
 	}
 	return strings.ReplaceAll(fix, targetMark, list)
+}
+
+// targetsOf returns the last arguments of a command, which look up the targets of a check's findings.
+func targetsOf(id string) string {
+	return "-- $(kctl doctor --only " + id + " -o 'go={{.target}}' 2>/dev/null)"
 }
 
 // targetMark stands in a shared fix for the list of topics.

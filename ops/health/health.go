@@ -136,7 +136,7 @@ func Checks() []Check {
 		{"balance-paused", "karst.balance=auto has work and cannot do it", Balance, balancePaused, nil},
 		{"single-replica", "topics that one broken disk destroys", Topics, singleReplica, nil},
 		{"two-replicas", "topics with two replicas", Topics, twoReplicas, nil},
-		{"low-min-isr", "topics where one replica is enough for acks=all", Topics, lowMinISR, nil},
+		{lowMinISRID, "topics where one replica is enough for acks=all", Topics, lowMinISR, nil},
 		{"rack-shared", "partitions with too many replicas in one rack", Topics, rackShared, nil},
 		{"rack-holds-quorum", "a rack without which the metadata log has no leader", 0, rackHoldsQuorum, nil},
 		{"too-few-brokers", "topics with more replicas than there are brokers", Topics, tooFewBrokers, nil},

@@ -231,7 +231,7 @@ var faults = []example{
 	}},
 	{"single-replica", "one replica on 3 brokers", false, placed(1, all[:1], all[:1])},
 	{"two-replicas", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
-	{"low-min-isr", "topic t min.insync.replicas=2", false, minISR(1)},
+	{"low-min-isr", "broker default min.insync.replicas=2", false, minISR(1)},
 	{"rack-shared", "rebalance --yes", false, zones("AaBC")},
 	{"rack-holds-quorum", "warning rack a: it has 2 of the 3", false, zones("AAB")},
 	{"voters-missing", "spread over the racks", true, zones("AABc")},

@@ -383,27 +383,6 @@ func (s *Snapshot) unlisted() int {
 	return n
 }
 
-// lowMinISR waits until every partition of a topic has three replicas. Before that, its fix would
-// stop the writes to some partition when one broker is lost.
-func lowMinISR(s *Snapshot) (out []Finding) {
-	few := func(p Partition) bool { return len(p.Replicas)-len(p.Adding) < safeCopies }
-	for _, t := range s.Topics {
-		if t.MinISR == 1 && !slices.ContainsFunc(t.Partitions, few) {
-			out = append(out, Finding{
-				Severity: Warning, Subject: t.Name, Topic: t.Name, Setting: true,
-				Evidence: "min.insync.replicas=1: a write with acks=all can succeed with the record on one disk",
-				Fix:      RaiseMinISR(t.Name),
-			})
-		}
-	}
-	return out
-}
-
-// RaiseMinISR is the command that gives a topic with three replicas the minimum of a new one.
-func RaiseMinISR(topic string) string {
-	return humanize.Command("kctl config set topic %s min.insync.replicas=2", topic)
-}
-
 // tooFewBrokers reports topics that have more replicas than the cluster has brokers. It counts dead
 // brokers too, where they are known: the remedy is to start them, not to lower the number of
 // replicas.

@@ -74,6 +74,7 @@ type Topic struct {
 	// The settings are zero if the user may not describe them. MinISR is the configured value, also
 	// where that exceeds the number of replicas.
 	MinISR        int
+	OwnMinISR     bool // it is set on the topic, so the brokers' default does not apply
 	Unclean       bool
 	CleanupPolicy string
 }

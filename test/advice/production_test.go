@@ -25,9 +25,12 @@ func TestBrokerGrowsIntoAClusterWithThreeReplicas(t *testing.T) {
 	})
 	s.kctl("partition reassign -r 2 --wait --yes -- -a.b")
 	s.FollowAdvice("two-replicas")
-	s.FollowAdvice("low-min-isr")
+	s.kctl("topic create pair --assignments 0:1,2")
+	s.kctl("topic create own -c min.insync.replicas=1")
+	s.demandText(s.FollowAdvice("low-min-isr").Fix, "broker default")
 	s.awaitSound()
 	s.Broker(1).Kill()
+	s.write("pair", "p")
 	s.write("-a.b", "b")
 	s.awaitRecords("-a.b", "a b")
 }
