@@ -20,11 +20,10 @@ import (
 // v2 a hard limit of records (KIP-1206), renewal of locks (KIP-1222)
 func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	maxBytes, throttled := h.quotas.fetchAllowance(c, min(int(req.MaxBytes), h.maxBytes))
-	wait := time.Duration(req.MaxWaitMillis) * time.Millisecond
 	r := delivery.Request{
 		Group: orEmpty(req.GroupID), Member: orEmpty(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck,
 		Fetch: &delivery.Fetch{
-			MaxWait: wait, Deadline: c.Received().Add(wait),
+			Deadline: c.Received().Add(time.Duration(req.MaxWaitMillis) * time.Millisecond),
 			MinBytes: min(int(req.MinBytes), maxBytes), MaxBytes: maxBytes,
 			MaxRecords: int64(req.MaxRecords), BatchSize: int64(req.BatchSize), Exact: req.ShareAcquireMode == 1,
 			Memory: c.Memory().Reading,

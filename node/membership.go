@@ -149,7 +149,7 @@ func (n *Node) serveBrokers(parts *stages) error {
 		apis = append(apis, n.archive.backups.API())
 	}
 	apis = append(apis, peers.APIs()...)
-	apis = append(apis, n.notify.PeerAPI(), n.events.PeerAPI(), n.agreement.PeerAPI(), n.share.Delivery.TurnAPI())
+	apis = append(apis, n.notify.PeerAPI(), n.events.PeerAPI(), n.agreement.PeerAPI())
 	apis = append(apis, n.schemas.PeerAPIs()...)
 	apis = append(apis, n.model.PeerAPIs()...)
 	apis = append(apis, broker.InternalAPIs(broker.InternalOptions{Set: n.set})...)

@@ -17,11 +17,8 @@ import (
 	"github.com/karstlog/karst/node/peerapi"
 )
 
-// The cluster levels of the calls between brokers for share groups.
-const (
-	shareLevel   metadata.Level = 2
-	endTurnLevel metadata.Level = 6
-)
+// shareLevel is the cluster level of the calls between brokers for share groups.
+const shareLevel metadata.Level = 2
 
 // newGroups builds the group coordinator together with the parts that serve share groups.
 func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *broker.Share) {
@@ -39,7 +36,6 @@ func (n *Node) newGroups(o coordinator.Options) (*coordinator.Coordinator, *brok
 	queues := delivery.New(delivery.Options{
 		BrokerID: n.id, Set: n.set, Store: states, Config: conf, Peers: peers, Wall: n.agreement.Stamp, Logger: n.log,
 		Registry: n.registry, Failures: n.failures,
-		TurnPeers:             &peerapi.Pool{Link: peers.Link, Level: endTurnLevel, InForce: n.cluster.Level},
 		Settings:              func(id string) *config.ShareGroup { return &groups.Config(id).Share },
 		CreateDeadLetterTopic: n.createDeadLetterTopic,
 	})

@@ -11,10 +11,6 @@ import (
 // Assignor is the name of the only assignor.
 const Assignor = "simple"
 
-// maxSharing is the number of subscribers up to which each gets all partitions of a topic. The cost
-// grows with members times partitions, and each new record wakes all idle members.
-const maxSharing = 64
-
 // planAssignment implements roster.Plan.
 func (g *Group) planAssignment(members []*Member) func() []roster.Partitions {
 	g.urgent = false
@@ -38,8 +34,8 @@ type partitionPool struct {
 	partitions []TopicPartition
 }
 
-// assign gives every member all partitions of its topics, so that any idle member can take any
-// record. Only a partitionPool with more than maxSharing members is divided among them.
+// assign gives every partition to at least one member, and every member at least one partition of
+// each partitionPool that it subscribes to. It spreads the partitions evenly and moves few of them.
 func assign(topics map[string][]TopicPartition, subscriptions [][]string, previous []roster.Partitions) []roster.Partitions {
 	targets, subscribers := make([]roster.Partitions, len(subscriptions)), map[string][]int{}
 	for m, names := range subscriptions {
@@ -54,22 +50,12 @@ func assign(topics map[string][]TopicPartition, subscriptions [][]string, previo
 		pools[key] = partitionPool{subscribers[name], append(pools[key].partitions, topics[name]...)}
 	}
 	for _, pl := range pools {
-		if len(pl.members) > maxSharing {
-			pl.divide(previous, targets)
-			continue
-		}
-		for _, m := range pl.members {
-			for _, tp := range pl.partitions {
-				targets[m].Add(tp.Topic, tp.Partition)
-			}
-		}
+		pl.assign(previous, targets)
 	}
 	return targets
 }
 
-// divide gives every partition to at least one member, and every member at least one partition. It
-// spreads the partitions evenly and moves few of them.
-func (pl partitionPool) divide(previous, targets []roster.Partitions) {
+func (pl partitionPool) assign(previous, targets []roster.Partitions) {
 	index := make(map[TopicPartition]int, len(pl.partitions))
 	for p, tp := range pl.partitions {
 		index[tp] = p

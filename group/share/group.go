@@ -262,11 +262,15 @@ func (g *Group) refreshTopics(s *group.Step, first bool) bool {
 	return g.hash != before
 }
 
+// assignorRevision is part of the stored hash. So a group that a coordinator with another rule has
+// assigned gets a new assignment at its next heartbeat, although no member joins or leaves.
+const assignorRevision = 1
+
 func (g *Group) currentHash() (sum int64) {
 	for name := range g.subscribers {
 		if id, _ := g.env.Topic(name); len(g.ledger.initialized[id]) > 0 {
 			h := fnv.New64a()
-			h.Write(codec.Writer{}.UUID(id).Count(len(g.ledger.initialized[id])))
+			h.Write(codec.Writer{}.UUID(id).Count(len(g.ledger.initialized[id])).Int8(assignorRevision))
 			sum += int64(h.Sum64())
 		}
 	}

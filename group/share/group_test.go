@@ -3,6 +3,7 @@ package share
 import (
 	"bytes"
 	"fmt"
+	"hash/fnv"
 	"maps"
 	"math/rand/v2"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/group/codec"
 	"github.com/karstlog/karst/group/roster"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
@@ -227,28 +229,51 @@ func TestSimulationOfMembers(t *testing.T) {
 	}
 }
 
-func TestEveryMemberGetsAllPartitionsOfItsTopics(t *testing.T) {
-	a, b := uuid.UUID{'a'}, uuid.UUID{'b'}
-	topics := map[string][]TopicPartition{"a": {{a, 0}, {a, 1}, {a, 2}}, "b": {{b, 0}, {b, 1}}}
-	for n := 2; n <= maxSharing; n++ {
-		subscriptions := append(slices.Repeat([][]string{{"a", "b"}}, n-1), []string{"b"})
-		targets := assign(topics, subscriptions, make([]roster.Partitions, n))
-		for _, set := range targets[:n-1] {
-			same(t, fmt.Sprint(set[a], set[b]), "[0 1 2] [0 1]")
+// 0.6.0 has stored all partitions for each member, with a hash of only the partitions.
+func TestStoredAssignmentOfAllPartitionsIsDivided(t *testing.T) {
+	r, clients := newRig(t, defaults(), 3), []*client{{id: "a"}, {id: "b"}, {id: "c"}}
+	beat := func() {
+		for i := range 3 * len(clients) {
+			r.pass(time.Second)
+			clients[i%len(clients)].beat(r, all)
 		}
-		same(t, fmt.Sprint(targets[n-1][a], targets[n-1][b]), "[] [0 1]")
 	}
+	beat()
+	whole, hash := roster.Partitions{r.topic: {0, 1, 2}}, fnv.New64a()
+	hash.Write(codec.Writer{}.UUID(r.topic).Count(3))
+	for _, record := range r.log {
+		switch k, epoch := record.(*group.KindRecord), clients[0].epoch; k.Type {
+		case typeGroup:
+			k.Value = codec.Value().Int32(epoch).Int64(int64(hash.Sum64())).Tags()
+		case typeTarget:
+			k.Value = roster.AppendPartitions(codec.Value(), whole, nil).Tags()
+		case typeCurrent:
+			k.Value = roster.AppendPartitions(codec.Value().Int32(epoch).Int32(0).Int8(0), whole, nil).Tags()
+		}
+	}
+	for _, c := range clients {
+		c.assigned = whole
+	}
+	r.failOver()
+	beat()
+	var assigned []int32
+	for _, c := range clients {
+		same(t, len(c.assigned[r.topic]), 1)
+		assigned = append(assigned, c.assigned[r.topic]...)
+	}
+	slices.Sort(assigned)
+	same(t, fmt.Sprint(assigned), "[0 1 2]")
 }
 
 func TestAssignmentIsEvenAndSticky(t *testing.T) {
-	for partitions := 1; partitions <= 3*maxSharing; partitions += 7 {
+	for partitions := 1; partitions <= 12; partitions++ {
 		topics := map[string][]TopicPartition{}
 		for p := range partitions {
 			name := members[p%2]
 			topics[name] = append(topics[name], TopicPartition{uuid.UUID{name[0]}, int32(p / 2)})
 		}
-		previous := assign(topics, slices.Repeat([][]string{{"a", "b"}}, maxSharing), nil)
-		for n := maxSharing + 1; n <= maxSharing+15; n++ {
+		var previous []roster.Partitions
+		for n := 1; n <= 15; n++ {
 			next := assign(topics, slices.Repeat([][]string{{"a", "b"}}, n), append(previous, nil))
 			loads, readers := make([]int, n), map[TopicPartition]int{}
 			for m, set := range next {

@@ -91,14 +91,14 @@ func (m *Member) takeAcquired(ctx context.Context) *Job {
 
 func (m *Member) fetchFromNextBroker(ctx context.Context) error {
 	m.findLeaders(ctx, requestTimeout)
-	assigned, began := m.assignedByLeader(), time.Now()
-	maps.DeleteFunc(assigned, func(broker int32, _ []partition) bool { return began.Before(m.session(broker).retryAt) })
-	if len(assigned) == 0 {
+	byLeader, began := m.partitionsByLeader(), time.Now()
+	maps.DeleteFunc(byLeader, func(broker int32, _ []partition) bool { return began.Before(m.session(broker).retryAt) })
+	if len(byLeader) == 0 {
 		tick.Sleep(ctx.Done(), idleWait/5)
 		return nil
 	}
-	brokers := slices.Sorted(maps.Keys(assigned))
-	if m.empty > 0 || assigned[m.last] == nil || began.After(m.turnEnds) {
+	brokers := slices.Sorted(maps.Keys(byLeader))
+	if m.empty > 0 || byLeader[m.last] == nil || began.After(m.turnEnds) {
 		next, _ := slices.BinarySearch(brokers, m.last+1)
 		m.last, m.turnEnds = brokers[next%len(brokers)], began.Add(maxTurn)
 	}
@@ -111,7 +111,7 @@ func (m *Member) fetchFromNextBroker(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s := m.session(m.last)
-	resp, err := m.fetch(ctx, s, assigned[m.last], req)
+	resp, err := m.fetch(ctx, s, byLeader[m.last], req)
 	if err == nil {
 		err = m.collect(ctx, resp, began)
 	}

@@ -3,12 +3,17 @@
 // It sends the requests itself, because franz-go's share consumer does not suit long jobs. That one
 // can fetch a record ahead, which then waits beside idle members and loses a delivery, and it gives
 // up its locks when a partition's leader changes.
+//
+// The member fetches from all partitions of its topics, and not only from those assigned to it, so
+// that it is never idle beside a backlog. Leaders do not check the assignment, in Kafka either.
 package jobs
 
 import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,7 +61,8 @@ type Member struct {
 
 	names    map[[16]byte]string // of the topics
 	leaders  map[partition]int32
-	stale    bool // a request has failed, or a partition has no leader
+	byLeader map[int32][]partition
+	stale    bool // a request has failed, or a partition may be missing from leaders
 	lookedUp time.Time
 	sessions map[int32]*session
 	last     int32 // the broker of the last fetch
@@ -66,6 +72,7 @@ type Member struct {
 
 	mu       sync.Mutex
 	assigned []partition
+	newEpoch bool  // since the leaders were last used; added partitions cause one
 	refusal  error // of the last heartbeat
 }
 
@@ -80,6 +87,7 @@ func Join(ctx context.Context, c ops.Client, group string, topics []string) (*Me
 	if err != nil {
 		return nil, err
 	}
+	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
 	m := &Member{cl: cl, group: group, id: id.String(), topics: topics, sessions: map[int32]*session{}}
 	m.decompressor = kgo.DefaultDecompressor()
 	ctx, m.stop = context.WithCancel(context.WithoutCancel(ctx))
@@ -106,6 +114,7 @@ func (m *Member) stayInGroup(ctx context.Context) {
 		m.refusal = fault.About("group "+m.group, err)
 		switch {
 		case err == nil:
+			m.newEpoch = m.newEpoch || resp.MemberEpoch != epoch
 			epoch = resp.MemberEpoch
 			if resp.Assignment != nil {
 				m.assigned = partitionsOf(resp.Assignment)
@@ -161,7 +170,7 @@ func partitionsOf(a *kmsg.ShareGroupHeartbeatResponseAssignment) (partitions []p
 
 // Trouble returns an error after which the member keeps trying, or nil if all is well.
 func (m *Member) Trouble() error {
-	for broker := range m.assignedByLeader() {
+	for broker := range m.partitionsByLeader() {
 		if err := m.session(broker).failure; err != nil {
 			return err
 		}
@@ -185,18 +194,21 @@ func isLasting(err error) bool {
 	return err != nil && !transient.Poll(&kgo.ErrGroupSession{Err: err})
 }
 
-func (m *Member) assignedByLeader() map[int32][]partition {
+// partitionsByLeader returns the partitions to fetch from. There are none while the member has no
+// assignment, because the group may not have its start offsets yet.
+func (m *Member) partitionsByLeader() map[int32][]partition {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	byLeader := map[int32][]partition{}
+	if len(m.assigned) == 0 {
+		return nil
+	}
+	m.stale, m.newEpoch = m.stale || m.newEpoch, false
 	for _, p := range m.assigned {
-		if leader, ok := m.leaders[p]; ok {
-			byLeader[leader] = append(byLeader[leader], p)
-		} else {
+		if _, ok := m.leaders[p]; !ok {
 			m.stale = true
 		}
 	}
-	return byLeader
+	return maps.Clone(m.byLeader)
 }
 
 // findLeaders renews the leaders if they are in doubt. If that fails, the known ones stay.
@@ -216,11 +228,16 @@ func (m *Member) findLeaders(ctx context.Context, timeout time.Duration) {
 		return
 	}
 	m.stale, m.names, m.leaders = false, map[[16]byte]string{}, map[partition]int32{}
+	m.byLeader = map[int32][]partition{}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
-			if p.Leader >= 0 && t.Topic != nil {
-				m.names[t.TopicID], m.leaders[partition{t.TopicID, p.Partition}] = *t.Topic, p.Leader
+			if p.Leader < 0 || t.Topic == nil {
+				m.stale = true
+				continue
 			}
+			led := partition{t.TopicID, p.Partition}
+			m.names[t.TopicID], m.leaders[led] = *t.Topic, p.Leader
+			m.byLeader[p.Leader] = append(m.byLeader[p.Leader], led)
 		}
 	}
 }

@@ -48,11 +48,13 @@ func (w *workshop) read(name string) string {
 	return string(text)
 }
 
-// add writes jobs to one partition.
-func (w *workshop) add(jobs int) {
+// add writes jobs to partition 0.
+func (w *workshop) add(jobs int) { w.addTo(0, jobs) }
+
+func (w *workshop) addTo(partition, jobs int) {
 	file := filepath.Join(w.dir, "jobs")
 	w.check(os.WriteFile(file, []byte(strings.Repeat("job\n", jobs)), 0o600))
-	w.MustKctl("produce", "jobs", "--partition", "0", "--file", file)
+	w.MustKctl("produce", "jobs", "--partition", strconv.Itoa(partition), "--file", file)
 }
 
 func (w *workshop) worker(program ...string) *exec.Cmd {
@@ -139,6 +141,25 @@ func TestWorkerRunsALongJobOnceThroughRollingRestarts(t *testing.T) {
 	}
 	w.add(1)
 	w.awaitLog("offset 1, delivery 1: accepted", 1)
+}
+
+func TestEightWorkersShareTheJobsOfOnePartition(t *testing.T) {
+	testkit.SlowParallel(t)
+	const workers = 8
+	w := startWorkshop(t, 3, "")
+	for range workers {
+		w.worker("sh", "-c", `echo "begun in $JOB_PARTITION" >&2; until [ -e done$JOB_PARTITION ]; do sleep 0.5; done`)
+	}
+	w.MustKctl("group", "wait", "workers", "--members", strconv.Itoa(workers), "--state", "Stable")
+	runAtOnce := func(partition int) {
+		w.addTo(partition, workers)
+		w.awaitLog(fmt.Sprint("begun in ", partition), workers)
+		w.check(os.WriteFile(filepath.Join(w.dir, fmt.Sprint("done", partition)), nil, 0o600))
+	}
+	runAtOnce(0)
+	w.MustKctl("topic", "add-partitions", "jobs", "--to", "4", "--yes")
+	runAtOnce(3)
+	w.awaitLog("delivery 1: accepted", 2*workers)
 }
 
 // workerRate returns the jobs per second of workers on three brokers, with all jobs in one

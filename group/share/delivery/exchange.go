@@ -30,8 +30,7 @@ type PartitionAcks struct {
 
 // Fetch is what a ShareFetch asks for.
 type Fetch struct {
-	MaxWait               time.Duration
-	Deadline              time.Time // when MaxWait is over
+	Deadline              time.Time
 	MinBytes, MaxBytes    int
 	MaxRecords, BatchSize int64
 	Exact                 bool         // MaxRecords is a hard limit (KIP-1206)
@@ -82,11 +81,7 @@ func (s *Service) Serve(r Request, reply func(Response)) error {
 		}
 	}
 	x.Partitions = nil // free the memory, since a fetch may wait long
-	answer := func(ctx context.Context) {
-		reply(x.finish(ctx))
-		x.callBack(ctx)
-	}
-	if !s.tasks.Go(answer) {
+	if !s.tasks.Go(func(ctx context.Context) { reply(x.finish(ctx)) }) {
 		return ErrNoSession
 	}
 	return nil

@@ -30,9 +30,9 @@ func (x *shareCall) fetch(ctx context.Context) {
 	appends := replica.Waiter{Wake: func() { tick.Wake(wake) }}
 	deadline := time.NewTimer(time.Until(x.Fetch.Deadline))
 	defer deadline.Stop()
-	for done, turnEnded := false, false; !done; {
+	for done := false; !done; {
 		fetchable, failed := x.watchPartitions(wake)
-		last := failed || turnEnded || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
+		last := failed || len(fetchable) == 0 || !time.Now().Before(x.Fetch.Deadline) ||
 			x.waiting.Err() != nil || ctx.Err() != nil
 		done = (last || x.hasMinBytes(fetchable)) && x.tryAcquire(ctx, fetchable, wake) || last
 		x.flushAcks()
@@ -42,8 +42,6 @@ func (x *shareCall) fetch(ctx context.Context) {
 			park(&appends, fetchable)
 			select {
 			case <-wake:
-			case <-x.session.turns.ended:
-				turnEnded = true
 			case <-deadline.C:
 			case <-x.waiting.Done():
 			case <-ctx.Done():
@@ -89,13 +87,6 @@ func park(appends *replica.Waiter, partitions []fetchedPartition) {
 	}
 }
 
-// watched begins an attempt, which the caller ends with unwatch.
-func (q *queue) watched(wake signal) fetchedPartition {
-	src := fetchedPartition{queue: q, seen: q.part.Readable()}
-	src.ready, src.failure = q.watch(wake)
-	return src
-}
-
 // watchPartitions looks up the session's partitions and reports whether one has an error for the
 // client.
 func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, failed bool) {
@@ -109,7 +100,9 @@ func (x *shareCall) watchPartitions(wake signal) (fetchable []fetchedPartition, 
 			x.result(tp).Err, failed = err, true
 			continue
 		}
-		fetchable = append(fetchable, q.watched(wake))
+		src := fetchedPartition{queue: q, seen: q.part.Readable()}
+		src.ready, src.failure = q.watch(wake)
+		fetchable = append(fetchable, src)
 	}
 	return fetchable, failed
 }

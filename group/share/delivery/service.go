@@ -38,8 +38,6 @@ type Options struct {
 	Config   config.Share
 	Settings func(group string) *config.ShareGroup
 	Peers    wire.Caller
-	// TurnPeers makes the calls of wire.EndTurn, which need a higher cluster level.
-	TurnPeers wire.Caller
 	// CreateDeadLetterTopic creates a topic that accepts dead letters.
 	CreateDeadLetterTopic func(ctx context.Context, name string) error
 	Wall                  func() time.Time
@@ -105,18 +103,6 @@ func (s *Service) queue(key share.Key) (*queue, error) {
 	}
 	q.used.Store(int64(s.now()))
 	return q, nil
-}
-
-// openQueues returns those queues of a group's partitions that are in memory.
-func (s *Service) openQueues(group string, partitions []share.TopicPartition) (open []*queue) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for _, tp := range partitions {
-		if q := s.queues[share.Key{Group: group, TopicPartition: tp}]; q != nil && !q.closed.Load() {
-			open = append(open, q)
-		}
-	}
-	return open
 }
 
 func (s *Service) allQueues() []*queue {

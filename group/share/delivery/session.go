@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group/share"
 )
 
@@ -37,7 +36,6 @@ type session struct {
 	// fetching is locked from the time a fetch acquires records until it either sends or returns
 	// them.
 	fetching sync.Mutex
-	turns    turns
 
 	// Guarded by Service.mu.
 	epoch      int32                  // expected next
@@ -63,7 +61,6 @@ func (s *Service) advanceSession(x *shareCall) error {
 			return ErrSessionLimit
 		}
 		ss = &session{key: key, holds: map[share.TopicPartition]struct{}{}, unhook: func() bool { return false }, interrupt: func() {}}
-		ss.turns = turns{ended: make(signal, 1), acked: make(signal, 1), paused: map[metadata.BrokerID]time.Duration{}}
 	case ss == nil:
 		return ErrNoSession
 	case x.Epoch == CloseSession:
@@ -118,7 +115,6 @@ func (s *Service) beginFetchLocked(ss *session, x *shareCall) error {
 	first := ss.front.next(s.now(), acks) % max(1, len(partitions))
 	x.fetchable = slices.Concat(partitions[first:], partitions[:first])
 	ss.partitions = partitions
-	ss.turns.noteFetchLocked(s.now(), x.Fetch)
 	return nil
 }
 

@@ -140,12 +140,3 @@ func TestFirstPartitionStaysOnlyBrieflyAndForAcknowledgements(t *testing.T) {
 		}
 	}
 }
-
-func TestCallsCountAsUnusedUntilOneEndsAWait(t *testing.T) {
-	member := turns{ended: make(signal, 1)}
-	first, _, third := member.endLocked(1), member.endLocked(2), member.endLocked(5)
-	<-member.ended
-	if next := member.endLocked(6); first != 0 || third != 4 || next != 0 {
-		t.Errorf("unused for %d, %d and %d, want 0, 4 and 0", first, third, next)
-	}
-}
