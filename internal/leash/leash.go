@@ -4,6 +4,9 @@
 // through a pipe which program runs and for how long it may. It kills the program's process group
 // when that time is over or the pipe closes. The guard is this executable, whose main function must
 // call Guard if IsGuard says so.
+//
+// The guard also witnesses signals. Like the program it has a session of its own, so a signal for
+// this process or its group reaches neither, and one for all processes of a service reaches both.
 package leash
 
 import (
@@ -17,16 +20,19 @@ import (
 	"time"
 )
 
-const guardWord = "__guard"
+const (
+	guardWord = "__guard"
+	// question takes the place of a process id in a line that asks whether the guard has had a signal.
+	question = -1
+)
 
 // IsGuard reports whether a command line, with the executable's name, is that of a guard.
 func IsGuard(args []string) bool { return len(args) == 2 && args[1] == guardWord }
 
-// Guard is the work of the guard. Each line of its input replaces the one before, and has a
-// program's process id, or 0 for none, and the nanoseconds that it has left.
+// Guard is the work of the guard. Each line of its input is a question, or replaces the order before
+// it with a program's process id, or 0 for none, and the nanoseconds that it has left.
 func Guard() {
-	signal.Notify(make(chan os.Signal, 1), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP) // it ends with its input
-	_ = os.Stdout.Close()                                                                   // says that it is ready
+	signals := catchSignals() // it ends with its input
 	orders, kill := bufio.NewReader(os.Stdin), func() {}
 	for timer := time.AfterFunc(0, kill); ; {
 		var pid int
@@ -34,6 +40,13 @@ func Guard() {
 		if _, err := fmt.Fscanln(orders, &pid, &left); err != nil {
 			kill()
 			return
+		}
+		if pid == question {
+			caught := signals
+			signals = catchSignals()
+			signal.Stop(caught) // waits for a signal that is on its way to the channel
+			_, _ = fmt.Fprintln(os.Stdout, len(caught) > 0)
+			continue
 		}
 		timer.Stop()
 		kill = func() {
@@ -45,10 +58,18 @@ func Guard() {
 	}
 }
 
+// catchSignals includes SIGPIPE, with which an answer to a dead owner would end the guard too early.
+func catchSignals() chan os.Signal {
+	c := make(chan os.Signal, 1)
+	signal.Notify(c, syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGPIPE)
+	return c
+}
+
 // Leash runs one program at a time.
 type Leash struct {
-	guard  *exec.Cmd
-	orders io.WriteCloser
+	guard   *exec.Cmd
+	orders  io.WriteCloser
+	answers io.Reader
 }
 
 // New starts the guard.
@@ -69,15 +90,27 @@ func (l *Leash) startGuard() error {
 	if l.orders, err = l.guard.StdinPipe(); err != nil {
 		return err
 	}
-	ready, err := l.guard.StdoutPipe()
-	if err != nil {
+	if l.answers, err = l.guard.StdoutPipe(); err != nil {
 		return err
 	}
 	if err := l.guard.Start(); err != nil {
 		return err
 	}
-	_, err = io.Copy(io.Discard, ready)
+	_, err = l.ask() // waits until the guard is ready
 	return err
+}
+
+// Signalled reports whether the guard has had a signal since the last call, or has been killed.
+func (l *Leash) Signalled() bool {
+	signalled, err := l.ask()
+	return signalled || err != nil
+}
+
+func (l *Leash) ask() (signalled bool, err error) {
+	if err = l.order(question, 0); err == nil {
+		_, err = fmt.Fscanln(l.answers, &signalled)
+	}
+	return signalled, err
 }
 
 // Close ends the guard, which kills a program that still runs.

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/karstlog/karst/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -75,5 +77,18 @@ func TestInputStaysWholeForAProcessThatIsLetGo(t *testing.T) {
 	p.leash.Close()
 	if out := rest(); out != "588895" {
 		t.Errorf("it has read %q bytes", out)
+	}
+}
+
+func TestGuardTellsOfItsSignals(t *testing.T) {
+	l, err := New()
+	check(t, err)
+	defer l.Close()
+	if l.Signalled() {
+		t.Error("it tells of a signal before the first")
+	}
+	for _, signal := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGKILL} {
+		check(t, l.guard.Process.Signal(signal))
+		testkit.Eventually(t, "it tells of "+signal.String(), l.Signalled)
 	}
 }

@@ -186,32 +186,30 @@ func (s *queueStory) startWorker() {
 	s.workers = append(s.workers, w)
 }
 
-// signalWorker signals the process group of the oldest worker, as a terminal does.
-func (s *queueStory) signalWorker() {
-	if len(s.workers) == 0 {
-		return
+// signalWorkers signals the process groups of the n oldest workers, as a terminal does. It then lets
+// held jobs go on, since a worker finishes its job after SIGTERM.
+func (s *queueStory) signalWorkers(n int) {
+	oldest := s.workers[:n]
+	s.workers = s.workers[n:]
+	for _, w := range oldest {
+		s.must(syscall.Kill(-w.Process.Pid, []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL}[s.IntN(3)]))
 	}
-	w := s.workers[0]
-	s.workers = s.workers[1:]
-	s.must(syscall.Kill(-w.Process.Pid, []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL}[s.IntN(3)]))
-	_ = w.Wait() // the status is that of the signal
+	s.must(os.RemoveAll(filepath.Join(s.dir, "hold")))
+	for _, w := range oldest {
+		_ = w.Wait() // the status is that of the signal
+	}
 }
 
-func (s *queueStory) stopWorkers() {
-	for len(s.workers) > 0 {
-		s.signalWorker()
-	}
-}
+func (s *queueStory) signalWorker() { s.signalWorkers(min(1, len(s.workers))) }
+func (s *queueStory) stopWorkers()  { s.signalWorkers(len(s.workers)) }
 
 // interruptJob stops all workers while at least one is in the middle of a job.
 func (s *queueStory) interruptJob() {
-	hold := filepath.Join(s.dir, "hold")
-	s.must(os.WriteFile(hold, nil, 0o600))
+	s.must(os.WriteFile(filepath.Join(s.dir, "hold"), nil, 0o600))
 	s.jobs = append(s.jobs, s.write()...)
 	s.startWorker()
 	testkit.Eventually(s.t, "a job runs", func() bool { return s.file("held") != "" })
 	s.stopWorkers()
-	s.must(os.Remove(hold))
 }
 
 func (s *queueStory) restartBroker() {

@@ -83,12 +83,48 @@ func (w *workshop) endlessJob() (worker *exec.Cmd, awaitEnd func()) {
 	worker = w.worker("sh", "-c", `for s in INT TERM; do trap "echo got $s >&2; exit 0" $s; done
 		sleep 0.5; sleep 600 >/dev/null & echo $! >child; wait`)
 	testkit.Eventually(w.t, "the job runs", func() bool { return w.read("child") != "" })
-	stat := "/proc/" + strings.TrimSpace(w.read("child")) + "/stat"
+	child := strings.TrimSpace(w.read("child"))
 	return worker, func() {
-		testkit.Eventually(w.t, "the program's child has ended", func() bool {
-			state, err := os.ReadFile(stat)
-			return err != nil || strings.Contains(string(state), ") Z ")
-		})
+		testkit.Eventually(w.t, "the program's child has ended", func() bool { return hasEnded(child) })
+	}
+}
+
+func hasEnded(pid string) bool {
+	state, err := os.ReadFile("/proc/" + pid + "/stat")
+	return err != nil || strings.Contains(string(state), ") Z ")
+}
+
+// terminateAll signals a worker and then its children, as systemd does by default.
+func (w *workshop) terminateAll(worker *os.Process) {
+	processes, err := os.ReadDir("/proc")
+	w.check(err)
+	pids := []int{worker.Pid}
+	for _, p := range processes {
+		status, _ := os.ReadFile("/proc/" + p.Name() + "/status") // it may have ended
+		if strings.Contains(string(status), fmt.Sprintf("\nPPid:\t%d\n", worker.Pid)) {
+			pid, err := strconv.Atoi(p.Name())
+			w.check(err)
+			pids = append(pids, pid)
+		}
+	}
+	for _, pid := range pids {
+		w.check(syscall.Kill(pid, syscall.SIGTERM))
+	}
+}
+
+func TestJobFinishesAndCountsAfterSIGTERMToTheWorkerAlone(t *testing.T) {
+	testkit.SlowParallel(t)
+	w := startWorkshop(t, 1, "share.record.lock.duration.ms=4000")
+	w.add(3)
+	for offset, c := range []struct{ rest, outcome string }{
+		{"sleep 5; echo outlasts its first lock", "accepted"}, {"sleep 0.5; exit 65", "rejected"},
+	} {
+		worker := w.worker("sh", "-c", "echo begun >&2; kill $PPID; "+c.rest)
+		_ = worker.Wait() // the status is checked below
+		log, want := w.read("log"), fmt.Sprintf("offset %d, delivery 1: %s", offset, c.outcome)
+		if !strings.Contains(log, want) || strings.Count(log, "begun") != offset+1 || worker.ProcessState.ExitCode() != 130 {
+			t.Fatalf("want only %q; the worker has ended with %s", want, worker.ProcessState)
+		}
 	}
 }
 
@@ -97,9 +133,19 @@ func TestWorkerAcceptsNoDisturbedRun(t *testing.T) {
 	testkit.SlowParallel(t)
 	w := startWorkshop(t, 1, "share.delivery.count.limit=10")
 	w.add(1)
-	for _, signal := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGKILL} {
+	for _, stop := range []func(*os.Process){
+		func(p *os.Process) { w.check(p.Signal(syscall.SIGINT)) },
+		w.terminateAll,
+		func(p *os.Process) { w.check(p.Kill()) },
+		func(p *os.Process) {
+			testkit.Eventually(t, "a second signal ends the worker", func() bool {
+				w.check(p.Signal(syscall.SIGTERM))
+				return hasEnded(strconv.Itoa(p.Pid))
+			})
+		},
+	} {
 		worker, awaitEnd := w.endlessJob()
-		w.check(worker.Process.Signal(signal))
+		stop(worker.Process)
 		awaitEnd()
 	}
 	w.awaitLog("got INT", 1)

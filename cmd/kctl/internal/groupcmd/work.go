@@ -47,8 +47,9 @@ func workCommand(s *ui.Session) *cli.Command {
 			"Its exit status 0 accepts the record, 65 rejects it, and any other end releases it for another delivery. "+
 			"A record can come again even after 0, so the program must tolerate that.\n\n"+
 			"A worker takes one record at a time, and renews the lock while the program runs. If the lock is lost or "+
-			"the worker dies, the program and its process group are killed. The worker passes Ctrl-C and SIGTERM on, "+
-			"waits for the program, releases the record whatever the exit status is, and exits with 130. "+
+			"the worker dies, the program and its process group are killed. After SIGTERM, the worker lets the job "+
+			"finish, and exits with 130. After Ctrl-C, which it passes on, or a signal to all its processes, it releases "+
+			"the record whatever the exit status is. A second signal kills the program. "+
 			"A new group starts at the end of each partition, unless it has share.auto.offset.reset=earliest. "+
 			"It also gets the records of aborted transactions, unless it has share.isolation.level=read_committed.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
@@ -194,15 +195,13 @@ func (w *worker) command(job *jobs.Job) *exec.Cmd {
 	return cmd
 }
 
-// keepLock renews the lock until the program ends, or returns why the lock is lost. It passes the
-// worker's signal on.
+// keepLock renews the lock until the program ends, or returns why the lock is lost. It passes Ctrl-C
+// on, since the terminal does not reach the program.
 func (w *worker) keepLock(ctx context.Context, job *jobs.Job, program *leash.Program) error {
 	stop := context.AfterFunc(ctx, func() {
-		signal := syscall.SIGTERM
-		if strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String()) { // see signal.NotifyContext
-			signal = syscall.SIGINT
+		if interrupted(ctx) {
+			program.Signal(syscall.SIGINT)
 		}
-		program.Signal(signal)
 	})
 	defer stop()
 	for tick.Sleep(program.Ended(), renewInterval) {
@@ -214,13 +213,21 @@ func (w *worker) keepLock(ctx context.Context, job *jobs.Job, program *leash.Pro
 	return job.Expired()
 }
 
-// signalled reports whether a signal may have ended the program. A service manager signals one
-// process after the other, so the worker's own signal can still be on its way. The wait for it
-// takes a twentieth of the worker's time at most, unless jobs are very short.
+// interrupted reports whether SIGINT has ended a context of signal.NotifyContext.
+func interrupted(ctx context.Context) bool {
+	return ctx.Err() != nil && strings.HasPrefix(context.Cause(ctx).Error(), syscall.SIGINT.String())
+}
+
+// signalled reports whether a signal may have reached the program. A service manager signals one
+// process after the other, so the guard's signal can still be on its way. Until the worker has had
+// its own, the wait takes a twentieth of its time at most, unless jobs are very short.
 func (w *worker) signalled(ctx context.Context) bool {
 	tick.Sleep(ctx.Done(), min(max(time.Since(w.lastEnd)/20, time.Millisecond), maxSignalLag))
+	if ctx.Err() != nil {
+		time.Sleep(maxSignalLag)
+	}
 	w.lastEnd = time.Now()
-	return ctx.Err() != nil
+	return interrupted(ctx) || w.leash.Signalled()
 }
 
 // verdict trusts no exit status after a signal, since many programs then exit with 0.
