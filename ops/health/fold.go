@@ -6,6 +6,7 @@ import (
 	"strings"
 	"unicode"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 )
 
@@ -128,7 +129,7 @@ func joinedFix(all []Finding) string {
 
 // targetsOf returns the last arguments of a command, which look up the targets of a check's findings.
 func targetsOf(id string) string {
-	return "-- $(kctl doctor --only " + id + " -o 'go={{.target}}' 2>/dev/null)"
+	return "-- $(kctl doctor --only " + humanize.ShellWord(id) + " -o 'go={{.target}}' 2>/dev/null)"
 }
 
 // targetMark stands in a shared fix for the list of topics.

@@ -58,7 +58,7 @@ func (s *Snapshot) DefaultMinISRFix() (fix string, named []Resource) {
 	var names, targets []string
 	for _, t := range s.Topics {
 		if ids := t.WithTwoReplicas(); len(ids) > 0 && !t.OwnMinISR {
-			names, targets = append(names, t.Name), append(targets, partitionSelector(t, ids))
+			names, targets = append(names, t.Name), append(targets, humanize.ShellWord(partitionSelector(t, ids)))
 		}
 	}
 	switch {

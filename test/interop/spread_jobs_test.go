@@ -40,6 +40,7 @@ func serveQueues(t *testing.T, binary string) *cluster {
 func startSpreadJobs(t *testing.T, c *cluster, client, maxPoll string) *spreadJobs {
 	s := &spreadJobs{cluster: c, t: t, name: client}
 	c.MustKctl("topic", "create", client, "-p", "3")
+	c.MustKctl("config", "set", "group", client, "share.auto.offset.reset=earliest")
 	switch client {
 	case "java":
 		s.startProgram("java", javaArgs(tool(t, "KAFKA_JARS"), "clients/SleepingWorkers.java", c.bootstrap(), client, maxPoll)...)
