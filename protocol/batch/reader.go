@@ -94,6 +94,7 @@ func (r *Reader) NextPosition() bool {
 		return false
 	}
 	r.left--
+	r.cut = false
 	h, n, bad := parseHead(r.s.buf)
 	if bad != "" {
 		r.err = &InvalidError{Reason: bad}

@@ -38,7 +38,7 @@ func (q consumers) rawWorkers(ctx context.Context, l *admin.Client, shares [][]r
 // fetchSpans fetches the offset ranges of one leader's partitions, one request at a time. The
 // parameter limits is a client that only supplies the fetch sizes from its options.
 func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *meter) error {
-	request, answer := kmsg.NewPtrFetchRequest(), &kmsg.FetchResponse{}
+	request := kmsg.NewPtrFetchRequest()
 	request.MaxWaitMillis = int32(min(w.timeout/2, 500*time.Millisecond).Milliseconds())
 	request.MinBytes, _ = limits.OptValue(kgo.FetchMinBytes).(int32)
 	request.MaxBytes, _ = limits.OptValue(kgo.FetchMaxBytes).(int32)
@@ -57,6 +57,7 @@ func (q consumers) fetchSpans(w *rawConn, limits *kgo.Client, from leader, m *me
 			topic.Partitions = append(topic.Partitions, wanted)
 		}
 		request.Topics = []kmsg.FetchRequestTopic{topic}
+		answer := &kmsg.FetchResponse{}
 		if err := cmp.Or(w.roundTrip(request, answer), kerr.ErrorForCode(answer.ErrorCode)); err != nil {
 			return err
 		}

@@ -143,8 +143,8 @@ func (r *rawLoad) run(ctx context.Context, w *rawConn, to leader, pace *recordio
 }
 
 func (r *rawLoad) readResponses(w *rawConn, version int16, flights <-chan inFlightRequest, room <-chan struct{}) error {
-	a := &kmsg.ProduceResponse{Version: version}
 	for f := range flights {
+		a := &kmsg.ProduceResponse{Version: version}
 		if err := w.receive(a); err != nil {
 			return err
 		}
