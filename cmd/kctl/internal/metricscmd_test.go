@@ -1,15 +1,16 @@
-package metricscmd
+package internal_test
 
 import (
 	"encoding/json"
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/metricscmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestDashboardHasEveryQueryFilledIn(t *testing.T) {
-	out, stderr, status := testkit.Tree(Command).Run(t, nil, "metrics dashboard")
+	out, stderr, status := testkit.Tree(metricscmd.Command).Run(t, nil, "metrics dashboard")
 	var dashboard struct {
 		Panels []struct {
 			Title, Type string

@@ -1,13 +1,14 @@
-package schemacmd
+package internal_test
 
 import (
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/schemacmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestMistakesAreRefusedBeforeConnecting(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(schemacmd.Command).Refuses(t, map[string]string{
 		"schema get":                                 "missing the subject",
 		"schema get s --id 1 --version 2":            "only one of",
 		"schema get --id 0":                          "--id must be",

@@ -1,13 +1,14 @@
-package txncmd
+package internal_test
 
 import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/txncmd"
 )
 
 func TestEndingNeedsAWholeAddress(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(txncmd.Command).Refuses(t, map[string]string{
 		"txn commit --topic t --partition 0":    "--start-offset",
 		"txn commit --topic t --start-offset 0": "--partition",
 		"txn abort":                             "--txn-id",

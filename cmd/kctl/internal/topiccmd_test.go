@@ -1,13 +1,14 @@
-package topiccmd
+package internal_test
 
 import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/cmd/kctl/internal/topiccmd"
 )
 
 func TestBadChangesAreRefused(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(topiccmd.Command).Refuses(t, map[string]string{
 		"topic create":                          "missing topic",
 		"topic create t -p 0":                   "--partitions is at least 1",
 		"topic create t --assignments 0:1 -p 2": "omit -p and -r",

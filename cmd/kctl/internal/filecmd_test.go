@@ -1,4 +1,4 @@
-package filecmd
+package internal_test
 
 import (
 	"os"
@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/filecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
@@ -21,7 +22,7 @@ func TestDumpTellsAWholeFileFromADamagedOne(t *testing.T) {
 		if err := os.WriteFile(c.name, []byte(c.content), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, stderr, status := testkit.Tree(LogCommand).Run(t, nil, "log dump "+c.name)
+		out, stderr, status := testkit.Tree(filecmd.LogCommand).Run(t, nil, "log dump "+c.name)
 		if status != c.status || !strings.Contains(out, c.want) {
 			t.Errorf("%s: status %d: %s%s", c.name, status, out, stderr)
 		}

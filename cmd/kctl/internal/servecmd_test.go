@@ -1,16 +1,17 @@
-package servecmd
+package internal_test
 
 import (
 	"os"
 	"regexp"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/servecmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestFlagsReachTheirSettings(t *testing.T) {
 	t.Chdir(t.TempDir())
-	out, stderr, status := testkit.Tree(Command).Run(t, nil, "serve --dry-run --id 7 --rack north --set num.partitions=6")
+	out, stderr, status := testkit.Tree(servecmd.Command).Run(t, nil, "serve --dry-run --id 7 --rack north --set num.partitions=6")
 	for _, want := range []string{`node\.id *= *7`, `broker\.rack *= *north`, `num\.partitions *= *6`} {
 		if status != 0 || !regexp.MustCompile(want).MatchString(out) {
 			t.Fatalf("status %d, no %s: %s%s", status, want, out, stderr)
@@ -22,7 +23,7 @@ func TestFlagsReachTheirSettings(t *testing.T) {
 }
 
 func TestBadSettingsStopTheStart(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(servecmd.Command).Refuses(t, map[string]string{
 		"serve --dry-run server.properties":               "too many arguments",
 		"serve --dry-run --set num.partitions=many":       "num.partitions",
 		"serve --dry-run --strict-config --set no.such=1": "no.such",

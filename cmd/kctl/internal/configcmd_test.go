@@ -1,15 +1,16 @@
-package configcmd
+package internal_test
 
 import (
 	"strings"
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/configcmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestBadSettingsAreRefused(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(configcmd.Command).Refuses(t, map[string]string{
 		"config get":                         "whose settings?",
 		"config get tpoic t":                 "did you mean topic?",
 		"config get broker one":              "not a broker id",
@@ -20,7 +21,7 @@ func TestBadSettingsAreRefused(t *testing.T) {
 }
 
 func TestSettingsAreExplainedOffline(t *testing.T) {
-	kctl := testkit.Tree(Command)
+	kctl := testkit.Tree(configcmd.Command)
 	out, _, status := kctl.Run(t, nil, "config explain retention.ms")
 	if status != exit.OK || !strings.Contains(out, "604800000") {
 		t.Errorf("status %d: %s", status, out)

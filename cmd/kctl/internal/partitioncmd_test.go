@@ -1,13 +1,14 @@
-package partitioncmd
+package internal_test
 
 import (
 	"testing"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/partitioncmd"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 )
 
 func TestContradictionsAreRefused(t *testing.T) {
-	testkit.Tree(Command).Refuses(t, map[string]string{
+	testkit.Tree(partitioncmd.Command).Refuses(t, map[string]string{
 		"partition reassign t":                    "where to?",
 		"partition reassign --to 1":               "or --all",
 		"partition reassign t --all --to 1":       "contradict",
