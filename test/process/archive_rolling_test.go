@@ -18,13 +18,6 @@ func continueAndRestoreStore(t *testing.T, released string, level int) {
 		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
 		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
 	}
-	site := func(n int, binary string) mirrorSite {
-		s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, n, func(int) proc.Options {
-			return proc.Options{Binary: binary, Settings: settings}
-		})}
-		s.whole()
-		return s
-	}
 	succeeds := func(s mirrorSite, command string) (said string) { // it waits out elections and the level's rise
 		testkit.Eventually(t, "kctl "+command+" succeeds", func() (ok bool) {
 			var status int
@@ -33,12 +26,14 @@ func continueAndRestoreStore(t *testing.T, released string, level int) {
 		})
 		return said
 	}
-	s := site(3, released)
+	aged := newAgedCluster(t, released, settings...)
+	s := mirrorSite{t: t, Cluster: aged.c}
 	succeeds(s, "topic create t -r 3 -c remote.storage.enable=true -c local.retention.ms=1")
 	s.write("t", "a")
 	succeeds(s, "backup create")
 
-	next := site(1, proc.Binary(t))
+	next := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
+	next.whole()
 	if level == 3 { // it writes no heartbeat into the store, so the plan warns that it may still run
 		demandText(t, succeeds(next, "backup restore --take-over --dry-run"), "no signs of life")
 	}
@@ -58,6 +53,7 @@ func continueAndRestoreStore(t *testing.T, released string, level int) {
 		}
 	}
 	s.demandValues("t", values)
+	aged.end()
 	s.MustKctl("backup", "verify", "--all", "--deep")
 	for _, b := range s.Brokers {
 		b.Kill()

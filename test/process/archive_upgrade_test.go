@@ -15,10 +15,8 @@ import (
 func TestStoreWaitsForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
 	released, store := proc.ReleasedAt(t, 2), t.TempDir()
-	s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
-		return proc.Options{Binary: released, Settings: []string{"log.retention.check.interval.ms=100"}}
-	})}
-	s.whole()
+	aged := newAgedCluster(t, released, "log.retention.check.interval.ms=100")
+	s := mirrorSite{t: t, Cluster: aged.c}
 	s.topic("t", 1, "local.retention.ms=1") // the release stores it and ignores it
 	s.write("t", "a", "b")
 	upgrade := func(id int) {
@@ -70,6 +68,7 @@ func TestStoreWaitsForTheLastUpgrade(t *testing.T) {
 	s.write("t", "d")
 	s.demandValues("t", "a b c d")
 	s.MustKctl("backup", "create")
+	aged.end()
 
 	b := s.Broker(3)
 	b.Stop()

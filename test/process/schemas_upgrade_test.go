@@ -46,9 +46,8 @@ func foreignSchema(id int32) *kgo.Record {
 func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 	testkit.SlowParallel(t)
 	proc.EachReleaseFrom(t, 1, func(t *testing.T, released string, level int) {
-		s := mirrorSite{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
-			return proc.Options{Binary: released}
-		})}
+		aged := newAgedCluster(t, released)
+		s := mirrorSite{t: t, Cluster: aged.c}
 		restart := func(b *proc.Broker, binary string) {
 			b.Stop()
 			b.SetBinary(binary)
@@ -57,8 +56,8 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 		hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
 		if hasProxy {
 			s.Broker(1).AddSettings("karst.rest.addr=" + proxy)
+			restart(s.Broker(1), released)
 		}
-		s.whole()
 		key := normalKey
 		if level == 3 {
 			key = spelledKey
@@ -122,6 +121,7 @@ func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
 		for _, b := range s.Brokers {
 			restart(b, released)
 		}
+		aged.end()
 		writeForeign(s.client())
 		s.MustKctl("topic", "alter", "_schemas", "-c", "segment.ms=3600000") // it knows all settings there
 		records := read(t, first.Addr, "_schemas")

@@ -37,10 +37,11 @@ func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out 
 	return out
 }
 
-// upgrade is three brokers that change their binary under a load of plain writes and transactions.
+// upgrade is an aged cluster that changes its binary under a load of plain writes and transactions.
 type upgrade struct {
 	t      *testing.T
 	c      *proc.Cluster
+	aged   *agedCluster
 	plain  *workload.Load
 	ledger *ledger
 	// trimmed writes to a topic whose log starts keep rising, which must move those of no other.
@@ -49,11 +50,10 @@ type upgrade struct {
 
 func beginUpgrade(t *testing.T, released string) *upgrade {
 	t.Helper()
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: released, Settings: quickCleaner} })
-	c.Start()
-	c.AwaitHealth()
+	aged := newAgedCluster(t, released)
+	c := aged.c
 	c.MustKctl("topic", "create", "t", "trimmed", "-p", "3", "-r", "3")
-	u := &upgrade{t: t, c: c, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
+	u := &upgrade{t: t, c: c, aged: aged, plain: drive(t, c, "t", 3, 300), ledger: newLedger(t, c.Bootstrap())}
 	u.trimmed = drive(t, c, "trimmed", 3, 50)
 	u.ledger.Start()
 	u.progress()
@@ -111,6 +111,7 @@ func (u *upgrade) end() {
 	u.plain.Verify(u.c.Bootstrap()[0])
 	u.ledger.Stop()
 	u.ledger.check()
+	u.aged.end()
 }
 
 // No feature of a later level is used, so the way back stays open, also after a kill. The first
@@ -125,6 +126,7 @@ func upgradeAndGoBack(t *testing.T, old string, level int) {
 	u, current := beginUpgrade(t, old), proc.Binary(t)
 	for id := 1; id <= 3; id++ {
 		u.restart(id, current)
+		u.aged.check()
 	}
 	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.ledger.check()
@@ -163,12 +165,14 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 	restart(1, current)
 	status("cluster level 1; level 6 is held back by broker 2 (older release), broker 3 (older release)")
 	refused("needs cluster level 2, and the cluster is at level 1: start broker 2 and broker 3 with")
+	u.aged.check()
 	restart(2, current)
 	c.Broker(3).Stop()
 	status("cluster level 1; level 6 is held back by broker 3 (dead)")
 	refused("start broker 3 with")
 	restart(3, current)
 	status("cluster level 6")
+	u.aged.check()
 	u.ledger.check()
 	u.removeTombstones()
 	for _, name := range levelTwoSettings {
