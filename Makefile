@@ -52,8 +52,9 @@ dist: build ## a release for PLATFORMS into DIST: archives, .deb, .rpm, SBOMs, t
 # `make lint` vets.
 TALLY = KCTL="$(CURDIR)/bin/kctl" go run ./test/tally -vet=off -timeout 30m
 PACKAGES = $(subst $(shell go list -m),.,$(shell go list ./...))
-# with-tests-that,REGEXP are the packages that have a test file with a match.
-with-tests-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/*_test.go))))))
+# with-files-that,REGEXP,FILES are the packages in which one of these files has a match.
+with-files-that = $(sort $(patsubst %/,%,$(dir $(shell grep -lE '$(1)' $(wildcard $(PACKAGES:=/$(2)))))))
+with-tests-that = $(call with-files-that,$(1),*_test.go)
 # Some slow tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
 SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
@@ -112,10 +113,18 @@ ENUMERATIONS = TestEveryFlippedBit|TestEveryOperationFailsOnce|TestCrashAtEveryO
 # The slow tests of these packages compute much, or start kctl hundreds of times. They would double
 # the time of `make race`, which therefore runs only their quick tests.
 COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
+# The race detector can find something only where code or tests start goroutines, guard against them,
+# or call what starts them. What starts them takes a context, a socket, a client or a whole broker.
+STARTS = (^|[{;])[[:space:]]*go |\.(AfterFunc|Parallel|Context)|SlowParallel|testkit\.Run
+CONCURRENT = $(call with-files-that,$(STARTS)|"(sync|net|unsafe)["/]|/(kgo|karsttest|tasks|synctest)",*.go)
 # The longest begin first. Tests of whole processes would run a binary that is built without it.
-RACED = ./test/mirror ./test/archive ./test/schemas $(filter-out ./test/% $(COSTLY),$(PACKAGES))
+RACED = ./test/mirror ./test/archive ./test/schemas $(filter-out ./test/% $(COSTLY),$(CONCURRENT))
+# Without inlining, Karst's packages compile in a fifth less time. These quick tests count
+# allocations that only inlining avoids, so they are left to `make test`.
+NEED_INLINING = DoesNotAllocate|TestABatchParsesEachSchemaOnce
 # By default each kctl that a script runs would sleep 1 s at its exit.
-RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -timeout 30m -skip '$(ENUMERATIONS)'
+RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -gcflags='$(shell go list -m)/...=-l -dwarf=false' \
+	-timeout 30m -skip '$(ENUMERATIONS)|$(NEED_INLINING)'
 
 race: ## the tests under the race detector (needs a C compiler)
 	@$(EACH) race-full race-quick
