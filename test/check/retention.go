@@ -51,6 +51,16 @@ func (t *Retention) Trimmed(below int64) {
 	}
 }
 
+// Copied says that a new replica has copied the partition. Its active segment is as young as the
+// copy, so the records that still wait for compaction get their slack once more.
+func (t *Retention) Copied(now time.Time) {
+	for _, x := range t.records {
+		if t.Compacted && x.mustGo.After(now) {
+			x.mustGo = x.mustGo.Add(t.Slack)
+		}
+	}
+}
+
 // Found judges the offsets that a new reader has found at now, while nobody wrote.
 //
 // Each replica compacts by itself, so another leader may show a replaced value again. That value

@@ -44,3 +44,13 @@ func TestRecordsGoInTimeAndStayGone(t *testing.T) {
 		wantKinds(t, c.name, found, c.want)
 	}
 }
+
+func TestANewReplicaMayCompactLater(t *testing.T) {
+	r, now := Retention{Compacted: true, Slack: 5 * time.Second}, time.Unix(100, 0)
+	r.Wrote(now, 0, now, "k", false)
+	r.Wrote(now, 1, now, "k", false)
+	r.Copied(time.Unix(104, 0))
+	both := map[int64]bool{0: true, 1: true}
+	wantKinds(t, "in time", r.Found(time.Unix(110, 0), both), "")
+	wantKinds(t, "too late", r.Found(time.Unix(111, 0), both), "overdue")
+}

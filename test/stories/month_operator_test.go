@@ -66,6 +66,11 @@ func (m *month) machines() {
 		b := m.Brokers[m.draw.IntN(len(m.Brokers))]
 		m.say("broker %d is replaced", b.ID)
 		m.takeDown(b, func() { b.ReplaceDisk(); wellFilled(b) })
+		for _, partitions := range m.stock.topics {
+			for _, p := range partitions {
+				p.Copied(m.Wall())
+			}
+		}
 		m.awaitLeaders()
 	})
 }
