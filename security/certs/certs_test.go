@@ -113,9 +113,9 @@ func TestBadRenewalKeepsTheOldCertificate(t *testing.T) {
 			t.Errorf("%s: %v days, failed %v, log: %s", c[1], days, failed, &log)
 		}
 	}
-	w.reload(now.Add(25 * day)) // the last one has become valid
+	w.reload(now.Add(29 * day)) // the last one has become valid
 	days, failed := gauges()
-	if days != 5 || failed != 0 || source.Current().Certificate.Leaf.Equal(first.Cert) || !strings.Contains(log.String(), "expires soon") {
+	if days != 1 || failed != 0 || source.Current().Certificate.Leaf.Equal(first.Cert) || !strings.Contains(log.String(), "expires soon") {
 		t.Errorf("%v days, failed %v, log: %s", days, failed, &log)
 	}
 }

@@ -28,17 +28,26 @@ func (c Chain) end() time.Time { return c.firstToEnd().NotAfter }
 
 func byEnd(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 
-// Notice is how long before its end a certificate should have been renewed. Tools renew a
-// short-lived one when a third of its life is left, so a quarter means that they are late.
+// Notice is how long before its end a certificate should have been renewed. It is shorter than what
+// tools leave: cert-manager is often set to 15 of 90 days, and Vault's agent leaves as little as 7 %.
 func Notice(c *x509.Certificate) time.Duration {
-	return min(expiryWarning, c.NotAfter.Sub(c.NotBefore)/4)
+	switch life := c.NotAfter.Sub(c.NotBefore); {
+	case life <= 35*day: // nobody renews these by hand
+		return life / 20
+	case life < 120*day:
+		return min(14*day, life/4)
+	}
+	return expiryWarning
 }
 
-// due returns the certificate that must be renewed first, or nil if there is still time. An
-// authority gets at least the notice of the leaf, whose life it cuts short.
+// NoticeOf is Notice for a certificate of the chain. An authority gets at least the notice of the
+// leaf, whose life it cuts short.
+func (c Chain) NoticeOf(x *x509.Certificate) time.Duration { return max(Notice(x), Notice(c[0])) }
+
+// due returns the certificate that must be renewed first, or nil if there is still time.
 func (c Chain) due(now time.Time) (first *x509.Certificate) {
 	for _, x := range c {
-		if x.NotAfter.Sub(now) < max(Notice(x), Notice(c[0])) && (first == nil || byEnd(x, first) < 0) {
+		if x.NotAfter.Sub(now) < c.NoticeOf(x) && (first == nil || byEnd(x, first) < 0) {
 			first = x
 		}
 	}
@@ -49,7 +58,11 @@ func (c Chain) due(now time.Time) (first *x509.Certificate) {
 // leaf is due before it.
 func (c Chain) dueAuthority(now time.Time) string {
 	if x := c.due(now); x != nil && x != c[0] {
-		return fmt.Sprintf("its CA %.200q is valid until %s", x.Subject, x.NotAfter.UTC().Format(time.DateTime))
+		verb := "is valid until"
+		if now.After(x.NotAfter) {
+			verb = "expired at"
+		}
+		return fmt.Sprintf("its CA %.200q %s %s", x.Subject, verb, x.NotAfter.UTC().Format(time.DateTime))
 	}
 	return ""
 }

@@ -137,7 +137,7 @@ func TestACertificateEndsWithItsChain(t *testing.T) {
 		{"an old CA", [2]int{-336, 29}, [2]int{-1, 700}, "due CN=ca"},
 		{"a brief CA", [2]int{0, 1}, [2]int{-1, 365}, "due CN=ca"},
 		{"short-lived", [2]int{-900, 900}, [2]int{-2, 1}, "good"},
-		{"short-lived and late", [2]int{-900, 900}, [2]int{-6, 1}, "due"},
+		{"short-lived and late", [2]int{-900, 900}, [2]int{-29, 1}, "due"},
 		{"short-lived below an old CA", [2]int{-900, 20}, [2]int{0, 1}, "due CN=ca"},
 		{"all short-lived", [2]int{-3, 4}, [2]int{0, 1}, "good"},
 		{"an ended CA", [2]int{-900, -1}, [2]int{-9, 300}, `faulty ca" expired`},

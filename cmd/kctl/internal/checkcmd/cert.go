@@ -30,7 +30,8 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 			"JKS or PKCS12). With --for it verifies a key store as a broker does before it uses it; the files in a "+
 			"broker's directory of `kctl cluster certs` need neither --for nor --ca. Without files it connects to each "+
 			"bootstrap address and verifies the chain as a client would, without logging in. Status 0 is good, 1 a "+
-			"warning, 2 critical, 3 unknown.",
+			"warning, 2 critical, 3 unknown. Without --warn and --crit, a certificate that is valid for less than "+
+			"120 days gets the shorter notice of `kctl doctor`, and is critical in the last quarter of that.",
 			"kctl check cert certs/clients/app.pem --for client --ca certs/ca.pem",
 			"kctl check cert certs/k1/listener.pem certs/k1/cluster.pem",
 			"kctl check cert --warn 60d --crit 14d -X ssl.ca.location=certs/ca.pem"),
@@ -49,7 +50,8 @@ func checkCertCommand(s *ui.Session) *cli.Command {
 type sourcedCert struct {
 	*x509.Certificate
 	source       string
-	fault, doubt error // of its chain; see certs.Verdict
+	notice       time.Duration // see certs.Notice
+	fault, doubt error         // of its chain; see certs.Verdict
 }
 
 func checkCert(s *ui.Session, c *cli.Context, r *result) error {
@@ -74,10 +76,14 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 			return r.report(s, Critical, fmt.Sprintf("%s is not valid before %s", x, x.NotBefore.Format(time.RFC3339)))
 		}
 	}
-	first := slices.MinFunc(all, func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) })
-	if c.IsSet("for") && !c.IsSet("warn") && !c.IsSet("crit") && !first.IsCA { // as a broker judges a short-lived one
-		warn = certs.Notice(first.Certificate)
-		crit = min(crit, warn/4)
+	byEnd := func(a, b sourcedCert) int { return a.NotAfter.Compare(b.NotAfter) }
+	first := slices.MinFunc(all, byEnd)
+	if !c.IsSet("warn") && !c.IsSet("crit") { // as a broker judges them
+		hasTime := func(x sourcedCert) bool { return x.NotAfter.Sub(now) >= x.notice }
+		if due := slices.DeleteFunc(slices.Clone(all), hasTime); len(due) > 0 {
+			first = slices.MinFunc(due, byEnd)
+		}
+		warn, crit = first.notice, min(crit, first.notice/4)
 	}
 	left, status, verb := first.NotAfter.Sub(now), exit.OK, "expires"
 	switch {
@@ -116,7 +122,7 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 			return nil, AsUnknown(err)
 		}
 		for _, x := range v.Chain {
-			all = append(all, sourcedCert{x, file, v.Fault, v.Doubt})
+			all = append(all, sourcedCert{x, file, v.Chain.NoticeOf(x), v.Fault, v.Doubt})
 		}
 	}
 	return all, nil
@@ -213,7 +219,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 			chain = certs.LongestLasting(verified) // includes the root
 		}
 		for _, x := range chain {
-			all = append(all, sourcedCert{Certificate: x, source: addr})
+			all = append(all, sourcedCert{Certificate: x, source: addr, notice: certs.Chain(chain).NoticeOf(x)})
 		}
 	}
 	return all, nil

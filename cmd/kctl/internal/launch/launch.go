@@ -44,6 +44,11 @@ func secretsInArguments(sets []string) (warnings []settings.Warning) {
 		name, value, _ := strings.Cut(set, "=")
 		name, value = strings.TrimSpace(name), strings.TrimSpace(value)
 		o, known := config.Lookup(config.ScopeBroker, name)
+		if name == "karst.store.key" { // it may be the path of a file with the keys
+			if _, err := os.Stat(value); err == nil {
+				continue
+			}
+		}
 		if known && o.Hides(value) && value != "" && !strings.Contains(value, "${") {
 			warnings = append(warnings, settings.Warning{
 				Names: []string{name},

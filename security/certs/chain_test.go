@@ -1,0 +1,17 @@
+package certs
+
+import (
+	"crypto/x509"
+	"testing"
+	"time"
+)
+
+func TestTheNoticeIsShorterThanWhatToolsLeave(t *testing.T) {
+	for life, want := range map[time.Duration]time.Duration{
+		day: 72 * time.Minute, 30 * day: 36 * time.Hour, 44 * day: 11 * day, 90 * day: 14 * day, 365 * day: 30 * day,
+	} {
+		if got := Notice(&x509.Certificate{NotAfter: time.Time{}.Add(life)}); got != want {
+			t.Errorf("a life of %v: %v, want %v", life, got, want)
+		}
+	}
+}
