@@ -56,6 +56,7 @@ func (h *produceAPI) produce(c *protocol.Call, r *protocol.ProduceRequest) {
 	p := h.pool.Get().(*produce)
 	p.call, p.api = c, h
 	p.prepareResponse(r)
+	p.resp.TxnID = r.TransactionalID
 	if r.HasTransactionalID {
 		p.denied = p.checkTxnID(r)
 		p.verifyTxns(r)

@@ -20,7 +20,7 @@ var errManyDefaults = fmt.Errorf("%w: the request names too many groups or subsc
 // encodedConfigsResponse is a DescribeConfigs response whose resources are encoded one by one. As
 // structs they take four times as much, and tools ask for all topics at once.
 type encodedConfigsResponse struct {
-	*kmsg.DescribeConfigsResponse // without resources
+	*kmsg.DescribeConfigsResponse // with only the resources that have an error
 	rows                          [][]byte
 	scratch                       []byte
 	defaults                      int // bytes of the resources that have only default settings
@@ -34,6 +34,9 @@ func hasOnlyDefaultConfigs(im *metadata.Image, r metadata.Resource) bool {
 
 // add encodes a resource and returns its size.
 func (r *encodedConfigsResponse) add(resource kmsg.DescribeConfigsResponseResource) int {
+	if resource.ErrorCode != 0 {
+		r.Resources = append(r.Resources, resource)
+	}
 	one := kmsg.DescribeConfigsResponse{Version: r.Version, Resources: []kmsg.DescribeConfigsResponseResource{resource}}
 	r.scratch = one.AppendTo(r.scratch[:0])
 	row := r.scratch[4+4:] // after the throttle time and the count
@@ -43,6 +46,9 @@ func (r *encodedConfigsResponse) add(resource kmsg.DescribeConfigsResponseResour
 	r.rows = append(r.rows, append([]byte(nil), row...))
 	return len(row)
 }
+
+// Failed implements protocol.EncodedResponse.
+func (r *encodedConfigsResponse) Failed() kmsg.Response { return r.DescribeConfigsResponse }
 
 // AppendTo is part of kmsg.Response.
 func (r *encodedConfigsResponse) AppendTo(b []byte) []byte {

@@ -49,6 +49,7 @@ type ProduceResponse struct {
 	Topics       []ProduceTopicResult
 	ThrottleTime time.Duration
 	Endpoints    []Endpoint // v10+: addresses of the leaders that the results name
+	TxnID        string     // of the request; it is not sent, but names the producer in the count of refusals
 }
 
 // ProduceTopicResult holds the results of a topic, which is identified by name or id, as in the

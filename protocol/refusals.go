@@ -67,7 +67,10 @@ func (c *Call) Explain(topic string, code int16, reason error) int16 {
 func (c *Call) Caller() refusal.Caller { return c.Identity().Caller(c.clientID) }
 
 // Wrote counts a write that has succeeded.
-func (c *Call) Wrote(w refusal.Write) { c.conn.srv.opts.Ledger.Wrote(&c.conn.writer, c.Caller(), w) }
+func (c *Call) Wrote(w refusal.Write) {
+	w.Throttled = c.throttle > 0
+	c.conn.srv.opts.Ledger.Wrote(&c.conn.writer, c.Caller(), w)
+}
 
 // report completes the errors of a response, and hands them to ServerOptions.Refused.
 func (c *Call) report(found []Refusal) {

@@ -72,7 +72,18 @@ type OwnResponse interface {
 	Failure() (code int16, reason string)
 }
 
-func refusalsIn(resp kmsg.Response) []Refusal { return resultsIn(resp, false) }
+// EncodedResponse is a response whose entries are encoded already, and so cannot be searched.
+type EncodedResponse interface {
+	// Failed returns a response with the entries that have an error.
+	Failed() kmsg.Response
+}
+
+func refusalsIn(resp kmsg.Response) []Refusal {
+	if encoded, ok := resp.(EncodedResponse); ok {
+		resp = encoded.Failed()
+	}
+	return resultsIn(resp, false)
+}
 
 // resultsIn returns the errors in a response. With all, it keeps repeated errors, and also returns
 // the innermost entries that have succeeded.
@@ -190,6 +201,7 @@ func (r *ProduceResponse) refusals() (found []Refusal) {
 			if p := &t.Partitions[j]; p.ErrorCode != 0 {
 				found = withoutRepeat(append(found, Refusal{
 					Code: p.ErrorCode, Reason: p.ErrorMessage, Topic: t.Name, TopicID: t.ID, Partition: p.Index,
+					TxnID: r.TxnID,
 				}), 0)
 			}
 		}

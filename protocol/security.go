@@ -100,13 +100,18 @@ func (c *conn) loggedIn(who Identity, clientID string) {
 	c.endIfRevoked() // EndRevoked may have passed this connection during the login
 }
 
+var errHandshake = errors.New("TLS handshake")
+
 // loginFailed reports a failure and returns the reason to close the connection.
 func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 	if c.l.Security != nil {
 		c.l.Security().Report(who, clientID, cause)
 	}
-	if !errors.Is(cause, errNoKafkaClient) {
-		c.srv.opts.Ledger.TurnedAway(who.Caller(clientID), refusal.LoginFailed, "listener "+c.l.Name+": "+cause.Error())
+	switch reason := "listener " + c.l.Name + ": " + cause.Error(); {
+	case errors.Is(cause, errHandshake):
+		c.srv.opts.Ledger.FailedHandshake(who.Caller(clientID), reason)
+	case !errors.Is(cause, errNoKafkaClient):
+		c.srv.opts.Ledger.TurnedAway(who.Caller(clientID), refusal.LoginFailed, reason)
 	}
 	if c.srv.failureLines.allow(c.srv.now(), 20) {
 		c.srv.log.Info("failed authentication", "listener", who.Listener, "host", who.Host, "mechanism", who.Mechanism,

@@ -73,7 +73,7 @@ func (c *conn) startTLS(security *Security) error {
 			}
 			return c.loginFailed(who, "", errPlainOnTLS)
 		}
-		err = c.loginFailed(who, "", fmt.Errorf("TLS handshake: %w", err))
+		err = c.loginFailed(who, "", fmt.Errorf("%w: %w", errHandshake, err))
 		// Closing with unread bytes resets the connection, and the client may lose the alert.
 		c.nc.SetReadDeadline(time.Now().Add(closeLinger))
 		_, _ = io.CopyN(io.Discard, c.nc, chunkBytes)

@@ -32,6 +32,8 @@ type Archive struct {
 	// Halted says why the broker neither uploads nor deletes local segments: the cluster's level is
 	// too low, no cluster owns the store yet, or another cluster owns it.
 	Halted string `json:"halted,omitempty"`
+	// Starting says that Halted is no failure, but a step of each start: the claim, or its first check.
+	Starting bool `json:"starting,omitempty"`
 	// BackupDefault is this broker's value of karst.backup, which may differ between the brokers'
 	// configuration files.
 	BackupDefault bool `json:"backup_default,omitempty"`

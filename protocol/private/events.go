@@ -25,7 +25,8 @@ const (
 // Event is an entry of the history. Brokers also store it in this form.
 type Event struct {
 	// Events with the same ID and Kind are one event, which several brokers have recorded. A
-	// finding's beginning and end have the same ID.
+	// finding's beginning and end have the same ID. So has the further beginning, with another Name
+	// or Severity, of a finding that gets worse.
 	ID     string    `json:"id"`
 	Kind   EventKind `json:"kind"`
 	Time   time.Time `json:"time"`
@@ -146,9 +147,12 @@ func MergeEvents(parts ...Events) (all Events) {
 		all.Events, all.Gaps = append(all.Events, p.Events...), append(all.Gaps, p.Gaps...)
 	}
 	slices.SortStableFunc(all.Events, func(a, b Event) int { return a.Place().Compare(b.Place()) })
-	seen := map[EventPlace]bool{}
+	seen := map[[4]string]bool{}
 	all.Events = slices.DeleteFunc(all.Events, func(e Event) bool {
-		key := EventPlace{ID: e.ID, Kind: e.Kind}
+		key := [4]string{e.ID, string(e.Kind)}
+		if e.Kind == EventBegan {
+			key[2], key[3] = e.Name, e.Severity
+		}
 		repeated := seen[key]
 		seen[key] = true
 		return repeated

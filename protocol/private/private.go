@@ -140,6 +140,11 @@ type Node struct {
 	HasMemoryLimit *bool `json:"has_memory_limit,omitempty"`
 	// Notify is nil from releases up to level 5.
 	Notify *Notify `json:"notify,omitempty"`
+	// Accepted has a digest of each entry of karst.findings.accepted, because the entries have names
+	// that the caller may not see. It is nil from releases up to 0.6.0.
+	Accepted []string `json:"accepted,omitzero"`
+	// CrashesAgoMs has the ages of the last hour's starts without a clean stop, the oldest first.
+	CrashesAgoMs []int64 `json:"crashes_ago_ms,omitempty"`
 
 	// Releases up to level 4 send none of the following.
 

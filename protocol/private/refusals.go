@@ -24,6 +24,8 @@ type Refused struct {
 	Error       string `json:"error"`
 	ByCluster   bool   `json:"by_cluster,omitempty"` // otherwise a client's error, or a configured limit
 	BeforeLogin bool   `json:"before_login,omitempty"`
+	Handshake   bool   `json:"handshake,omitempty"` // of TLS
+	Fencing     bool   `json:"fencing,omitempty"`   // see refusal.Refusal.IsFencing
 	Various     bool   `json:"various,omitempty"`
 	Current     bool   `json:"current,omitempty"`
 	Count       int64  `json:"count"`
@@ -70,4 +72,8 @@ type Writer struct {
 	Refusals     int64   `json:"refusals"`
 	RefusedAgoMs int64   `json:"refused_ago_ms"`
 	Error        string  `json:"error,omitempty"` // of the last refusal
+	// Throttles counts the batches after which a quota has made the client wait. Without any,
+	// ThrottledAgoMs means nothing.
+	Throttles      int64 `json:"throttles,omitempty"`
+	ThrottledAgoMs int64 `json:"throttled_ago_ms,omitempty"`
 }

@@ -38,7 +38,7 @@ const (
 
 // Caller is a client, as far as it is known.
 type Caller struct {
-	Principal string // "" without a login; after a failed one, the claimed principal
+	Principal string // "" without a login; after a failed one, the claimed user if that exists
 	Host      netip.Addr
 	ClientID  string
 }
@@ -50,6 +50,7 @@ type Refusal struct {
 	Request, Error string
 	Class          Class
 	Reason         string // the broker's own words, without secrets or records
+	Handshake      bool   // a TLS handshake has failed
 
 	Topic, Group, TxnID string
 	Name                string // of anything else, such as a subject of the registry
@@ -59,6 +60,13 @@ type Refusal struct {
 	Waited   time.Duration // for the answer
 }
 
+// IsFencing reports whether a transactional producer has lost its epoch. Once is a step of each
+// deployment. But two instances with one id take turns, and learn of it at any of their requests,
+// so these refusals are counted by the transactional id alone.
+func (r *Refusal) IsFencing() bool {
+	return r.TxnID != "" && (r.Error == "PRODUCER_FENCED" || r.Error == "INVALID_PRODUCER_EPOCH")
+}
+
 // streakKey is what the refusals of one streak have in common. After a login it lacks client ids,
 // addresses and transactional ids, which many applications take anew at each attempt.
 type streakKey struct {
@@ -66,6 +74,8 @@ type streakKey struct {
 	class          Class
 	who            Caller
 	topic, group   string
+	handshake      bool
+	fencedID       string // see IsFencing
 }
 
 // owner is who is charged for an entry: a login, or else an address.
@@ -92,6 +102,9 @@ func (s shares) release(o owner) {
 
 // Ledger holds one broker's counts. A nil Ledger counts nothing. It runs no goroutine.
 type Ledger struct {
+	// HasUser reports whether a principal is a user with a password. Set it before the first use.
+	HasUser func(principal string) bool
+
 	now     func() time.Time
 	log     *slog.Logger
 	total   *prometheus.CounterVec
@@ -118,9 +131,18 @@ func NewLedger(now func() time.Time, log *slog.Logger, registry prometheus.Regis
 	return l
 }
 
-// TurnedAway counts a connection or a login that is refused.
+// TurnedAway counts a connection or a login that is refused. A failed login keeps its name only if
+// that user exists: a stranger can invent any number of names, and a name may be a misplaced password.
 func (l *Ledger) TurnedAway(who Caller, name, reason string) {
+	if l != nil && name == LoginFailed && who.Principal != "" && (l.HasUser == nil || !l.HasUser(who.Principal)) {
+		who.Principal = ""
+	}
 	l.Add(Refusal{Caller: who, Request: Connect, Error: name, Class: ClassOf(Connect, name), Reason: reason})
+}
+
+// FailedHandshake counts a TLS handshake that either side has refused.
+func (l *Ledger) FailedHandshake(who Caller, reason string) {
+	l.Add(Refusal{Caller: who, Request: Connect, Error: LoginFailed, Class: Client, Reason: reason, Handshake: true})
 }
 
 // Add counts a refusal.
@@ -129,7 +151,7 @@ func (l *Ledger) Add(r Refusal) {
 		return
 	}
 	l.total.WithLabelValues(r.Request, r.Error, r.Class.String()).Inc()
-	if r.Class == Step {
+	if r.Class == Step || r.Class == Unentitled {
 		return
 	}
 	now, sender := l.now(), r.Caller
@@ -166,7 +188,7 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 		}
 		return s
 	}
-	key := streakKey{request: r.Request, error: r.Error, class: r.Class}
+	key := streakKey{request: r.Request, error: r.Error, class: r.Class, handshake: r.Handshake}
 	own = l.namedLocked(key, r)
 	continues := own != nil && add(own).Count > 1
 	// Each failover has steps for many names, and each topic is unknown before it is created.
@@ -184,7 +206,10 @@ func (l *Ledger) addLocked(now time.Time, r *Refusal) (own *streak, began bool) 
 func (l *Ledger) namedLocked(key streakKey, r *Refusal) *streak {
 	key.who.Principal, key.topic, key.group = r.Principal, r.Topic, r.Group
 	o := r.owner()
-	if r.Request == Connect { // only the client tells these apart, and anybody can cause them
+	switch {
+	case r.IsFencing():
+		key = streakKey{fencedID: r.TxnID}
+	case r.Request == Connect && r.Principal == "": // only the client tells these apart, and anybody can cause them
 		key.who, o = r.Caller, owner{}
 	}
 	if l.named[key] == nil && l.shares[o] < maxOwnStreaks && len(l.named) < maxStreaks {

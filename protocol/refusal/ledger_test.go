@@ -68,6 +68,9 @@ func TestWhenRefusalsLastAndEnd(t *testing.T) {
 		{"moving leaders", leader, every(1, 0, 200), func(r *Refusal, i int) { r.Partition = int32(i) }, never, never},
 		{"the wrong broker", leader, every(1, 0, 100), nil, 60, 115},
 		{"a deployment", "PRODUCER_FENCED", every(1, 0, 200), func(r *Refusal, i int) { r.TxnID = fmt.Sprint(i) }, never, never},
+		{"two instances with one id", "PRODUCER_FENCED", every(20, 0, 100), func(r *Refusal, i int) {
+			r.TxnID, r.ClientID, r.Request = "pay", fmt.Sprint(i), []string{produce, "EndTxn"}[i%2]
+		}, 60, 160},
 		{"new client ids", large, every(1, 0, 100), func(r *Refusal, i int) { r.ClientID = fmt.Sprint(i) }, 60, 115},
 		{"new topics", large, every(1, 0, 100), newTopic, 60, 115},
 		{"auto-creation", unknownTopic, every(1, 0, 200), newTopic, never, never},
@@ -107,7 +110,7 @@ func TestAFloodOfNamesIsBoundedAndHidesNobodyElse(t *testing.T) {
 			junk.Principal, junk.Topic = "", fmt.Sprint(second, i, strings.Repeat("x", 1000))
 			junk.ClientID = "\x1b[2J" + junk.Topic
 			r.Add(junk)
-			r.TurnedAway(Caller{Principal: junk.Topic}, LoginFailed, "wrong password")
+			r.TurnedAway(Caller{ClientID: junk.Topic}, LoginFailed, "wrong password")
 			r.Wrote(new(Cache), junk.Caller, Write{At: r.at, Topic: orders})
 		}
 		r.Add(refused(produce, "MESSAGE_TOO_LARGE"))
@@ -176,6 +179,22 @@ func TestOnlyAClientThatWaitsForAMissingTopicIsReported(t *testing.T) {
 		}
 		if got := len(r.Lasting()); got != want {
 			t.Errorf("every %d s: %d streaks, want %d", pause, got, want)
+		}
+	}
+}
+
+func TestOnlyAListingMayLackItsRights(t *testing.T) {
+	for request, want := range map[string]int{
+		"DescribeAcls": 0, "DescribeConfigs": 0, "ListGroups": 0,
+		"Metadata": 1, "ListOffsets": 1, "OffsetFetch": 1, "FindCoordinator": 1, "DescribeTopicPartitions": 1,
+	} {
+		r := newRig()
+		for range 20 {
+			r.pass(10)
+			r.Add(refused(request, "TOPIC_AUTHORIZATION_FAILED"))
+		}
+		if got := len(r.Lasting()); got != want {
+			t.Errorf("%s: %d streaks, want %d", request, got, want)
 		}
 	}
 }

@@ -61,6 +61,7 @@ func (s *streak) over(now time.Time) bool {
 	switch {
 	case s.lasting:
 		allowed = min(max(3*s.pause, minSilence), maxSilence)
+	case s.IsFencing(): // the fenced instance has to start again
 	case s.Class == Passing || s.Class == Stuck:
 		allowed = retryPause + s.Waited
 	case s.Error == unknownTopic && s.Request == "Metadata":
@@ -75,7 +76,7 @@ func (s *streak) over(now time.Time) bool {
 
 // isAbout reports whether a refusal with the streak's key continues it.
 func (s *streak) isAbout(r *Refusal) bool {
-	return r.Class != Stuck ||
+	return r.Class != Stuck || r.IsFencing() ||
 		r.Caller == s.Caller && r.Partition == s.Partition && r.TxnID == s.TxnID && r.Name == s.Name
 }
 

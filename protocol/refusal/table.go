@@ -24,13 +24,18 @@ const (
 	Stuck
 	// Step is an ordinary step of the protocol, or the answer to a question.
 	Step
+	// Unentitled is an administrative listing that the user may not see. UIs and exporters ask for
+	// all that they could show, and work without it, so it is counted but never reported.
+	Unentitled
 )
 
 // BlamesCluster reports whether the cluster itself keeps the client from its work.
 func (c Class) BlamesCluster() bool { return c == Cluster || c == Passing }
 
 // String is the class as a label of the metric.
-func (c Class) String() string { return [...]string{"cluster", "cluster", "client", "step", "step"}[c] }
+func (c Class) String() string {
+	return [...]string{"cluster", "cluster", "client", "step", "step", "client"}[c]
+}
 
 // Refusals for which Kafka's protocol has no error code.
 const (
@@ -86,8 +91,13 @@ func ClassOf(request, name string) Class {
 		return Stuck
 
 	case "TOPIC_AUTHORIZATION_FAILED", "GROUP_AUTHORIZATION_FAILED", "CLUSTER_AUTHORIZATION_FAILED",
-		"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "DELEGATION_TOKEN_AUTHORIZATION_FAILED", "ILLEGAL_SASL_STATE",
-		"CORRUPT_MESSAGE", "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP",
+		"TRANSACTIONAL_ID_AUTHORIZATION_FAILED", "DELEGATION_TOKEN_AUTHORIZATION_FAILED":
+		if IsQuestion(request) && request != "DescribeTopicPartitions" { // applications use that one like Metadata
+			return Unentitled
+		}
+		return Client
+
+	case "CORRUPT_MESSAGE", "MESSAGE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "INVALID_TIMESTAMP",
 		"INVALID_REQUIRED_ACKS", "UNSUPPORTED_COMPRESSION_TYPE", "INVALID_TOPIC_EXCEPTION", "INVALID_REQUEST",
 		"POLICY_VIOLATION", "OFFSET_METADATA_TOO_LARGE", "INCONSISTENT_GROUP_PROTOCOL", "INVALID_GROUP_ID",
 		"INVALID_SESSION_TIMEOUT", "GROUP_MAX_SIZE_REACHED", "NON_EMPTY_GROUP", "GROUP_SUBSCRIBED_TO_TOPIC",
@@ -98,7 +108,7 @@ func ClassOf(request, name string) Class {
 		"STALE_BROKER_EPOCH", "DUPLICATE_BROKER_REGISTRATION", "BROKER_ID_NOT_REGISTERED", "MISMATCHED_ENDPOINT_TYPE",
 		"DELEGATION_TOKEN_NOT_FOUND", "DELEGATION_TOKEN_OWNER_MISMATCH", "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED",
 		"DELEGATION_TOKEN_EXPIRED", "INVALID_PRINCIPAL_TYPE", "DUPLICATE_RESOURCE", "UNACCEPTABLE_CREDENTIAL",
-		"TELEMETRY_TOO_LARGE", LoginFailed, ConnectionLimit, CrowdedOut, BadRequest, "HTTP_501":
+		"TELEMETRY_TOO_LARGE", "ILLEGAL_SASL_STATE", LoginFailed, ConnectionLimit, CrowdedOut, BadRequest, "HTTP_501":
 		return Client
 
 	case "LEADER_NOT_AVAILABLE", "OFFSET_NOT_AVAILABLE", "NOT_ENOUGH_REPLICAS", "NOT_ENOUGH_REPLICAS_AFTER_APPEND",

@@ -28,6 +28,8 @@ type Writer struct {
 	RecordRate, ByteRate     float64 // a second, over about the last minute
 	LastWrite, LastRefusal   time.Time
 	Error                    string // of the last refusal
+	Throttles                int64  // the batches after which a quota has made it wait
+	LastThrottle             time.Time
 }
 
 type writerKey struct {
@@ -68,6 +70,7 @@ type Write struct {
 	Topic          uuid.UUID
 	Partition      int32
 	Records, Bytes int64
+	Throttled      bool
 }
 
 // Wrote counts a write. It allocates only for a writer that is new.
@@ -95,6 +98,9 @@ func (w *writer) add(b Write) (cured *streak) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.Records, w.Bytes, w.LastWrite = w.Records+b.Records, w.Bytes+b.Bytes, b.At
+	if b.Throttled {
+		w.Throttles, w.LastThrottle = w.Throttles+1, b.At
+	}
 	slot := &w.slots[uint64(number)%rateSlots]
 	if slot.number != number {
 		slot.number, slot.records, slot.bytes = number, 0, 0

@@ -15,7 +15,7 @@ import (
 // disk nor the object store.
 func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
 	if err := u.o.Owner.Halted(); err != nil {
-		a.Halted = err.Error()
+		a.Halted, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
 	}
 	im := u.o.Replicas.Image()
 	topics := im.Topics()
