@@ -133,9 +133,10 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 			Reason: "Broker-level min.insync.replicas cannot be altered; set it for all brokers or for a topic",
 		}
 	}
-	if (strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance")) && !wholeCluster {
+	shared := strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance") || name == AcceptedFindings
+	if shared && !wholeCluster {
 		// Any broker may become a leader or the controller, so all must agree on the settings for
-		// backups and for balancing.
+		// backups, balancing and findings.
 		return &ConflictError{Names: []string{name}, Reason: name + " cannot be set for one broker; set it for all"}
 	}
 	if name == "max.connections.per.ip.overrides" {

@@ -190,6 +190,7 @@ var readElsewhere = map[string]string{
 	"follower.replication.throttled.rate":     "cluster/replica, from the image",
 	"auto.leader.rebalance.enable":            "cluster, from the layers",
 	"karst.impaired.avoid.enable":             "cluster, from the layers",
+	AcceptedFindings:                          "node/kctlapi, from the layers",
 	"karst.leader.return.delay.ms":            "cluster, from the layers",
 	"leader.imbalance.check.interval.seconds": "cluster, from the layers",
 	"controlled.shutdown.enable":              "cluster, from the layers",

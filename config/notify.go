@@ -14,6 +14,10 @@ const (
 	HeartbeatURL = "karst.notify.heartbeat.url"
 )
 
+// AcceptedFindings is the setting with the findings whose warnings raise nothing. It needs no
+// cluster level: a release that does not know it stores it, and only goes on warning.
+const AcceptedFindings = "karst.findings.accepted"
+
 // Notify configures the messages about findings. Both addresses are secrets.
 type Notify struct {
 	URL          string        // karst.notify.url

@@ -71,7 +71,9 @@ func findingRow(v *visit, f health.Folded, exportedAs string) []any {
 		subject = link(f.Subject, v.With(searchFindings, f.ID))
 	}
 	var severity any = badge(tones[f.Severity], string(f.Severity))
-	if f.Below() {
+	if f.Accepted {
+		severity = page.Shown{As: badge(page.Info, f.Label()), Export: string(f.Severity)}
+	} else if f.Below() {
 		severity = page.Shown{As: page.Toned{Tone: tones[f.Severity], Value: "↳ so"}, Export: string(f.Severity)}
 	}
 	return []any{

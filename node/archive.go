@@ -102,7 +102,7 @@ func (n *Node) uploadStatus(q private.ArchiveRequest) private.Archive {
 	status, support := n.archive.uploader.Status(q), n.cluster.Support()
 	if have := support.InForce(n.quorum.Image()); have < need && status.Halted != "" {
 		err := metadata.LevelError{Feature: "the object store", Need: need, Have: have, HeldBy: support.Below(need)}
-		status.Halted = err.Error()
+		status.Halted, status.Starting = err.Error(), false
 	}
 	return status
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/node/events"
@@ -60,7 +61,21 @@ func (n *Node) recordStart() {
 	if known && n.events.LacksRun(before.Incarnation.String()) { // as with an earlier release, or a full disk
 		text += "; its last run has left no history"
 	}
-	n.recordOwn("broker-started", severity, text)
+	n.recordOwn(startEvent, severity, text)
+}
+
+// startEvent is a warning unless it is the first, or follows a clean stop.
+const startEvent = "broker-started"
+
+// recentCrashes returns private.Node.CrashesAgoMs.
+func (n *Node) recentCrashes() (agesMs []int64) {
+	now := n.agreement.Stamp()
+	for _, e := range n.events.Recent(startEvent, now.Add(-time.Hour)) {
+		if e.Severity == string(health.Warning) && !e.Time.After(now) {
+			agesMs = append(agesMs, now.Sub(e.Time).Milliseconds())
+		}
+	}
+	return agesMs
 }
 
 func (n *Node) recordOwn(name string, severity health.Severity, text string) {

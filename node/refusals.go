@@ -36,7 +36,7 @@ func (n *Node) countAtGate(r *http.Request, status int, reason string) {
 func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net.Listener {
 	guarded := n.lobby.Guard(server, tcp, hasTLS)
 	if !hasTLS {
-		return plainListener{guarded, n.countHandshake}
+		return plainListener{guarded, n.countTLSOnPlain}
 	}
 	next := server.ConnState
 	server.ConnState = func(nc net.Conn, state http.ConnState) {
@@ -50,21 +50,25 @@ func (n *Node) guardHTTP(server *http.Server, tcp net.Listener, hasTLS bool) net
 			errors.As(err, new(tls.RecordHeaderError)) {
 			return
 		}
-		n.countHandshake(nc, err.Error())
+		n.refusals.FailedHandshake(callerAt(nc), "HTTPS: "+err.Error())
 	}
 	return guarded
 }
 
-func (n *Node) countHandshake(nc net.Conn, reason string) {
+func callerAt(nc net.Conn) refusal.Caller {
 	from, _ := netip.ParseAddrPort(nc.RemoteAddr().String()) // the zero value names no host
-	n.refusals.TurnedAway(refusal.Caller{Host: from.Addr().Unmap()}, refusal.LoginFailed, "HTTPS: "+reason)
+	return refusal.Caller{Host: from.Addr().Unmap()}
+}
+
+func (n *Node) countTLSOnPlain(nc net.Conn) {
+	n.refusals.TurnedAway(callerAt(nc), refusal.LoginFailed, "HTTPS: the port has no TLS")
 }
 
 // plainListener reports the peers that begin a TLS handshake on a port without TLS. net/http turns
 // them away without calling any hook.
 type plainListener struct {
 	net.Listener
-	refused func(nc net.Conn, reason string)
+	refused func(net.Conn)
 }
 
 func (l plainListener) Accept() (net.Conn, error) {
@@ -77,7 +81,7 @@ func (l plainListener) Accept() (net.Conn, error) {
 
 type plainConn struct {
 	*lobby.Conn
-	refused func(nc net.Conn, reason string) // nil after the first bytes
+	refused func(net.Conn) // nil after the first bytes
 }
 
 // NetConn lets the lobby find its connection.
@@ -88,7 +92,7 @@ func (c *plainConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 && c.refused != nil {
 		if b[0] == handshakeRecord {
-			c.refused(c, "the port has no TLS")
+			c.refused(c)
 		}
 		c.refused = nil
 	}

@@ -66,7 +66,9 @@ func (c Client) bundleEvents(ctx context.Context) (*private.Events, error) {
 	all.Events = health.RedactEvents(all.Events, onlyDescribes)
 	for i := range all.Events {
 		all.Events[i].User, all.Events[i].Address, all.Events[i].ClientID = "", "", ""
-		all.Events[i].Text = health.WithoutUsers(all.Events[i].Name, all.Events[i].Text)
+		e := &all.Events[i]
+		f := health.WithoutUsers(health.Finding{ID: e.Name, Subject: e.Subject, Evidence: e.Text, Fix: e.Fix})
+		e.Subject, e.Text, e.Fix = f.Subject, f.Evidence, f.Fix
 	}
 	return &all, nil
 }

@@ -4,9 +4,15 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -58,4 +64,66 @@ func (c Client) sendTestMessage(ctx context.Context, broker int32) (TestMessage,
 		m.Result = "failed"
 	}
 	return m, err
+}
+
+// AcceptChange adds entries to the accepted findings, or with undo removes them. The broker edits
+// the list, so that two people at once do not drop each other's entries. In a rolling upgrade, that
+// must be a broker which knows the setting.
+func (c Client) AcceptChange(entries []string, undo bool) Change {
+	a := Alteration{
+		Resource: Resource{Kind: kmsg.ConfigResourceTypeBroker}, Key: config.AcceptedFindings,
+		To: new(strings.Join(entries, ",")), Op: kmsg.IncrementalAlterConfigOpAppend,
+	}
+	if undo {
+		a.Op = kmsg.IncrementalAlterConfigOpSubtract
+	}
+	isDone := func(n private.Node) bool {
+		return !slices.ContainsFunc(health.Digests(entries), func(d string) bool {
+			return slices.Contains(n.Accepted, d) == undo
+		})
+	}
+	send := func(ctx context.Context, dry bool) error {
+		n, err := c.brokerThatAccepts(ctx)
+		if err != nil {
+			return err
+		}
+		if undo && isDone(n) {
+			c.Warn("there is no such entry; `kctl config get broker default` shows %s", a.Key)
+		}
+		req := kmsg.IncrementalAlterConfigsRequest{ValidateOnly: dry}
+		req.Resources = append(req.Resources, AlterResource(a.Resource, []Alteration{a}))
+		answers, err := alterConfigsInPieces(ctx, c.Kafka.Broker(int(n.ID)), req)
+		return fault.All(err, fault.Each(answers, func(r kmsg.IncrementalAlterConfigsResponseResource) error {
+			return fault.Kafka(r.ErrorCode, r.ErrorMessage)
+		}))
+	}
+	return Validated(send, func(ctx context.Context) error {
+		return c.WaitEverywhere(ctx, "the new setting", func(ctx context.Context, _ int32, b *kgo.Broker) (bool, error) {
+			n, err := private.DescribeNode.Call(ctx, b, private.Empty{})
+			return err == nil && (n.Accepted == nil || isDone(n)), err
+		})
+	})
+}
+
+// brokerThatAccepts returns a broker that knows the setting of accepted findings.
+func (c Client) brokerThatAccepts(ctx context.Context) (found private.Node, _ error) {
+	cluster, err := c.Survey(ctx)
+	if err != nil {
+		return found, err
+	}
+	var earlier []int32
+	for _, m := range cluster.Members() {
+		if m.Responded && m.Node.Accepted == nil {
+			earlier = append(earlier, m.ID)
+		} else if m.Responded && (found.Accepted == nil || m.ID == cluster.Controller) {
+			found = m.Node
+		}
+	}
+	if found.Accepted == nil {
+		return found, &fault.Error{Text: "the brokers' release cannot accept findings", Advice: "upgrade them first"}
+	}
+	if len(earlier) > 0 {
+		c.Warn("an earlier release runs on %s, and as the controller it tells all findings", health.BrokerList(earlier))
+	}
+	return found, nil
 }

@@ -59,6 +59,10 @@ func sumWriters(all []private.Writer) map[string][]private.Writer {
 		if old, ok := sums[key{w.Client, w.Topic}]; ok {
 			w.Records, w.Bytes, w.Refusals = w.Records+old.Records, w.Bytes+old.Bytes, w.Refusals+old.Refusals
 			w.RecordRate, w.ByteRate = w.RecordRate+old.RecordRate, w.ByteRate+old.ByteRate
+			if w.Throttles == 0 || old.Throttles > 0 && old.ThrottledAgoMs < w.ThrottledAgoMs {
+				w.ThrottledAgoMs = old.ThrottledAgoMs
+			}
+			w.Throttles += old.Throttles
 			w.WroteAgoMs = newerAge(w.WroteAgoMs, old.WroteAgoMs)
 			if newerAge(w.RefusedAgoMs, old.RefusedAgoMs) == old.RefusedAgoMs {
 				w.RefusedAgoMs, w.Error = old.RefusedAgoMs, old.Error

@@ -90,6 +90,7 @@ var recordUses = []use{
 	{line: "topic add-partitions fresh --to 2", missing: missing("nope --to 2"), sees: "fresh,2"},
 	{line: "topic trim orders --before-offset 1", missing: missing("nope --before-offset 1"), sees: "1,3,3;1,3,3;"},
 	{line: "config set topic fresh retention.ms=2d", missing: missing("topic nope retention.ms=1d"), sees: "172800000"},
+	{line: "notify accept low-min-isr fresh", anyName: rules, sees: "low-min-isr:fresh"},
 	{line: "config get topic fresh", missing: missing("topic nope", "broker 9", "topic fresh nope")},
 	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads"), sees: "!172800000"},
 	{line: "config list"},

@@ -103,6 +103,18 @@ func (l *Log) LacksRun(id string) (lacks bool) {
 	return lacks
 }
 
+// Recent returns this broker's events with a name since a time, in the order in which they were added.
+func (l *Log) Recent(name string, since time.Time) (found []private.Event) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, e := range l.mu.entries {
+		if e.Event.Name == name && e.Event.Time.After(since) {
+			found = append(found, e.Event)
+		}
+	}
+	return found
+}
+
 // add needs the lock.
 func (l *Log) add(entries ...*entry) {
 	l.mu.entries = append(l.mu.entries, entries...)

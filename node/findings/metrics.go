@@ -10,7 +10,8 @@ import (
 
 var (
 	findingsDesc = prometheus.NewDesc("karst_findings",
-		"Findings of `kctl doctor`, by id and severity. An id without findings has no series.",
+		"Findings of `kctl doctor`, by id and severity. An accepted warning counts as info. "+
+			"An id without findings has no series.",
 		[]string{"id", "severity"}, nil)
 	knownDesc = prometheus.NewDesc("karst_findings_known",
 		"1 if `karst_findings` is current. 0 if it is absent because the last examination failed or is too old.",
@@ -58,6 +59,9 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	gauge(ageDesc, time.Since(r.Began).Seconds())
 	counts := map[series]int{}
 	for _, f := range r.Findings {
+		if f.Accepted {
+			f.Severity = health.Info
+		}
 		counts[series{f.ID, f.Severity}]++
 	}
 	for s, n := range counts {

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/memory"
+	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
@@ -184,6 +185,9 @@ func (h *Handlers) DescribeNode() private.Node {
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
 	out.Notify = &private.Notify{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
+	layers := h.o.Cluster.View().Layers()
+	accepted, _ := layers.BrokerValue(config.AcceptedFindings) // the option exists
+	out.Accepted, out.CrashesAgoMs = health.Digests(config.SplitList(accepted.Text)), h.o.Crashes()
 	out.LogBytes = new(replica.LogBytes(h.o.Set))
 	for _, p := range h.o.Dirs.Problems() {
 		out.DirProblems = append(out.DirProblems, private.Dir{Path: p.Path, Kind: p.Kind, Reason: p.Err.Error()})

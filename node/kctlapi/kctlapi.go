@@ -42,6 +42,7 @@ type Options struct {
 	Restores Restores
 	Failures *failing.Tracker
 	Ledger   *refusal.Ledger
+	Crashes  func() []int64 // see private.Node.CrashesAgoMs
 	// Agreement describes the brokers' clocks and defaults.
 	Agreement func() *private.Agreement
 	// Bound returns the address on which a client listener listens; nil for an unknown name.

@@ -17,6 +17,7 @@ func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refus
 		bare := private.Refused{
 			Request: s.Request, Error: s.Error, ByCluster: s.Class.BlamesCluster(), BeforeLogin: s.Request == refusal.Connect,
 			Various: s.Various, Current: s.Current, Count: s.Count, ForMs: s.For.Milliseconds(), AgoMs: s.Ago.Milliseconds(),
+			Handshake: s.Handshake, Fencing: s.IsFencing(),
 		}
 		r := bare
 		r.Reason, r.Topic, r.Group, r.TxnID, r.Name = s.Reason, s.Topic, s.Group, s.TxnID, s.Name
@@ -68,6 +69,7 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q privat
 			Client: describeClient(w.Caller), Topic: names[w.Topic], Records: w.Records, Bytes: w.Bytes,
 			RecordRate: w.RecordRate, ByteRate: w.ByteRate, WroteAgoMs: ago(w.LastWrite),
 			Refusals: w.Refusals, RefusedAgoMs: ago(w.LastRefusal), Error: w.Error,
+			Throttles: w.Throttles, ThrottledAgoMs: max(0, ago(w.LastThrottle)),
 		})
 	}
 	return out

@@ -53,7 +53,7 @@ func (ls *Listeners) ownerOf(principal string) string {
 	switch {
 	case principal == protocol.Anonymous:
 		return "clients without a login"
-	case ls.o.Revocations().HasUser(principal) || ls.HasUser(strings.TrimPrefix(principal, "User:")):
+	case ls.HasPassword(principal):
 		return "a user with a password"
 	}
 	for _, l := range ls.byName {

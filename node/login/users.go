@@ -17,6 +17,11 @@ func (ls *Listeners) HasUser(name string) bool {
 	return false
 }
 
+// HasPassword reports whether a principal is a stored user, or one of the JAAS settings.
+func (ls *Listeners) HasPassword(principal string) bool {
+	return ls.o.Revocations().HasUser(principal) || ls.HasUser(strings.TrimPrefix(principal, "User:"))
+}
+
 // KindsFor returns the kinds of login that can give a principal on this broker. It is never nil.
 func (ls *Listeners) KindsFor(principal string) []string {
 	certificate, token := false, ls.signOn

@@ -43,7 +43,7 @@ func ArchiveChecks() []Check {
 		return c
 	}
 	// The last good backup is unknown for a moment after an election, and after a report of damage.
-	overdue := lasting("backup-overdue", "no complete backup in three intervals", scheduleRule(backupOverdue))
+	overdue := lasting("backup-overdue", "no complete backup in three intervals", backupsOverdue)
 	overdue.pause = func(s *Snapshot) time.Duration {
 		b := s.Archive.Backups()
 		return pauseIf(b != nil && b.Enabled && b.LastGoodMs < 0)
@@ -86,11 +86,35 @@ func storeMissing(s *Snapshot) (out []Finding) {
 	return out
 }
 
+// isStarting reports whether a broker has only just started, and the controller has met no failure
+// at the object store. The claim, its checks and the first backup then take some seconds.
+func (s *Snapshot) isStarting() bool {
+	const startTime = 20 * time.Second
+	if b := s.Archive.Backups(); b != nil && (b.CheckError != "" || len(b.Failed) > 0) {
+		return false
+	}
+	return slices.ContainsFunc(s.Members(), func(m Member) bool {
+		return m.Node.UptimeMs > 0 && m.Node.UptimeMs < startTime.Milliseconds()
+	})
+}
+
+// backupsOverdue gives a cluster that starts the time to find or make its first backup.
+func backupsOverdue(s *Snapshot) []Finding {
+	found := scheduleRule(backupOverdue)(s)
+	if len(found) > 0 && s.Archive.Backups().LastGoodMs <= 0 && s.isStarting() {
+		found[0].Severity = Info
+	}
+	return found
+}
+
 func storeHalted(s *Snapshot) (out []Finding) {
 	for _, r := range s.Archive {
 		// The check storeMissing reports the other cases.
 		if r.Halted != "" && (r.Store != "" || s.Archive.Store() == "") {
-			fix := checkStore
+			severity, fix := Critical, checkStore
+			if r.Starting && s.isStarting() {
+				severity = Info
+			}
 			if needsOwnership(r.Halted) {
 				fix = claimStore
 			} else if strings.Contains(r.Halted, "the take-over was cancelled") {
@@ -101,7 +125,7 @@ func storeHalted(s *Snapshot) (out []Finding) {
 					"what the disks have; otherwise mount the directory, or correct karst.store"
 			}
 			out = append(out, Finding{
-				Severity: Critical, Subject: BrokerSubject(r.Broker), Fix: fix,
+				Severity: severity, Subject: BrokerSubject(r.Broker), Fix: fix,
 				Evidence: "uploads nothing and keeps its local segments: " + r.Halted,
 			})
 		}

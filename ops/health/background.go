@@ -160,7 +160,14 @@ func (s *Snapshot) failureFinding(broker int32, p private.FailingPart) Finding {
 	f := Finding{
 		Severity: rule.severity, Subject: BrokerSubject(broker) + " " + p.Part, Fix: cmp.Or(rule.fix, retriedFix),
 		Evidence:  fmt.Sprintf("for %s, %s", millisText(p.ForMs), rule.effect),
-		unhealthy: rule.stopsClients, toldBy: rule.toldBy, Names: namedInFailure(p),
+		unhealthy: rule.stopsClients, toldBy: rule.toldBy, Names: namedInFailure(p), Kind: p.Part,
+	}
+	switch failing.Part(p.Part) {
+	case failing.Replication, failing.History, failing.Checkpoints, failing.Compaction, failing.Retention,
+		failing.Syncs, failing.Audit, failing.Controller:
+		f.needsRoom = []int32{broker}
+	case failing.Groups, failing.ShareGroups, failing.Transactions, failing.Markers, failing.DeadLetters, failing.Moves:
+		f.needsRoom = []int32{someBroker} // this work writes to replicated partitions
 	}
 	if slices.Contains([]failing.Part{failing.Transactions, failing.Markers, failing.Registry}, failing.Part(p.Part)) {
 		f.brokers = s.cutOffBy(broker) // this work waits for other brokers

@@ -79,6 +79,29 @@ func brokersDown(s *Snapshot) (out []Finding) {
 	return out
 }
 
+// brokersCrashing finds the brokers that a supervisor restarts too quickly for brokersDown. The
+// finding ends when a broker has run for twice its usual time between crashes.
+func brokersCrashing(s *Snapshot) (out []Finding) {
+	const often, leastCalm = 3, 10 * time.Minute
+	for _, m := range s.Members() {
+		ages := m.Node.CrashesAgoMs
+		if len(ages) < often {
+			continue
+		}
+		first, last := ages[0], ages[len(ages)-1]
+		if last < max(leastCalm.Milliseconds(), 2*(first-last)/int64(len(ages)-1)) {
+			out = append(out, Finding{
+				Severity: Warning, Subject: BrokerSubject(m.ID), For: time.Duration(first) * time.Millisecond,
+				Evidence: fmt.Sprintf("it has started %d times in %s without a clean stop, the last time %s ago",
+					len(ages), millisText(first), millisText(last)),
+				Fix: "read the end of its log before each start; if that has no error, check whether the kernel or the " +
+					"container kills it for lack of memory, or a probe or a short timeout for stopping does",
+			})
+		}
+	}
+	return out
+}
+
 // adviceForDeadBroker lists the ways to deal with a dead broker, those that lose the least first.
 func (s *Snapshot) adviceForDeadBroker(id int32) string {
 	text := fmt.Sprintf("start it; if its disk or machine is lost, start an empty broker with --id %d, "+

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -168,6 +169,42 @@ func (c Cluster) groupUnderCauses(found []Finding) []Finding {
 	return out
 }
 
+const dirFullID = "dir-full"
+
+// someBroker stands in Finding.needsRoom for a broker that is not known.
+const someBroker = -1
+
+// belowFullDisks moves the effects of full disks below the last of those disks. Their own advice
+// would be to bring back brokers that run.
+func belowFullDisks(found []Finding) []Finding {
+	full := map[int32]bool{}
+	for _, f := range found {
+		if f.ID == dirFullID {
+			full[f.needsRoom[0]], full[someBroker] = true, true
+		}
+	}
+	follows := func(f Finding) bool {
+		return f.ID != dirFullID && slices.ContainsFunc(f.needsRoom, func(id int32) bool { return full[id] })
+	}
+	stopsCommits := slices.ContainsFunc(found, func(f Finding) bool {
+		return f.ID == "under-min-isr" && f.Topic == metadata.OffsetsTopic && follows(f)
+	})
+	var rest, effects []Finding
+	at := 0
+	for _, f := range found {
+		if f.Cause == "" && (follows(f) || stopsCommits && f.Alarms() && slices.Contains(stalledGroupIDs, f.ID)) {
+			f.Cause, f.Fix, f.ownFix = dirFullID, "follow the finding "+dirFullID, false
+			effects = append(effects, f)
+			continue
+		}
+		rest = append(rest, f)
+		if f.ID == dirFullID {
+			at = len(rest)
+		}
+	}
+	return slices.Insert(rest, at, effects...)
+}
+
 // Below reports whether the finding is listed below the findings about its Cause. The finding about
 // a missing controller is listed first instead, because without a controller all other findings may
 // be out of date.
@@ -208,7 +245,7 @@ func Causes(found []Finding) (n int) {
 // Losses that nobody has dismissed come with them.
 func Outages(c Cluster) []Finding {
 	return slices.DeleteFunc(QuickLook(c, time.Time{}), func(f Finding) bool {
-		return !f.root && f.ID != recordsLostID && (f.Cause == "" || !f.unhealthy)
+		return !f.root && f.ID != recordsLostID && (f.Cause == "" || f.Cause == dirFullID || !f.unhealthy)
 	})
 }
 

@@ -38,6 +38,8 @@ const (
 	renewalSteps = "docs/credentials.md#renew-certificates"
 	renewIt      = "get a new one from its CA, or run `kctl cluster certs` again with the same arguments and in the " +
 		"same directory; then replace the broker's files, which needs no restart: " + renewalSteps
+	repairHandshakes = "give each broker a valid karst.cluster.tls.cert with its whole chain, from a CA that all " +
+		"have in karst.cluster.tls.ca, and check their clocks; no restart is needed: " + renewalSteps
 	renewCA = "renew that CA, and put its new certificate into the key stores and trust stores that have the " +
 		"old one; docs/credentials.md also has the steps to replace a CA"
 )
@@ -57,21 +59,26 @@ func certificates(rule func(c private.Certificate, now time.Time) (Finding, bool
 	}
 }
 
-func validUntil(end time.Time) string { return "is valid until " + end.UTC().Format(time.DateTime) }
+func validity(end, now time.Time) string {
+	if now.After(end) {
+		return "expired at " + end.UTC().Format(time.DateTime)
+	}
+	return "is valid until " + end.UTC().Format(time.DateTime)
+}
 
-func endOfChain(severity Severity, end time.Time, dueCA, fix string) Finding {
+func endOfChain(severity Severity, ofLeaf, dueCA, fix string) Finding {
 	if dueCA != "" {
 		return Finding{Severity: severity, Evidence: "ends with its chain: " + dueCA, Fix: renewCA}
 	}
-	return Finding{Severity: severity, Evidence: validUntil(end), Fix: fix}
+	return Finding{Severity: severity, Evidence: ofLeaf, Fix: fix}
 }
 
 func certificateExpired(c private.Certificate, now time.Time) (Finding, bool) {
-	return endOfChain(Critical, c.Expires, c.DueCA, renewIt), now.After(c.Expires)
+	return endOfChain(Critical, validity(c.Expires, now), c.DueCA, renewIt), now.After(c.Expires)
 }
 
 func certificateExpiring(c private.Certificate, now time.Time) (Finding, bool) {
-	return endOfChain(Warning, c.Expires, c.DueCA, renewIt), c.Expiring && !now.After(c.Expires)
+	return endOfChain(Warning, validity(c.Expires, now), c.DueCA, renewIt), c.Expiring && !now.After(c.Expires)
 }
 
 func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
@@ -79,10 +86,10 @@ func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
 	return f, CertificateState(c, now) == Invalid
 }
 
-func renewalRejected(c private.Certificate, _ time.Time) (Finding, bool) {
+func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
 	return Finding{
 		Severity: Warning,
-		Evidence: validUntil(c.Expires) + ", and stays in use because the new files are rejected: " +
+		Evidence: validity(c.Expires, now) + ", and stays in use because the new files are rejected: " +
 			cmp.Or(c.Rejection, "the broker logs why"),
 		Fix: "correct the files or put the old ones back before the broker restarts, since a start would use them: " +
 			renewalSteps,
@@ -123,8 +130,8 @@ func (c Cluster) clientsAtRisk(untrusted bool) (all []private.ClientCertificate)
 
 func clientsExpiring(s *Snapshot) (out []Finding) {
 	for _, c := range s.clientsAtRisk(false) {
-		f := endOfChain(Warning, c.Expires, c.DueCA, "give the client a new certificate from its CA or from "+
-			"`kctl cluster certs --client NAME`, and let it connect again")
+		f := endOfChain(Warning, validity(c.Expires, s.Taken), c.DueCA, "give the client a new certificate from its "+
+			"CA or from `kctl cluster certs --client NAME`, and let it connect again")
 		f.Subject, f.Evidence = "client "+c.Subject, "the certificate that it uses on "+c.Listener+" "+f.Evidence
 		out = append(out, f)
 	}
@@ -183,8 +190,7 @@ func handshakesRefused(s *Snapshot) []Finding {
 		unhealthy: true, root: true, brokers: []int32{badCertificates},
 		Evidence: fmt.Sprintf("the TLS handshake of broker %d with broker %d is refused: %s%s", shown.from, shown.to,
 			shown.reason, andMore(len(links))),
-		Fix: "give each broker a valid karst.cluster.tls.cert with its whole chain, from a CA that all have in " +
-			"karst.cluster.tls.ca, and check their clocks; no restart is needed: " + renewalSteps,
+		Fix: repairHandshakes,
 	}}
 }
 

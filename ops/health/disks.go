@@ -61,6 +61,7 @@ func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 					Evidence: fmt.Sprintf("broker %d: %s is %s: %s", m.ID, d.Path, d.Kind, d.Reason),
 				}
 				if kind == private.DirFull {
+					f.needsRoom = []int32{m.ID}
 					f = withRoomAdvice(s, f, m.ID, d.Path)
 				}
 				out = append(out, f)
@@ -88,7 +89,7 @@ func metadataStalled(s *Snapshot) (out []Finding) {
 		if m.Node.MetadataError != "" {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(m.ID), unhealthy: true,
-				Evidence: fmt.Sprintf("broker %d: %s", m.ID, m.Node.MetadataError),
+				Evidence: fmt.Sprintf("broker %d: %s", m.ID, m.Node.MetadataError), needsRoom: []int32{m.ID},
 				Fix: "check the disk of the broker's --data and free space on it; the broker exits if a write hangs for " +
 					"karst.metadata.stall.ms",
 			})
@@ -162,6 +163,9 @@ func disksFilling(s *Snapshot) (out []Finding) {
 			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
 			unhealthy: d.Used() > diskUnhealthy,
 		}
+		if s.isFull(d) {
+			f.needsRoom = []int32{d.Broker}
+		}
 		left, soon := s.timeUntilFull(d)
 		if soon {
 			f.Evidence += fmt.Sprintf(", full in %s at its present rate", humanize.Duration(left))
@@ -197,13 +201,18 @@ func (s *Snapshot) growth(d Disk) (bytes int64, span time.Duration) {
 	return 0, 0
 }
 
+// isFull reports whether a disk refuses producers.
+func (s *Snapshot) isFull(d Disk) bool {
+	return slices.ContainsFunc(s.Nodes[d.Broker].DirProblems, func(p private.Dir) bool {
+		return p.Path == d.Path && p.Kind == private.DirFull
+	})
+}
+
 // timeUntilFull estimates from a disk's growth how long it will take to reach its reserve. The
 // result soon is false if that is more than 12 hours, or if the disk refuses producers already.
 func (s *Snapshot) timeUntilFull(d Disk) (left time.Duration, soon bool) {
-	for _, p := range s.Nodes[d.Broker].DirProblems {
-		if p.Path == d.Path && p.Kind == private.DirFull {
-			return 0, false
-		}
+	if s.isFull(d) {
+		return 0, false
 	}
 	room := d.Usable
 	for _, told := range s.Nodes[d.Broker].Dirs {

@@ -47,7 +47,7 @@ func Fold(found []Finding) (out []Folded) {
 
 // shape is what equal findings have in common.
 func (f Finding) shape() string {
-	words := []string{f.ID, string(f.Severity), f.Cause, f.Mirror}
+	words := []string{f.ID, f.Label(), f.Cause, f.Mirror}
 	if target, fix := f.sharedFix(); target != "" {
 		return strings.Join(append(words, fix), " ")
 	}
@@ -67,6 +67,7 @@ func join(all []Finding) Finding {
 	f := Finding{
 		ID: first.ID, Severity: first.Severity, Subject: joinedSubject(all), Evidence: first.Evidence,
 		Fix: joinedFix(all), Mirror: first.Mirror, Cause: first.Cause, Weakness: first.Weakness, ownFix: first.ownFix,
+		Accepted: first.Accepted,
 	}
 	for _, other := range all {
 		f.For = max(f.For, other.For)

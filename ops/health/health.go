@@ -39,8 +39,12 @@ type Finding struct {
 	// Names are the further topics, groups and transactional ids that the texts name.
 	Names []Resource
 	// Cause names the absent or impaired brokers, or the bad links, that have caused this finding,
-	// if any. For refusals it may also be the id of the finding that explains them. See Below.
+	// if any. It may also be the id of the finding that explains this one. See Below.
 	Cause string
+	// Kind tells apart the incidents with one id and subject, such as the refusals of two users.
+	Kind string
+	// Accepted says that the operators know of it and want no alarm. It is never set if Critical.
+	Accepted bool
 	// Weakness says that the cluster works, but is not protected as a security review would ask.
 	Weakness bool
 	// Loss says that a group has lost records, which a summary must mention even if it is only Info.
@@ -54,6 +58,7 @@ type Finding struct {
 	brokers   []int32   // the finding follows from these, if each has a root finding; may hold badLinks
 	root      bool      // it reports what is wrong with brokers[0]
 	ownFix    bool      // Fix says more than to start or repair those brokers
+	needsRoom []int32   // a full disk on these brokers explains it; see belowFullDisks
 	toldBy    []string  // see withoutRepeats
 	refusals  []refused // see belowKnownCauses
 	gapOf     Parts     // see LeavesUnchecked
@@ -75,6 +80,7 @@ func Checks() []Check {
 		{"voters-missing", "brokers are still promoted to voters of the metadata log", 0, votersMissing, nil},
 		{"certificate-refused", "brokers that refuse each other in the TLS handshake", 0, handshakesRefused, nil},
 		{brokerDown, "brokers that are dead, fenced or silent", Topics, brokersDown, nil},
+		{"broker-crashing", "brokers that keep starting without a clean stop", 0, brokersCrashing, nil},
 		{"broker-impaired", "brokers that are partly cut off, or far too slow", 0, brokersImpaired, verdictPause},
 		{"link-impaired", "links between brokers that are cut or lose packets", 0, linksImpaired, nil},
 		{"leader-cut-off", "leaders that cannot reach their followers, so that clients wait", 0, leadersCutOff, nil},
@@ -192,7 +198,9 @@ func (s *Snapshot) examine(checks []Check, more []Gap) (found []Finding, blind m
 	found = append(withoutRepeats(found), s.gapFindings(gaps)...)
 	s.blameCertificates(found)
 	Sort(found)
-	return belowKnownCauses(s.groupUnderCauses(found)), blind
+	found = belowKnownCauses(belowFullDisks(s.groupUnderCauses(found)))
+	s.MarkAccepted(found)
+	return found, blind
 }
 
 // inHiddenTopic rewrites a finding about a topic that the user may not describe, of which the
@@ -223,7 +231,7 @@ func Sort(found []Finding) {
 		if f.ID == noControllerID || f.Cause == noControllerID {
 			return -2
 		}
-		if severity, ok := worst[f.Cause]; ok { // refusals stay below the finding that explains them
+		if severity, ok := worst[f.Cause]; ok { // effects stay below the finding that explains them
 			return severity
 		}
 		if f.root || f.Cause != "" {
@@ -234,10 +242,10 @@ func Sort(found []Finding) {
 	slices.SortStableFunc(found, func(a, b Finding) int { return cmp.Compare(rank(a), rank(b)) })
 }
 
-// Worst returns the first critical finding, or else the first warning.
+// Worst returns the first critical finding, or else the first warning that is not accepted.
 func Worst(found []Finding) (_ Finding, ok bool) {
 	for _, severity := range []Severity{Critical, Warning} {
-		if i := slices.IndexFunc(found, func(f Finding) bool { return f.Severity == severity }); i >= 0 {
+		if i := slices.IndexFunc(found, func(f Finding) bool { return f.Severity == severity && !f.Accepted }); i >= 0 {
 			return found[i], true
 		}
 	}

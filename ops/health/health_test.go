@@ -151,6 +151,7 @@ var faults = []example{
 	{"certificate-client-untrusted", "revoke 'CN=a b'", false, clientCertificate(true)},
 	{"certificate-refused", "broker 2 with broker 3 is refused: x509: why", true, refusedBy2("k3:9093")},
 	{"certificate-renewal-rejected", "warning broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Rejected = true })},
+	{"broker-crashing", "3 times in 60s", false, crashed(60, 40, 20)},
 	{"certificate-expiring", "of SSL is valid until", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expiring = true })},
 	{
 		"crl-outdated", "warning broker 2: SSL: old",

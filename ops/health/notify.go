@@ -58,13 +58,19 @@ func noNotifications(s *Snapshot) (out []Finding) {
 }
 
 // LostQuorum is the finding no-controller as a broker makes it by itself, without an examination.
-func LostQuorum(broker int32, reached []int32, lasted time.Duration) Finding {
+// handshake is the TLS error of its connections to another broker, if any.
+func LostQuorum(broker int32, reached []int32, lasted time.Duration, handshake string) Finding {
 	others := "it reaches no other broker, so it may also be cut off from a cluster that works"
 	if len(reached) > 0 {
 		others = "it still reaches " + BrokerList(slices.Sorted(slices.Values(reached)))
 	}
+	fix := startMajority
+	if handshake != "" {
+		others = "its TLS handshake with another broker is refused: " + handshake
+		fix = "repair the certificates: " + repairHandshakes
+	}
 	return Finding{
-		ID: noControllerID, Severity: Critical, Subject: theCluster, For: lasted, Fix: startMajority,
+		ID: noControllerID, Severity: Critical, Subject: theCluster, For: lasted, Fix: fix,
 		Evidence: fmt.Sprintf("broker %d has seen no controller for %s, and without a quorum no leader can be elected; %s",
 			broker, humanize.Duration(lasted), others),
 	}

@@ -53,6 +53,9 @@ func (s *Snapshot) unlistedPartitionsFinding(n int, severity Severity, one, many
 		f.Evidence = "as last known, " + f.Evidence + "; without a controller the present number is unknown"
 	}
 	f.brokers = s.blamedForCount(n)
+	if s.Partitions.Leaderless == 0 {
+		f.needsRoom = []int32{someBroker}
+	}
 	return []Finding{f}
 }
 
@@ -197,7 +200,7 @@ func underMinISR(s *Snapshot) []Finding {
 		return Finding{
 			Severity: Critical, Evidence: fmt.Sprintf("fewer than min.insync.replicas=%d in sync: %s", t.MinISR,
 				firstTenIDs(ids)),
-			Fix: fix, brokers: missing, Setting: true,
+			Fix: fix, brokers: missing, needsRoom: missing, Setting: true,
 		}
 	})
 	// The brokers' count may include leaderless partitions. Whether it includes one is known only
@@ -283,6 +286,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 			f.Evidence = fmt.Sprintf("it keeps %s out of sync, the first in topic %s",
 				humanize.Count(len(behind), "replica"), behind[0].topic)
 		case s.alive(id):
+			f.needsRoom = []int32{id}
 			f.Fix = "resolve the other findings about this broker; if there are none, it is still catching up or its " +
 				"log names the cause"
 		case s.isRemoved(id):

@@ -60,7 +60,7 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 		owner = Resource{acl.Topic, f.Topic, true}
 	}
 	hidden := Finding{ID: f.ID, Severity: f.Severity, Subject: theCluster, Fix: askAnother, Cause: f.Cause, For: f.For}
-	hidden.Mirror, hidden.root, hidden.gapOf = f.Mirror, f.root, f.gapOf
+	hidden.Mirror, hidden.root, hidden.gapOf, hidden.Accepted = f.Mirror, f.root, f.gapOf, f.Accepted
 	switch {
 	case f.Topic != "" && (reader.lacks(Resource{Type: acl.Topic, Name: f.Topic}) ||
 		check.Needs&Transactions != 0 && reader.isDeniedReading(f.Topic)):

@@ -49,18 +49,20 @@ func clientsRefused(s *Snapshot) []Finding { return s.refusalFindings(clientsRef
 
 func connectionsRefused(s *Snapshot) []Finding { return s.refusalFindings(connectionsRefusedID) }
 
-// refusalFindings returns the findings with an id: one for each topic, group or other subject.
+// refusalFindings returns the findings with an id: one for each incident.
 func (s *Snapshot) refusalFindings(id string) (out []Finding) {
-	bySubject := map[string][]refused{}
+	byKey := map[string][]refused{}
 	for _, m := range s.Members() {
 		for _, r := range cmp.Or(m.Node.Refusals, &private.Refusals{}).Lasting {
+			// Releases up to 0.6.0 also report the names of users that do not exist.
+			r.Various = r.Various || r.BeforeLogin && m.Node.Accepted == nil
 			if f := subjectOfRefusal(r); f.ID == id {
-				bySubject[f.Subject] = mergeRefusal(bySubject[f.Subject], m.ID, r)
+				byKey[f.Key()] = mergeRefusal(byKey[f.Key()], m.ID, r)
 			}
 		}
 	}
-	for _, subject := range slices.Sorted(maps.Keys(bySubject)) {
-		out = append(out, refusalFinding(bySubject[subject]))
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		out = append(out, refusalFinding(byKey[key]))
 	}
 	return out
 }
@@ -76,21 +78,46 @@ func (s *Snapshot) begunRefusals() map[string]bool {
 	return keys
 }
 
-// subjectOfRefusal returns the finding to which refusals belong, without its texts.
+const newConnections = "new connections"
+
+// subjectOfRefusal returns the finding to which refusals belong, without its texts. Each error and
+// each user has its own, so that a forgotten client hides no outage of another. But one failure of
+// the cluster hits all users, and with changing errors.
 func subjectOfRefusal(r private.Refused) Finding {
-	id := clientsRefusedID
-	if r.ByCluster {
-		id = requestsFailingID
+	f, user := Finding{ID: clientsRefusedID, Kind: r.Error}, refusedUser(r)
+	if r.Handshake {
+		f.Kind = "TLS handshake"
 	}
 	switch {
 	case r.BeforeLogin:
-		return Finding{ID: connectionsRefusedID, Subject: "new connections"}
+		f.ID, f.Subject = connectionsRefusedID, newConnections
+		if user != "" {
+			f.Subject += " of " + user
+		}
+		return f
+	case r.Fencing && r.TxnID != "":
+		return Finding{ID: f.ID, Subject: "transactional id " + displayName(r.TxnID)}
 	case r.Various || r.Group == "" && r.Topic == "":
-		return Finding{ID: id, Subject: r.Request + " requests"}
+		f.Subject = r.Request + " requests"
 	case r.Group != "":
-		return Finding{ID: id, Subject: "group " + displayName(r.Group), Group: r.Group}
+		f.Subject, f.Group = "group "+displayName(r.Group), r.Group
+	default:
+		f.Subject, f.Topic = displayName(r.Topic), r.Topic
 	}
-	return Finding{ID: id, Subject: displayName(r.Topic), Topic: r.Topic}
+	if r.ByCluster {
+		f.ID, f.Kind = requestsFailingID, ""
+	} else if user != "" {
+		f.Kind += " for " + user
+	}
+	return f
+}
+
+// refusedUser returns the principal that all the refusals have in common, or "".
+func refusedUser(r private.Refused) string {
+	if r.Various || len(r.Clients) == 0 {
+		return ""
+	}
+	return r.Clients[0].User
 }
 
 func mergeRefusal(kinds []refused, broker int32, r private.Refused) []refused {
@@ -177,12 +204,16 @@ func (k refused) sentence(of Finding) string {
 	return text
 }
 
-// WithoutUsers cuts the reasons and the clients from the evidence of a finding about refusals.
-func WithoutUsers(id, evidence string) string {
-	if id == requestsFailingID || id == clientsRefusedID || id == connectionsRefusedID {
-		evidence, _, _ = strings.Cut(evidence, " (")
+// WithoutUsers cuts the reasons and the clients from a finding about refusals.
+func WithoutUsers(f Finding) Finding {
+	if f.ID == requestsFailingID || f.ID == clientsRefusedID || f.ID == connectionsRefusedID {
+		f.Evidence, _, _ = strings.Cut(f.Evidence, " (")
+		f.Kind, f.Fix = "", "`kctl doctor` names the clients, and says what to do"
 	}
-	return evidence
+	if f.ID == connectionsRefusedID {
+		f.Subject = newConnections
+	}
+	return f
 }
 
 func clientText(c private.Client) string {
@@ -210,13 +241,25 @@ func refusalAdvice(k refused) string {
 		return "remove the cause that the evidence names; the log of " + BrokerList(k.brokers) + " may say more"
 	case e == "CONNECTION_LIMIT" || e == "TOO_MANY_LOGINS":
 		return "let the client keep fewer connections, or raise the limit"
-	case e == "LOGIN_FAILED" && strings.Contains(k.Reason, "certificate"):
+	case k.Handshake:
 		return "check that the broker's trust store has the client's CA, that the client's has the broker's, and that " +
 			"both certificates are valid; or close the port to that client"
 	case e == "LOGIN_FAILED" || e == "HTTP_401":
 		return "correct the client's credentials and security settings, or close the port to it"
 	case strings.HasSuffix(e, "_AUTHORIZATION_FAILED"):
-		return "grant the user that permission if it should have it (docs/security.md), or stop the client"
+		return "stop the client, or grant the permission if the user should have it: " + k.grantCommand()
+	case k.Fencing:
+		return "give each running instance of the producer its own transactional.id; if there is only one, its " +
+			"transactions take longer than its transaction.timeout.ms"
+	case e == "INCONSISTENT_GROUP_PROTOCOL" || e == "UNSUPPORTED_ASSIGNOR":
+		return "give all members of the group a common partition.assignment.strategy, or a group.remote.assignor that " +
+			"the brokers have; another kind of application needs its own group.id"
+	case e == "INVALID_RECORD":
+		return "let the producer send what the topic demands: a key if it is compacted, and a registered schema if it " +
+			"validates records"
+	case e == "HTTP_409" && k.Request == "Registry":
+		return "make the schema compatible with the subject's earlier versions, for example with defaults for new " +
+			"fields, or change the subject's compatibility level (docs/schemas.md)"
 	case k.Group != "" && k.Request != "JoinGroup" && strings.Contains(k.Reason, "bytes exceeds the limit"):
 		return "the group's state does not fit into one batch: " + raiseBatchLimit(metadata.OffsetsTopic)
 	case e == "MESSAGE_TOO_LARGE" && k.Topic != "":
@@ -228,6 +271,33 @@ func refusalAdvice(k refused) string {
 			"or restart the client"
 	}
 	return "correct the client, or the setting that refuses it"
+}
+
+// grantCommand has a placeholder where the request does not tell what the client is about to do.
+func (k refused) grantCommand() string {
+	word := func(name, placeholder string) string {
+		if name == "" || strings.Contains(name, "*") { // a wildcard that a client has chosen would grant too much
+			return placeholder
+		}
+		return humanize.ShellWord(name)
+	}
+	op, resource := "OPERATION", "--cluster"
+	switch k.Request {
+	case "Produce", "AddPartitionsToTxn", "InitProducerId":
+		op = "write"
+	case "Fetch", "ShareFetch", "FindCoordinator", "JoinGroup", "SyncGroup", "Heartbeat", "ConsumerGroupHeartbeat",
+		"ShareGroupHeartbeat", "OffsetFetch", "OffsetCommit", "AddOffsetsToTxn", "TxnOffsetCommit":
+		op = "read"
+	}
+	switch {
+	case k.Error == "TRANSACTIONAL_ID_AUTHORIZATION_FAILED":
+		op, resource = "write", "--txn-id "+word(k.TxnID, "ID")
+	case k.Error == "GROUP_AUTHORIZATION_FAILED":
+		resource = "--group " + word(k.Group, "GROUP")
+	case k.Error == "TOPIC_AUTHORIZATION_FAILED", op == "write": // Write on any topic allows a producer id
+		resource = "--topic " + word(k.Topic, "TOPIC")
+	}
+	return fmt.Sprintf("`kctl acl create --allow %s --op %s %s`", word(refusedUser(k.Refused), "USER"), op, resource)
 }
 
 func raiseBatchLimit(topic string) string {

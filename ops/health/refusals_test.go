@@ -40,8 +40,19 @@ var refusalFaults = []example{
 	},
 	{
 		id: "connections-refused", text: "250 connections",
-		cause: refusing(private.Refused{Error: "LOGIN_FAILED", BeforeLogin: true, Current: true},
-			private.Refused{Error: "CONNECTION_LIMIT", BeforeLogin: true, Current: true}),
+		cause: refusing(private.Refused{Error: "CONNECTION_LIMIT", BeforeLogin: true, Current: true}),
+	},
+	{
+		id: "connections-refused", text: "both certificates are valid",
+		cause: refusing(private.Refused{Error: "LOGIN_FAILED", BeforeLogin: true, Handshake: true, Reason: "bad record MAC"}),
+	},
+	{
+		id: "clients-refused", text: "`kctl acl create --allow User:alice --op write --topic t`",
+		cause: refusing(private.Refused{Request: "Produce", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t"}),
+	},
+	{
+		id: "clients-refused", text: "--op read --group GROUP`",
+		cause: refusing(private.Refused{Request: "JoinGroup", Error: "GROUP_AUTHORIZATION_FAILED", Group: "*"}),
 	},
 }
 

@@ -41,6 +41,9 @@ func ResultOf(s *Snapshot) Result {
 			r.blind[id] = true
 		}
 	}
+	if s.isStarting() {
+		r.blind["store-halted"], r.blind["backup-overdue"] = true, true
+	}
 	for _, t := range s.Topics {
 		r.leaderless[t.Name] = false
 	}
@@ -64,7 +67,8 @@ func (r Result) Checked(f Finding) bool {
 		return false
 	case f.ID == noControllerID || f.ID == brokerDown || f.ID == NotChecked: // the survey alone shows these
 		return true
-	case r.Controller < 0 || r.blind[f.ID] || r.begun[f.Key()] || r.leaderless[f.Topic],
+	case r.Controller < 0 || r.begun[f.Key()] || r.leaderless[f.Topic],
+		slices.ContainsFunc(f.family().ids, func(id string) bool { return r.blind[id] }),
 		f.Group != "" && slices.Contains(r.unsure, f.Group):
 		return false
 	}
@@ -125,12 +129,6 @@ func (f Finding) IsAboutBroker(id int32) bool {
 	}
 	only, ok := f.Broker()
 	return ok && only == id
-}
-
-// Key is the same for one problem in successive examinations. It leaves out Topic, which is only an
-// example unless the subject names it. Two findings of one examination can have the same key.
-func (f Finding) Key() string {
-	return strings.Join([]string{f.ID, f.name(), f.Group, f.Mirror}, "\x00")
 }
 
 // name is the subject without its count of partitions.

@@ -30,12 +30,12 @@ type message struct {
 	arrived         time.Time
 }
 
-type toldFinding struct{ ID, Severity, Subject, Topic, Group, Mirror, Evidence string }
+type toldFinding struct{ ID, Severity, Subject, Topic, Group, Mirror, Evidence, Incident string }
 
 // key leaves out the count of partitions with which some subjects end.
 func (f toldFinding) key() string {
 	subject, _, _ := strings.Cut(f.Subject, " (")
-	return strings.Join([]string{f.ID, subject, f.Group, f.Mirror}, "/")
+	return strings.Join([]string{f.ID, subject, f.Group, f.Mirror, f.Incident}, "/")
 }
 
 // cause is something that the story has done to a site, and that explains some findings.

@@ -109,3 +109,41 @@ func TestAPersonIsToldOnceThroughRestartsAndALostQuorum(t *testing.T) {
 		}
 	}
 }
+
+func TestABrokerThatKeepsCrashingIsAFinding(t *testing.T) {
+	testkit.SlowParallel(t)
+	c := proc.NewCluster(t, 1)
+	c.Start()
+	b := c.Broker(1)
+	for i, stop := range []func(){func() { b.Stop() }, b.Kill, b.Kill, b.Kill} {
+		stop()
+		b.Start()
+		c.AwaitHealth()
+		if found, _, _ := c.Findings("broker-crashing"); len(found) != i/3 {
+			t.Errorf("after %d crashes: %+v", i, found)
+		}
+	}
+}
+
+func TestAcceptedFindingsOutlastAnUpgradeAndTheWayBack(t *testing.T) {
+	testkit.SlowParallel(t)
+	old, c := proc.ReleasedAt(t, 6), proc.NewCluster(t, 3)
+	c.Broker(1).SetBinary(old)
+	c.Broker(2).SetBinary(old)
+	c.Start()
+	c.AwaitHealth()
+	c.MustKctl("topic", "create", "a", "b", "-c", "min.insync.replicas=1")
+	c.MustKctl("notify", "accept", "low-min-isr", "a")
+	c.MustKctl("notify", "accept", "low-min-isr", "b")
+	for _, binary := range []string{old, proc.Binary(t)} {
+		b := c.Broker(3)
+		b.Stop()
+		b.SetBinary(binary)
+		b.Start()
+		c.AwaitHealth()
+		c.MustKctl("config", "set", "broker", "default", "log.cleaner.threads=2")
+	}
+	if found, status, _ := c.Findings("low-min-isr"); len(found) != 2 || status != 0 {
+		t.Errorf("status %d: %+v", status, found)
+	}
+}

@@ -202,16 +202,18 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	r.mustKctl("acl create --allow watch --op describe --cluster")
 	app := r.client(kgo.SASL(plain.Auth{User: "app", Pass: "pw"}.AsMechanism()))
 	guess := r.client(kgo.SASL(plain.Auth{User: "mallory", Pass: "hunter2"}.AsMechanism()))
+	stale := r.client(kgo.SASL(plain.Auth{User: "app", Pass: "old"}.AsMechanism()))
 	r.forAMinute(func() {
+		_ = stale.Ping(t.Context())
 		r.send(app, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{{Topic: new("salaries")}}})
 		_ = guess.Ping(t.Context())
 		_ = r.client().Ping(t.Context())
 		r.get("/registry/subjects")
 	})
 	all := r.doctor()
-	r.Must(has(all, "salaries", "User:app lacks the Describe permission", "mallory", "HTTP_401", "!hunter2"))
-	r.Must(has(all, "before the SASL login", "password"))
-	r.Must(testkit.Unless(strings.Count(all, "connections-refused") == 1, "not one finding before the login: %s", all))
+	r.Must(has(all, "salaries", "User:app lacks the Describe permission", "!mallory", "HTTP_401", "!hunter2"))
+	r.Must(has(all, "before the SASL login", "password", "new connections of User:app"))
+	r.Must(testkit.Unless(strings.Count(all, "connections-refused") == 3, "want app, strangers and HTTP: %s", all))
 	testkit.AwaitCostly(t, func() error { return has(r.mustKctl("events"), "User:app") })
 	file := filepath.Join(t.TempDir(), "bundle")
 	r.Must(exec.Command(proc.Binary(t), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
@@ -226,4 +228,60 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	as("watch")
 	r.Must(has(r.mustKctl("events"), "clients-refused", "!salaries", "!User:app", "!mallory"))
 	r.Must(has(r.doctor(), "TOPIC_AUTHORIZATION_FAILED", "LOGIN_FAILED", "!salaries", "!User:app", "!mallory"))
+}
+
+func TestProducersThatFenceEachOtherAreTold(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create t")
+	instance := func() *kgo.Client {
+		cl := r.client(kgo.TransactionalID("pay"))
+		r.Must(cl.BeginTransaction())
+		r.Must(write(t, cl, "t", "first"))
+		return cl
+	}
+	running := instance()
+	for range 5 {
+		r.Leap(20 * time.Second)
+		next := instance()
+		r.Must(testkit.Unless(write(t, running, "t", "second") != nil, "the earlier instance is not fenced"))
+		running = next
+	}
+	r.Must(has(r.doctor(), `"transactional id pay"`, "its own transactional.id"))
+}
+
+func TestAThrottledWriterIsShown(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create t")
+	r.mustKctl("quota set --client-id " + victim + " produce=1KiB/s")
+	r.Must(write(t, r.client(), "t", strings.Repeat("x", 20_000)))
+	r.Must(has(r.mustKctl("topic describe t"), "throttled by a quota 1 time"))
+}
+
+func TestRefusalsOfDescribeConfigsAreCounted(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.send(r.client(), &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "missing"},
+	}})
+	r.Must(has(r.get("/metrics"), `error="UNKNOWN_TOPIC_OR_PARTITION",request="DescribeConfigs"} 1`))
+}
+
+func TestAcceptedRefusalsAreShownAndRaiseNothing(t *testing.T) {
+	t.Parallel()
+	r := start(t, nil)
+	r.mustKctl("topic create a b -c cleanup.policy=compact")
+	cl := r.client()
+	for _, c := range []struct {
+		accept, series string
+		status         int
+	}{{"a", `"warning"} 1`, 10}, {"b", `"info"} 2`, 0}, {"a --undo", `"warning"} 1`, 10}} {
+		r.mustKctl("notify accept clients-refused " + c.accept)
+		r.forAMinute(func() { _, _ = write(t, cl, "a", "no key"), write(t, cl, "b", "no key") })
+		out, status := r.kctl("doctor --only clients-refused")
+		r.Must(has(out, "accepted clients-refused"))
+		r.Must(testkit.Unless(status == c.status, "after %s, the status is %d: %s", c.accept, status, out))
+		testkit.Await(t, func() error { return has(r.get("/metrics"), `{id="clients-refused",severity=`+c.series) })
+	}
 }

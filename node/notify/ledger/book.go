@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -17,6 +18,7 @@ const (
 	lingers    = 2  // how long an effect may outlast a cause that has been told
 	catchesUp  = 5  // how long replicas may take to catch up after their broker is back
 	flapsFor   = 5  // the time that a finding which never lasts must add up to
+	recovers   = 10 // how long an incident must be milder before a relapse is news
 	doubts     = 11 // the most for entry.Doubt
 	holdsEnd   = 30 // how long a finding that keeps returning must be gone before its end is told
 	remembered = 60 // how long a finding must be gone before its returns are counted anew
@@ -28,7 +30,8 @@ const (
 	// keepsReturning is the telling from which holdsEnd applies.
 	keepsReturning = 3
 	// maxAlike bounds the entries with one id and severity. One more entry stands for the others.
-	maxAlike = 100
+	maxAlike     = 100
+	overflowKind = "too many to list"
 	// crowded is the number of entries from which past findings are no longer remembered.
 	crowded = 2000
 	// maxText bounds each stored text of a finding, in bytes.
@@ -49,11 +52,12 @@ type book struct {
 	Restarted    *int32           // the broker whose incarnation changed last
 }
 
-// entry follows one finding. Its timers are sums of durations that controllers have measured, and
+// entry follows one incident. Its timers are sums of durations that controllers have measured, and
 // not points in time, because the next controller's clock may differ.
 type entry struct {
 	Key     string
-	Finding health.Finding // as last seen
+	Finding health.Finding // the gravest, as last seen
+	Others  []string       // the subjects of the findings that are as grave
 	// Episode names the present appearance in the history. It is empty while the finding is gone.
 	Episode string
 	Since   time.Time // the beginning of the last appearance; only for display
@@ -71,11 +75,17 @@ type entry struct {
 	Due      health.Severity // its beginning waits for a message, even if it is gone by now
 	Told     health.Severity // empty again once its end has been told
 	Tellings int
+	// Named has the findings of its beginnings. Its end repeats them, so that a receiver can pair both.
+	Named []Finding
+
+	// These are the highest health.Finding.Gravity that the history and the receiver have got.
+	RecordedGravity, ToldGravity int
+	Milder                       time.Duration // how long it has been below those
 }
 
 func (e *entry) isPresent() bool { return e.Episode != "" }
 func (e *entry) isOwed() bool    { return e.Due != "" || e.Told != "" }
-func (e *entry) warns() bool     { return e.isPresent() && e.Finding.Severity != health.Info }
+func (e *entry) warns() bool     { return e.isPresent() && e.Finding.Alarms() }
 
 // Change is the beginning or the end of a finding, for the history.
 type Change struct {
@@ -108,10 +118,14 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 	if r.Err != nil {
 		found = []health.Finding{failedExamination(r.Err.Error())}
 	}
+	b.adopt(found)
 	present := b.admit(found)
 	restarted, isRolling := l.noteRestarts()
 	failed := keyOf(failedExamination(""))
 	for _, e := range b.Entries {
+		if all := present[e.Key]; len(all) > 0 && all[0].Severity == health.Info && e.warns() && !r.Checked(e.Finding) {
+			delete(present, e.Key) // its check knows too little to warn
+		}
 		switch _, isPresent := present[e.Key]; {
 		case isPresent:
 		case !e.isPresent():
@@ -123,8 +137,8 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 		}
 	}
 	for _, e := range b.Entries { // after the ends, because a finding may outlast one of them
-		if f, isPresent := present[e.Key]; isPresent {
-			l.see(now, step, e, f)
+		if all, isPresent := present[e.Key]; isPresent {
+			l.see(now, step, e, all)
 		}
 		if e.Finding.ID == "broker-down" && slices.Contains(restarted, e.Finding.Subject) {
 			e.Lasted = 0 // it was up between two examinations
@@ -143,9 +157,9 @@ func (l *Ledger) observe(now time.Time, step time.Duration, r health.Result) {
 	})
 }
 
-// admit gives the findings entries, within maxAlike, and returns them by key.
-func (b *book) admit(found []health.Finding) map[string]health.Finding {
-	kindOf := func(f health.Finding) string { return f.ID + " " + string(f.Severity) }
+// admit gives the findings entries, within maxAlike, and returns them by key, the gravest first.
+func (b *book) admit(found []health.Finding) map[string][]health.Finding {
+	kindOf := func(f health.Finding) string { return f.ID + " " + f.Label() }
 	known, counted, alike := map[string]bool{}, map[string]bool{}, map[string]int{}
 	for _, e := range b.Entries {
 		known[e.Key] = true
@@ -154,14 +168,14 @@ func (b *book) admit(found []health.Finding) map[string]health.Finding {
 			alike[kindOf(e.Finding)]++
 		}
 	}
-	present := map[string]health.Finding{}
+	present := map[string][]health.Finding{}
 	for _, f := range found {
 		key := keyOf(f)
 		if !counted[key] && alike[kindOf(f)] >= maxAlike {
 			f = health.Finding{
-				ID: f.ID, Severity: f.Severity, Cause: f.Cause, Subject: "others (" + string(f.Severity) + ")",
+				ID: f.ID, Severity: f.Severity, Cause: f.Cause, Accepted: f.Accepted, Subject: "others (" + f.Label() + ")",
 				Evidence: "there are more than " + humanize.Count(maxAlike, "such finding"),
-				Fix:      "`kctl doctor` lists them",
+				Fix:      "`kctl doctor` lists them", Kind: overflowKind,
 			}
 			key = keyOf(f)
 		}
@@ -172,11 +186,51 @@ func (b *book) admit(found []health.Finding) map[string]health.Finding {
 			b.Entries = append(b.Entries, &entry{Key: key})
 		}
 		known[key], counted[key] = true, true
-		if first, ok := present[key]; !ok || first.Cause != "" && f.Cause == "" && f.Severity != health.Info {
-			present[key] = f
-		}
+		present[key] = append(present[key], f)
+	}
+	for _, all := range present {
+		slices.SortStableFunc(all, gravestFirst)
 	}
 	return present
+}
+
+// gravestFirst orders the findings of an incident. Those that nobody is told of hide no other.
+func gravestFirst(a, b health.Finding) int {
+	class := func(f health.Finding) int {
+		switch {
+		case !f.Alarms():
+			return 2
+		case f.Cause != "":
+			return 1
+		}
+		return 0
+	}
+	return cmp.Or(class(a)-class(b), b.Gravity()-a.Gravity())
+}
+
+// adopt completes the entries that release 0.6.0 has written, which has one for each id and subject.
+// Otherwise an upgrade would end what is open, and tell it anew.
+func (b *book) adopt(found []health.Finding) {
+	for _, e := range slices.Clone(b.Entries) {
+		if e.RecordedGravity > 0 {
+			continue
+		}
+		same := func(f health.Finding) bool { return f.ID == e.Finding.ID && f.Subject == e.Finding.Subject }
+		if i := slices.IndexFunc(found, same); i >= 0 {
+			e.Finding.Kind = found[i].Kind
+		}
+		key := keyOf(e.Finding)
+		other := b.entry(key)
+		e.Key, e.RecordedGravity = key, e.Finding.Gravity()
+		if e.Told != "" {
+			e.noteTelling()
+		}
+		if other != nil && other != e {
+			other.Told, other.Named = cmp.Or(other.Told, e.Told), append(other.Named, e.Named...)
+			other.ToldGravity = max(other.ToldGravity, e.ToldGravity)
+			b.Entries = slices.DeleteFunc(b.Entries, func(x *entry) bool { return x == e })
+		}
+	}
 }
 
 // noteRestarts returns the subjects of the brokers that have started since the last examination,
@@ -206,11 +260,17 @@ func followsRestarts(f health.Finding) bool {
 	}, f.ID)
 }
 
-func (l *Ledger) see(now time.Time, step time.Duration, e *entry, f health.Finding) {
-	warned, before := e.warns(), e.Lasted
-	if e.isPresent() && e.Finding.Severity != f.Severity {
+func (l *Ledger) see(now time.Time, step time.Duration, e *entry, all []health.Finding) {
+	f, warned, before := all[0], e.warns(), e.Lasted
+	if warned && f.Accepted && e.Finding.Severity == health.Warning && slices.ContainsFunc(all, e.hasSubject) {
+		e.Due, e.Told, e.Named, e.ToldGravity = "", "", nil, 0 // it has been accepted, which is no end
+		l.revise()
+	}
+	if e.isPresent() && e.Finding.Severity != health.Info && f.Severity == health.Info { // the trouble is over
 		l.end(now, e)
 		now, f.For = now.Add(time.Millisecond), 0 // so that the history's last word is not that end
+	} else if e.isPresent() && e.Finding.Severity == health.Info && f.Severity != health.Info {
+		e.Since = now // the trouble begins only now
 	} else if !e.isPresent() {
 		e.Excused, e.Doubt = false, 0
 		// Nobody examines without a quorum, so its effects may first be seen when it is back.
@@ -219,10 +279,12 @@ func (l *Ledger) see(now time.Time, step time.Duration, e *entry, f health.Findi
 		})
 	}
 	e.Finding, e.Doubt = clipFinding(f), max(e.Doubt, min(2*f.Pause, doubts*l.o.After))
+	e.Others = otherSubjects(all)
 	if !e.isPresent() {
 		l.begin(now, e)
 		l.revise()
 	}
+	l.followGravity(now, step, e)
 	switch {
 	case !e.warns():
 		l.miss(step, e)
@@ -240,6 +302,45 @@ func (l *Ledger) see(now time.Time, step time.Duration, e *entry, f health.Findi
 	}
 }
 
+func (e *entry) hasSubject(f health.Finding) bool { return f.Subject == e.Finding.Subject }
+
+// otherSubjects returns entry.Others for the sorted findings of an incident.
+func otherSubjects(all []health.Finding) (others []string) {
+	for _, f := range all[:min(len(all), maxDetailed)] {
+		if f.ID == all[0].ID && f.Subject != all[0].Subject && gravestFirst(f, all[0]) == 0 {
+			others = append(others, clip(f.Subject, maxText))
+		}
+	}
+	return slices.Compact(others)
+}
+
+// followGravity gives the history a further beginning when an incident gets worse. It forgets the
+// worst after a while, so that a disk which stays well filled is told each time that it runs full.
+func (l *Ledger) followGravity(now time.Time, step time.Duration, e *entry) {
+	switch g := e.Finding.Gravity(); {
+	case g > e.RecordedGravity:
+		e.RecordedGravity, e.Milder = g, 0
+		l.o.Record(Change{Episode: e.Episode, At: now, Since: now, Finding: e.whole()})
+		l.revise()
+	case g >= max(e.RecordedGravity, e.ToldGravity):
+		e.Milder = 0
+	case e.Milder < recovers*l.o.After:
+		e.Milder += step
+	default:
+		e.RecordedGravity, e.ToldGravity = g, min(e.ToldGravity, g)
+		l.revise()
+	}
+}
+
+// whole returns the entry's finding, with the other subjects in its evidence.
+func (e *entry) whole() health.Finding {
+	f := e.Finding
+	if len(e.Others) > 0 && f.Mirror == "" { // those of a mirror name topics, which a reader may not see
+		f.Evidence += "; likewise " + strings.Join(e.Others, ", ")
+	}
+	return f
+}
+
 func (l *Ledger) miss(step time.Duration, e *entry) {
 	e.Gone, e.Flapped = e.Gone+step, max(e.Flapped-step/forgiveness, 0)
 	if e.Told != "" && e.Gone-step < l.endAfter(e) {
@@ -248,8 +349,8 @@ func (l *Ledger) miss(step time.Duration, e *entry) {
 }
 
 func (l *Ledger) begin(now time.Time, e *entry) {
-	e.Episode, e.Since = l.newID(), now.Add(-e.Finding.For)
-	l.o.Record(Change{Episode: e.Episode, At: now, Since: e.Since, Finding: e.Finding})
+	e.Episode, e.Since, e.RecordedGravity = l.newID(), now.Add(-e.Finding.For), e.Finding.Gravity()
+	l.o.Record(Change{Episode: e.Episode, At: now, Since: e.Since, Finding: e.whole()})
 }
 
 func (l *Ledger) end(now time.Time, e *entry) {
@@ -263,11 +364,12 @@ func (l *Ledger) end(now time.Time, e *entry) {
 
 // markDue decides which of the present findings are to be told: first the causes, and then those
 // effects whose causes nobody hears of.
-func (l *Ledger) markDue(present map[string]health.Finding) {
+func (l *Ledger) markDue(present map[string][]health.Finding) {
 	var told []health.Finding
 	for _, effects := range []bool{false, true} {
 		for _, e := range l.state.Book.Entries {
-			f, ok := present[e.Key]
+			all, ok := present[e.Key]
+			f := e.Finding
 			if !ok || !e.warns() || (f.Cause != "") != effects {
 				continue
 			}
@@ -275,13 +377,13 @@ func (l *Ledger) markDue(present map[string]health.Finding) {
 				e.Covered = true
 				l.revise()
 			}
-			isWorse := !effects && cmp.Or(e.Due, e.Told) == health.Warning && f.Severity == health.Critical
-			if isWorse || !e.isOwed() && l.hasLasted(e) {
+			isWorse := !effects && e.isOwed() && f.Gravity() > e.ToldGravity
+			if isWorse && e.Due != f.Severity && e.Due != health.Critical || !e.isOwed() && l.hasLasted(e) {
 				e.Due = f.Severity
 				l.revise()
 			}
 			if !effects && e.isOwed() {
-				told = append(told, f)
+				told = append(told, all...)
 			}
 		}
 	}

@@ -52,6 +52,8 @@ type View struct {
 	HasController bool
 	Voters        []int32 // of the metadata log, without those whose release has no ledger
 	Incarnations  map[int32]string
+	// RefusedHandshake is the TLS error of its connections to another broker, if any.
+	RefusedHandshake string
 }
 
 // Status is what brokers send each other in an exchange, in both directions.

@@ -98,7 +98,7 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 			for second := range (problems + 4) * 90 {
 				var found []health.Finding
 				for i := max(0, second/90-3); i <= min(second/90, problems-1); i++ {
-					found = append(found, warning("disk-filling", fmt.Sprint("disk ", i)))
+					found = append(found, warning("sync-overdue", fmt.Sprint("disk ", i)))
 				}
 				receiverIsUp = receiverIsUp != (s.IntN(100) == 0)
 				s.disturb()
@@ -114,7 +114,7 @@ func TestOnlyACrashRepeatsAMessageAndNoneIsLost(t *testing.T) {
 			if told := s.toldInOrder(s.mayRepeat); len(told) != problems {
 				t.Errorf("told: %v", told)
 			}
-			changes := slices.DeleteFunc(s.history, func(c Change) bool { return c.Finding.ID != "disk-filling" })
+			changes := slices.DeleteFunc(s.history, func(c Change) bool { return c.Finding.ID != "sync-overdue" })
 			if !s.crashes && len(changes) != 2*problems {
 				t.Errorf("the history has %d beginnings and ends", len(changes))
 			}

@@ -8,7 +8,6 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/health"
 )
 
@@ -24,9 +23,10 @@ const (
 )
 
 const (
-	// maxList bounds the findings' part of a text, in bytes. Chats cut or split a text at about
-	// 4,000 characters, which would leave a part outside its code block.
-	maxList = 3300
+	// maxMessage bounds a text, in bytes. Some chats refuse 2,000 characters.
+	maxMessage = 1950
+	// These bound the parts of a text.
+	maxName, maxLine, maxEvidence = 80, 250, 650
 	// maxDetailed is how many findings of a message have their evidence and fix.
 	maxDetailed = 20
 )
@@ -54,6 +54,8 @@ type Finding struct {
 	Since    time.Time       `json:"since"`
 	Evidence string          `json:"evidence,omitempty"`
 	Fix      string          `json:"fix,omitempty"`
+	// Incident is the same in the beginnings and the end of one trouble.
+	Incident string `json:"incident,omitempty"`
 }
 
 func (m Message) names(id string) bool {
@@ -71,9 +73,15 @@ func (l *Ledger) newMessage(now time.Time, event Event) Message {
 	}
 }
 
+// quoted writes a name outside the code block.
+func quoted(name string) string {
+	return "`" + clip(inert(strings.ReplaceAll(name, "`", "'")), maxName) + "`"
+}
+
+func (m Message) cluster() string { return "Karst cluster " + quoted(cmp.Or(m.Cluster, m.ClusterID)) }
+
 func (m Message) heading() string {
-	name := strings.ReplaceAll(clip(cmp.Or(m.Cluster, m.ClusterID), 100), "`", "'")
-	return fmt.Sprintf("Karst cluster `%s`, %s UTC: ", inert(name), m.Time.Format(time.DateTime))
+	return m.cluster() + ", " + m.Time.Format(time.DateTime) + " UTC: "
 }
 
 // TestMessage returns the message of `kctl notify test`.
@@ -90,68 +98,47 @@ func (l *Ledger) SignOfLife(now time.Time) Message {
 	return m
 }
 
-// message tells the beginnings or the ends of findings.
+// listed returns the entry's present findings for a message, without their details.
+func (e *entry) listed() (all []Finding) {
+	f := e.Finding
+	for _, subject := range append([]string{f.Subject}, e.Others...) {
+		all = append(all, Finding{
+			ID: f.ID, Severity: cmp.Or(e.Told, f.Severity), Subject: subject, Group: clip(f.Group, maxText),
+			Mirror: f.Mirror, Since: e.Since.UTC().Truncate(time.Second), Incident: e.Key,
+		})
+	}
+	all[0].Topic = f.Topic
+	return all
+}
+
+// noteTelling remembers what a beginning has said.
+func (e *entry) noteTelling() {
+	e.ToldGravity = e.Finding.Gravity()
+	for _, f := range e.listed() {
+		same := func(old Finding) bool { return old.ID == f.ID && old.Subject == f.Subject }
+		e.Named = append(slices.DeleteFunc(e.Named, same), f)
+	}
+}
+
+// message tells the beginnings or the ends of incidents.
 func (l *Ledger) message(now time.Time, event Event, entries []*entry, effects []string) Message {
 	m := l.newMessage(now, event)
 	m.Effects = effects
-	var found []health.Finding
 	for i, e := range entries {
-		f := e.Finding
-		f.Severity, f.Cause = cmp.Or(e.Told, f.Severity), ""
-		listed := Finding{
-			ID: f.ID, Severity: f.Severity, Subject: f.Subject, Topic: f.Topic, Group: clip(f.Group, maxText),
-			Mirror: f.Mirror, Since: e.Since.UTC().Truncate(time.Second),
+		listed := e.listed()
+		if event == Ended && len(e.Named) > 0 {
+			listed = e.Named
+		} else if event == Began && i < maxDetailed {
+			listed[0].Evidence, listed[0].Fix = e.whole().Evidence, e.Finding.Fix
 		}
-		if event == Began && i < maxDetailed {
-			listed.Evidence, listed.Fix = f.Evidence, f.Fix
-		}
-		found, m.Findings = append(found, f), append(m.Findings, listed)
+		m.Findings = append(m.Findings, listed...)
 	}
-	health.Sort(found)
-	summary := humanize.Count(len(entries), "problem") + " " + string(event)
-	m.Text = m.heading() + summary + "\n```\n" + list(health.Fold(found), event) + "```"
-	if len(effects) > 0 {
-		m.Text += "\nEffects: " + strings.Join(effects, ", ") + "."
-	}
-	if event == Began && slices.ContainsFunc(entries, func(e *entry) bool { return e.Tellings >= keepsReturning }) {
-		m.Text += "\nThis keeps returning, so its end is told only after " +
-			humanize.Duration(holdsEnd*l.o.After) + " without it."
-	}
-	if open := l.state.Book.countTold() - len(entries); event == Ended && open > 0 {
-		m.Text += "\nStill open: " + humanize.Count(open, "problem") + "."
+	if event == Began {
+		m.Text = l.beginningText(m, entries)
+	} else {
+		m.Text = l.endText(m, entries)
 	}
 	return m
-}
-
-func (b *book) countTold() (n int) {
-	for _, e := range b.Entries {
-		if e.Told != "" {
-			n++
-		}
-	}
-	return n
-}
-
-// list writes findings within maxList. All get their first line before any gets its details.
-func list(folded []health.Folded, event Event) string {
-	var lines []string
-	room, more := maxList, ""
-	for i, f := range folded {
-		line := fmt.Sprintf("%s %s: %s\n", f.Severity, f.ID, clip(inert(f.Subject), 300))
-		if len(line) > room {
-			more = fmt.Sprintf("and %d more, which kctl events lists\n", len(folded)-i)
-			break
-		}
-		lines, room = append(lines, line), room-len(line)
-	}
-	for i, f := range folded[:len(lines)] {
-		for _, detail := range [][2]string{{"  ", clip(inert(f.Evidence), maxText)}, {"  fix: ", inert(f.Fix)}} {
-			if line := detail[0] + detail[1] + "\n"; event == Began && detail[1] != "" && len(line) <= room {
-				lines[i], room = lines[i]+line, room-len(line)
-			}
-		}
-	}
-	return strings.Join(lines, "") + more
 }
 
 // bare returns the message without any text that a user may have chosen.
@@ -160,11 +147,12 @@ func (m Message) bare() Message {
 	m.Findings = nil
 	for _, f := range all {
 		if !m.names(f.ID) {
-			ids, m.Findings = append(ids, f.ID), append(m.Findings, Finding{ID: f.ID, Severity: f.Severity, Since: f.Since})
+			ids = append(ids, f.ID)
+			m.Findings = append(m.Findings, Finding{ID: f.ID, Severity: f.Severity, Since: f.Since, Incident: f.Incident})
 		}
 	}
-	m.Text = fmt.Sprintf("%s%s %s. The receiver has refused the details; kctl events has them.",
-		m.heading(), strings.Join(ids, ", "), m.Event)
+	m.Text = fmt.Sprintf("%s %s in %s. The receiver has refused the details; kctl events has them.",
+		clip(strings.Join(ids, ", "), maxText), m.Event, m.cluster())
 	return m
 }
 

@@ -87,7 +87,7 @@ func (l *Ledger) tellsOutage(now time.Time, answers []Status) bool {
 	for _, a := range answers {
 		reached = append(reached, a.Broker)
 	}
-	s, f := &l.state, health.LostQuorum(l.o.Broker, reached, lasted)
+	s, f := &l.state, health.LostQuorum(l.o.Broker, reached, lasted, l.view.RefusedHandshake)
 	if !s.isOpen(s.Outage) {
 		s.Outage, l.unshared = &outage{ID: l.newID(), Entry: entry{Key: keyOf(f), Finding: f}}, true
 		l.begin(now, &s.Outage.Entry)
@@ -126,6 +126,7 @@ func (l *Ledger) enterOutage(now time.Time) {
 	l.revise()
 	if o.Message != nil && e.Told == "" {
 		e.Told, e.Tellings, b.Outbox = e.Finding.Severity, e.Tellings+1, append(b.Outbox, *o.Message)
+		e.noteTelling()
 	}
 	b.Outages = appendID(b.Outages, o.ID)
 }

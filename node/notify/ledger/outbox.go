@@ -71,12 +71,13 @@ func (l *Ledger) compose(now time.Time) {
 				e.Tellings++
 			}
 			e.Told, e.Due, e.Flapped = e.Due, "", 0
+			e.noteTelling()
 		}
 		b.Outbox = append(b.Outbox, l.message(now, Began, began, b.effectsOf(began)))
 	case len(ended) > 0:
 		b.Outbox = append(b.Outbox, l.message(now, Ended, ended, nil))
 		for _, e := range ended {
-			e.Told, e.Flapped = "", 0
+			e.Told, e.Named, e.ToldGravity, e.Flapped = "", nil, 0, 0
 		}
 	default:
 		return

@@ -63,8 +63,8 @@ func TestNamesMeanNothingToAChat(t *testing.T) {
 		s.run(time.Minute)
 		for _, m := range s.shown[:2] {
 			parts := strings.Split(m.Text, "```")
-			if len(parts) != 3 || strings.Count(parts[0], "`") != 2 || strings.Count(parts[0], "\n") != 1 ||
-				!strings.Contains(parts[1], "＠channel") || len(m.Text) > 4000 {
+			if len(parts) != 3 || strings.Count(parts[0], "`") != 4 || strings.Count(parts[0], "\n") != 1 ||
+				!strings.Contains(parts[1], "＠channel") || len(m.Text) >= 2000 {
 				t.Errorf("the names are not within one code block, in %d bytes: %s", len(m.Text), m.Text)
 			}
 			for _, active := range []string{"@", "<", "&", "://", "](", "\u202e", "\u2028", "\n＠"} {

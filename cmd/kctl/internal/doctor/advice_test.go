@@ -26,6 +26,7 @@ var noCommand = map[string]string{
 	"link-impaired":         "repair the network",
 	"leader-cut-off":        "repair the network",
 	"gossip-unreachable":    "change the firewall",
+	"broker-crashing":       "read the broker's log",
 	"broker-silent":         "read the broker's log",
 	"replicas-offline":      "follow the finding about the directory or the log",
 	"metadata-stalled":      "repair the disk",
@@ -89,14 +90,7 @@ var notTried = map[string]string{
 const repository = "../../../.."
 
 func TestEveryAdviceIsFollowedInATest(t *testing.T) {
-	var ids []string
-	all := usualChecks().and(productionChecks())
-	for _, c := range all.cluster {
-		ids = append(ids, c.ID)
-	}
-	for _, c := range all.local {
-		ids = append(ids, c.id)
-	}
+	ids := IDs()
 	followed := followedFindings(t)
 	for _, id := range ids {
 		switch listed := noCommand[id] + notTried[id]; {

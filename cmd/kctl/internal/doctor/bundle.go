@@ -75,7 +75,7 @@ func bundleCluster(s *ui.Session, c *cli.Context, b *ops.Bundle, chosen checks) 
 		return err
 	}
 	for i, f := range found {
-		found[i].Evidence = health.WithoutUsers(f.ID, f.Evidence)
+		found[i] = health.WithoutUsers(f)
 	}
 	ops.AddPart(b, "findings.json", "the findings of kctl doctor", found, ctx.Err())
 	l.Ops().BundleCluster(c.Context, b, snapshot)

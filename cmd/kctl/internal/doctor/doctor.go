@@ -32,7 +32,7 @@ func findingColumns() []output.Column[health.Finding] {
 	return []output.Column[health.Finding]{
 		{
 			Key: "severity", Doc: "critical: data or service is at risk now; warning: it will be; info: worth knowing",
-			Value: func(f health.Finding) any { return string(f.Severity) },
+			Value: func(f health.Finding) any { return string(f.Severity) }, Text: health.Finding.Label,
 		},
 		{
 			Key: "id", Head: "FINDING", Doc: "what kind of finding, the same in every release",
@@ -48,13 +48,18 @@ func findingColumns() []output.Column[health.Finding] {
 		{Key: "evidence", Doc: "what was seen", Value: func(f health.Finding) any { return f.Evidence }},
 		{Key: "fix", Doc: "what to do", Value: func(f health.Finding) any { return f.Fix }},
 		{
-			Key: "cause", Head: "-", Doc: "the brokers whose absence or impairment it follows from, the network, or null",
+			Key: "cause", Head: "-", Doc: "the brokers whose absence or impairment it follows from, the network, " +
+				"the id of the finding that explains it, or null",
 			Value: func(f health.Finding) any { return output.TextOrNull(f.Cause) },
 		},
 		{
 			Key: "target", Head: "-",
 			Doc:   "the TOPIC[:P,P] that the fix changes, if one command can change many; else empty",
 			Value: func(f health.Finding) any { return f.Target() },
+		},
+		{
+			Key: "accepted", Head: "-", Doc: "whether karst.findings.accepted keeps it from counting",
+			Value: func(f health.Finding) any { return f.Accepted },
 		},
 	}
 }
@@ -90,6 +95,18 @@ func productionChecks() checks {
 	}}
 }
 
+// IDs lists the ids of all findings.
+func IDs() (ids []string) {
+	all := usualChecks().and(productionChecks())
+	for _, c := range all.cluster {
+		ids = append(ids, c.ID)
+	}
+	for _, c := range all.local {
+		ids = append(ids, c.id)
+	}
+	return ids
+}
+
 // machine is the input of the checks that depend on the machine where kctl runs.
 type machine struct {
 	ctx        context.Context
@@ -114,7 +131,8 @@ func Command(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "doctor", ArgsUsage: "[FILE]",
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
-		Description: cmdline.Describe("Exits with 10 when something is critical or a warning. With --data it also looks at this machine, as "+
+		Description: cmdline.Describe("Exits with 10 when something is critical, or a warning that is not accepted "+
+			"(`kctl notify accept`). With --data it also looks at this machine, as "+
 			"the host of a broker. Most findings about security are only info, unless you give --security. "+
 			"The table folds equal findings into one; -o wide and the other formats list each.\n\n"+
 			"--production goes through the checklist for production, and names the items that it cannot check. "+
@@ -167,7 +185,7 @@ func formatFinding(f health.Finding, width int) string {
 		}
 		return text
 	}
-	return ui.Wrap(fmt.Sprintf("%-10s", f.Severity), f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n" +
+	return ui.Wrap(fmt.Sprintf("%-10s", f.Label()), f.ID+"  "+f.Subject+"\n"+f.Evidence, width) + "\n" +
 		ui.WrapFix("     FIX  ", f.Fix, width) + "\n"
 }
 
@@ -266,6 +284,7 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 			}
 		}
 	}
+	snapshot.MarkAccepted(found)
 	health.Sort(found)
 	return snapshot, found, nil
 }
@@ -299,7 +318,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	l.SayStore(snapshot)
 	bad := 0
 	for _, f := range found {
-		if fails(c, f) {
+		if !f.Accepted && fails(c, f) {
 			bad++
 		}
 	}
@@ -316,7 +335,7 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 			humanize.Count(chosen.count(), "check"))
 	case slices.ContainsFunc(found, isUnchecked):
 		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(chosen.count(), "check"))
-	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness }):
+	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness && !f.Accepted }):
 		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(chosen.count(), "check"))
 	default:
 		s.Say("%s, nothing to do", humanize.Count(chosen.count(), "check"))

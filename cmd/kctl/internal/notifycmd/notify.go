@@ -15,18 +15,19 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-// Command is `kctl notify`.
-func Command(s *ui.Session) *cli.Command {
+// Command is `kctl notify`. ids lists the ids of all findings.
+func Command(s *ui.Session, ids func() []string) *cli.Command {
 	return &cli.Command{
-		Name: "notify", Usage: "try the webhook that is told of findings",
+		Name: "notify", Usage: "try the webhook that is told of findings, and accept findings",
 		Subcommands: []*cli.Command{cmdline.Reports.Command(&cli.Command{
 			Name: "test", Usage: "make every broker send a test message to its karst.notify.url",
-			Description: cmdline.Describe("Any broker may have to send the next real message, so each sends one. It "+
+			Description: cmdline.Describe("Any broker may have to send the next real message, so each sends one, and "+
+				"also tries its karst.notify.heartbeat.url. It "+
 				"exits with 10 unless the receiver takes them all. It needs Alter on the cluster.",
 				"kctl notify test", "kctl notify test -o json"),
 			Flags:  cmdline.FlagSet(output.Flags(), admin.Flags()),
 			Action: output.Listing(s, columns(), sendTest),
-		})},
+		}), acceptCommand(s, ids)},
 	}
 }
 

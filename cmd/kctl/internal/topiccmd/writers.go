@@ -37,7 +37,8 @@ func writersColumns() []output.Column[topicDetail] {
 			Key: "writers",
 			Doc: "who has written since the brokers started: client_id, user, host, topic, records, bytes, " +
 				"records_per_second and bytes_per_second (over the last minute), wrote_ago_ms, refusals, refused_ago_ms " +
-				"(-1: never), error (of the last refusal); null: unknown",
+				"(-1: never), error (of the last refusal), throttles and throttled_ago_ms (if a quota has made it " +
+				"wait); null: unknown",
 			Value: func(t topicDetail) any {
 				if t.writers.ByTopic == nil {
 					return nil
@@ -85,6 +86,10 @@ func writerText(w private.Writer) string {
 	} else {
 		text += fmt.Sprintf("%.1f records/s, %s/s, last write %s", w.RecordRate, units.FormatSize(int64(w.ByteRate)),
 			ago(w.WroteAgoMs))
+	}
+	if w.Throttles > 0 {
+		text += fmt.Sprintf(", throttled by a quota %s, the last %s", humanize.Count(w.Throttles, "time"),
+			ago(w.ThrottledAgoMs))
 	}
 	if w.Refusals == 0 {
 		return text + ", no refusals"

@@ -1,0 +1,78 @@
+package notifycmd
+
+import (
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/ops/health"
+)
+
+type acceptRow struct{ entry, status string }
+
+func acceptCommand(s *ui.Session, ids func() []string) *cli.Command {
+	columns := []output.Column[acceptRow]{
+		{Key: "entry", Doc: "the entry of karst.findings.accepted", Value: func(r acceptRow) any { return r.entry }},
+		{Key: "status", Doc: "done, planned or unconfirmed", Value: func(r acceptRow) any { return r.status }},
+	}
+	return cmdline.Changes.Command(&cli.Command{
+		Name: "accept", Usage: "accept a finding, so that its warnings raise nothing", ArgsUsage: "FINDING [SUBJECT...]",
+		Description: cmdline.Describe("Adds to the cluster-wide setting karst.findings.accepted. FINDING and SUBJECT are "+
+			"as `kctl doctor` shows them; without a SUBJECT it accepts all. A critical finding is always told.",
+			"kctl notify accept group-stopped 'group nightly'",
+			"kctl notify accept low-min-isr",
+			"kctl notify accept low-min-isr --undo"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.BoolFlag{Name: "undo", Usage: "remove these entries, so that the findings count again"},
+			cmdline.NoWaitFlag(),
+		}, output.Flags(), admin.Flags()),
+		Action: output.Listing(s, columns, func(s *ui.Session, c *cli.Context) ([]acceptRow, error) {
+			return accept(s, c, ids())
+		}),
+	})
+}
+
+func parseEntries(args cli.Args, ids []string) (entries []string, _ error) {
+	id := args.First()
+	switch {
+	case id == "":
+		return nil, exit.Usagef("missing FINDING")
+	case !slices.Contains(ids, id):
+		return nil, exit.Usagef("there is no finding %q%s", id, exit.DidYouMean(id, ids))
+	case args.Len() == 1:
+		return []string{id}, nil
+	}
+	for _, subject := range args.Tail() {
+		if strings.TrimSpace(subject) == "" {
+			return nil, exit.Usagef("a SUBJECT is empty")
+		}
+		entries = append(entries, health.AcceptEntry(id, subject))
+	}
+	return entries, nil
+}
+
+func accept(s *ui.Session, c *cli.Context, ids []string) (rows []acceptRow, _ error) {
+	entries, err := parseEntries(c.Args(), ids)
+	if err != nil {
+		return nil, err
+	}
+	l, err := admin.Connect(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer l.Close()
+	status, err := l.Run(c, l.Ops().AcceptChange(entries, c.Bool("undo")))
+	if status == "" {
+		return nil, err
+	}
+	for _, entry := range entries {
+		rows = append(rows, acceptRow{entry, status})
+	}
+	return rows, err
+}

@@ -1,0 +1,93 @@
+package health
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/karstlog/karst/internal/humanize"
+)
+
+// Operators accept findings in the setting karst.findings.accepted. Its entries are ID, or
+// ID:SUBJECT. Each broker reports them with its own description, so whoever examines the cluster
+// has the list without a further request or permission.
+
+// plainSubject spells a subject so that it survives a list with commas, a chat and a shell.
+func plainSubject(subject string) string {
+	return strings.Join(strings.FieldsFunc(Finding{Subject: subject}.name(), func(r rune) bool {
+		return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("._-/:=", r)
+	}), " ")
+}
+
+// AcceptEntry returns the entry that accepts the findings with an id and a subject.
+func AcceptEntry(id, subject string) string { return id + ":" + plainSubject(subject) }
+
+// AcceptCommand returns the command that accepts the findings with an id and any of the subjects.
+func AcceptCommand(id string, subjects []string) string {
+	var words []string
+	for _, subject := range subjects {
+		words = append(words, humanize.ShellWord(plainSubject(subject)))
+	}
+	if slices.ContainsFunc(subjects, func(s string) bool { return strings.HasPrefix(plainSubject(s), "-") }) {
+		id = "-- " + id
+	}
+	return "`kctl notify accept " + id + " " + strings.Join(slices.Compact(words), " ") + "`"
+}
+
+// Digests returns entries in the form of private.Node.Accepted. The result is never nil.
+func Digests(entries []string) []string {
+	out := make([]string, len(entries))
+	for i, entry := range entries {
+		if id, subject, ok := strings.Cut(entry, ":"); ok {
+			entry = AcceptEntry(id, subject)
+		}
+		sum := sha256.Sum256([]byte(entry))
+		out[i] = hex.EncodeToString(sum[:8])
+	}
+	return out
+}
+
+// acceptedBy lists the entries that accept the finding.
+func (f Finding) acceptedBy() []string {
+	entries, ids := []string{f.ID}, []string{f.ID}
+	if slices.Contains(stalledGroupIDs, f.ID) { // its id changes as members come and go
+		ids = stalledGroupIDs
+	}
+	for _, id := range ids {
+		entries = append(entries, AcceptEntry(id, f.Subject))
+		if f.Group != "" && f.Inputs()&Groups != 0 {
+			entries = append(entries, AcceptEntry(id, f.Group))
+		}
+	}
+	return entries
+}
+
+// MarkAccepted sets Accepted in the findings of one examination. A critical effect is told through
+// its cause, so that cause cannot be accepted either.
+func (c Cluster) MarkAccepted(found []Finding) {
+	listed := map[string]bool{}
+	for _, n := range c.Nodes {
+		for _, digest := range n.Accepted {
+			listed[digest] = true
+		}
+	}
+	if len(listed) == 0 {
+		return
+	}
+	critical := slices.DeleteFunc(slices.Clone(found), func(f Finding) bool { return f.Severity != Critical })
+	for i, f := range found {
+		found[i].Accepted = f.Severity != Critical &&
+			slices.ContainsFunc(Digests(f.acceptedBy()), func(digest string) bool { return listed[digest] }) &&
+			!slices.ContainsFunc(critical, func(effect Finding) bool { return effect.Follows(f) })
+	}
+}
+
+// Label is the severity as people are shown it.
+func (f Finding) Label() string {
+	if f.Accepted {
+		return "accepted"
+	}
+	return string(f.Severity)
+}

@@ -1,0 +1,118 @@
+package health
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/internal/failing"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func crashed(secondsAgo ...int64) fault {
+	return onBroker2(func(n *private.Node) {
+		for _, s := range secondsAgo {
+			n.CrashesAgoMs = append(n.CrashesAgoMs, 1000*s)
+		}
+	})
+}
+
+func alarmsAfter(faults ...fault) []Finding {
+	s := sound()
+	for _, cause := range faults {
+		cause(s)
+	}
+	return slices.DeleteFunc(Examine(s, Checks()), func(f Finding) bool { return !f.Alarms() })
+}
+
+func TestCrashesAreAFindingWhileTheyGoOn(t *testing.T) {
+	for want, cases := range [][]fault{{crashed(40, 20), crashed(700, 680, 660)}, {crashed(2500, 1600, 700)}} {
+		for _, cause := range cases {
+			if found := alarmsAfter(cause); len(found) != want {
+				t.Errorf("want %d findings: %+v", want, found)
+			}
+		}
+	}
+}
+
+func TestAFullDiskIsTheOnlyCause(t *testing.T) {
+	found := alarmsAfter(dirFault(private.DirFull), usable(gib), placed(1, all[:2], all[:1]),
+		onBroker2(func(n *private.Node) {
+			n.Background.Failing = []private.FailingPart{{Part: string(failing.Replication)}}
+		}),
+		refusing(failedWrites("NOT_ENOUGH_REPLICAS")))
+	for _, id := range []string{"disk-filling", "under-min-isr", "under-replicated", "background-failing", "requests-failing"} {
+		if !slices.ContainsFunc(found, func(f Finding) bool { return f.ID == id && f.Follows(found[0]) && f.Advice() == "" }) {
+			t.Errorf("%s does not follow from the disk: %+v", id, found)
+		}
+	}
+	if found := alarmsAfter(dirFault(private.DirFull), placed(1, all, all[:2])); Causes(found) != 2 {
+		t.Errorf("another broker's replica follows from the disk: %+v", found)
+	}
+}
+
+func TestAnotherErrorOrUserIsAnotherIncident(t *testing.T) {
+	keys := map[string]bool{}
+	for _, f := range alarmsAfter(onBroker2(func(n *private.Node) {
+		n.Accepted = Digests(nil)
+		for _, who := range []private.Client{{User: "User:a"}, {User: "User:b"}, {Host: "h1"}, {Host: "h2"}} {
+			for _, r := range []private.Refused{
+				{Error: "LOGIN_FAILED", BeforeLogin: true},
+				{Error: "MESSAGE_TOO_LARGE", Topic: "t"},
+				{Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "t"},
+			} {
+				r.Clients = []private.Client{who}
+				n.Refusals.Lasting = append(n.Refusals.Lasting, r)
+			}
+		}
+	})) {
+		keys[f.Key()] = true
+	}
+	if len(keys) != 9 {
+		t.Errorf("want three errors, each of two users and of strangers: %v", keys)
+	}
+}
+
+func TestWhatAnEntryAccepts(t *testing.T) {
+	topic := Finding{ID: "low-min-isr", Severity: Warning, Subject: "t (1 of 3 partitions)", Topic: "t"}
+	group := Finding{ID: "group-trouble", Severity: Warning, Subject: `group "a,b@c"`, Group: "a,b@c"}
+	slow := Finding{ID: "broker-impaired", Severity: Warning}
+	for _, c := range []struct {
+		entry string
+		found []Finding
+		want  bool
+	}{
+		{"low-min-isr", []Finding{topic}, true},
+		{"low-min-isr:t", []Finding{topic}, true},
+		{"low-min-isr:t2", []Finding{topic}, false},
+		{"low-min-isr:", []Finding{topic}, false},
+		{"group-stopped:group a b c", []Finding{group}, true},
+		{"group-lost-records:group a b c", []Finding{group}, false},
+		{"dir-full", []Finding{{ID: "dir-full", Severity: Critical}}, false},
+		{slow.ID, []Finding{slow, {Severity: Critical, Cause: slow.ID}}, false},
+	} {
+		Cluster{Nodes: map[int32]private.Node{1: {Accepted: Digests([]string{c.entry})}}}.MarkAccepted(c.found)
+		if c.found[0].Accepted != c.want {
+			t.Errorf("%q: %+v", c.entry, c.found)
+		}
+	}
+}
+
+func TestTheFirstSecondsOfAStoreAreNoAlarm(t *testing.T) {
+	for uptimeMs, want := range map[int64]int{3000: 0, 60_000: 2} {
+		found := alarmsAfter(onBroker2(func(n *private.Node) { n.UptimeMs = uptimeMs }), func(s *Snapshot) {
+			s.Archive = Archive{{Store: "s3://b", Halted: "why", Starting: true, Backups: &private.BackupStatus{Enabled: true}}}
+		})
+		if len(found) != want {
+			t.Errorf("after %d ms: %+v", uptimeMs, found)
+		}
+	}
+}
+
+func TestAQuorumThatCertificatesCostNeedsNoRecovery(t *testing.T) {
+	f := LostQuorum(1, nil, time.Minute, "x509: why")
+	if !strings.Contains(f.Evidence, "x509: why") || !strings.HasPrefix(f.Fix, "repair the certificates") {
+		t.Errorf("%+v", f)
+	}
+}
