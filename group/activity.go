@@ -17,14 +17,15 @@ import (
 // TagActivity is the tag of that field. Kafka and older releases skip it.
 const TagActivity = 102
 
-// longestJob is the longest run that may still be one of a periodic job.
-const longestJob = 12 * time.Hour
+// A run of a periodic job lasts less than longestJob, and less than pausesPerRun of its pauses.
+const longestJob, pausesPerRun = 12 * time.Hour, 4
 
 // attendance keeps an Activity up to date.
 type attendance struct {
 	private.Activity
 	present  bool  // the group had members at the last look
 	joinedMs int64 // when it last got its first member
+	pausedMs int64 // the length of the last pause
 }
 
 // observe notes whether the group has members.
@@ -50,7 +51,7 @@ func (a *attendance) commit(nowMs int64) {
 
 func (a *attendance) extend(nowMs int64) {
 	a.RanMs, a.LastMs = max(0, a.RanMs+nowMs-a.LastMs), nowMs
-	if a.RanMs >= min(a.PauseMs, longestJob.Milliseconds()) {
+	if a.RanMs >= min(pausesPerRun*a.PauseMs, longestJob.Milliseconds()) {
 		a.PauseMs = 0
 	}
 }
@@ -61,11 +62,13 @@ func (a *attendance) resume(nowMs int64) {
 	if pause := nowMs - a.LastMs; a.LastMs != 0 && pause > 0 {
 		a.OnceLong = a.RanLong()
 		a.RanMs = min(a.RanMs, 2*longestJob.Milliseconds()) - pause
-		if a.RanMs < 0 {
+		regular := max(pause, a.pausedMs) < 2*min(pause, a.pausedMs) && a.LastMs-a.BackMs < pausesPerRun*pause
+		if a.RanMs < 0 || regular {
 			a.RanMs, a.PauseMs = 0, max(a.PauseMs, pause)
 		}
+		a.pausedMs, a.Returns = pause, min(a.Returns+1, private.SeveralReturns)
 	}
-	a.FirstMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs
+	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
 
 // toStore returns the Activity for a record, or nothing while it is a single moment.
@@ -106,6 +109,16 @@ func (g *Group) attend(now Now) { g.active.observe(now.Wall, g.Members() > 0) }
 // Activity says how the group's consumers have come and gone.
 func (g *Group) Activity() private.Activity { return g.active.Activity }
 
+// Learn replaces the group's habit, which is stored with its next record. Only a measurement of the
+// logs can show it.
+func (g *Group) Learn(h private.Habit) { g.active.Habit = h }
+
+// moves reports whether a commit changes the group's offset.
+func (g *Group) moves(o CommitOffset) bool {
+	old, ok := g.Offset(o.Topic, o.Partition)
+	return !ok || old.Offset != o.Offset
+}
+
 // LastUsedMs is when the group last had a member or a commit, also one of a tool or a mirror.
 func (g *Group) LastUsedMs() int64 { return max(g.active.LastMs, g.commit.lastMs) }
 
@@ -119,7 +132,7 @@ func (s *Step) Activity() codec.Writer {
 	return nil
 }
 
-const activitySize = 5*8 + 1
+const activitySize = 8*8 + 3
 
 const flagJoined, flagOnceLong = 1, 2
 
@@ -131,7 +144,9 @@ func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
 	if a.OnceLong {
 		flags |= flagOnceLong
 	}
-	return w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(flags)
+	w = w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(flags)
+	// Release 0.6.0 reads and writes the field only up to here.
+	return w.Int8(a.Returns).Int64(a.BackMs).Int64(a.MovedMs).Int64(a.Habit.WaitMs).Int8(a.Habit.Rounds)
 }
 
 func decodeActivity(data []byte) private.Activity {
@@ -141,6 +156,10 @@ func decodeActivity(data []byte) private.Activity {
 	}
 	flags := r.Int8()
 	a.Joined, a.OnceLong = flags&flagJoined != 0, flags&flagOnceLong != 0
+	if len(r.Rest) > 0 {
+		a.Returns, a.BackMs, a.MovedMs = r.Int8(), r.Int64(), r.Int64()
+		a.Habit = private.Habit{WaitMs: r.Int64(), Rounds: r.Int8()}
+	}
 	return a
 }
 

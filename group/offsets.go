@@ -169,6 +169,9 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	if len(rs) == 0 {
 		return f, nil
 	}
+	if slices.ContainsFunc(offsets, g.moves) {
+		g.active.MovedMs = s.now.Wall
+	}
 	if offsets[0].Copied { // the consumers are in another cluster
 		g.active = attendance{}
 	} else if !r.Reset && !g.active.present {

@@ -1,7 +1,6 @@
 package readmodel
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -51,9 +50,9 @@ func (s *lagMeasurement) lastArrivalMs(t *metadata.Topic) (newest int64) {
 // absence is what the measurements have shown since a group's consumers left. Unlike the records'
 // timestamps it cannot be wrong, but a new coordinator lacks it.
 type absence struct {
-	leftMs                int64
-	end, atMs             int64 // the sum of the log ends at the last measurement, and its time
-	arrivalMs, unreadAtMs int64
+	leftMs    int64
+	end, atMs int64 // the sum of the log ends at the last measurement, and its time
+	arrivalMs int64
 }
 
 func (a *absence) observe(o *observation, nowMs int64) {
@@ -64,8 +63,7 @@ func (a *absence) observe(o *observation, nowMs int64) {
 	}
 	a.end, a.atMs = o.sample.end, nowMs
 	if o.Lag > o.Uncommitted {
-		a.unreadAtMs = cmp.Or(a.unreadAtMs, nowMs)
-		o.ArrivalMs, o.UnreadMs = max(o.ArrivalMs, a.arrivalMs), nowMs-a.unreadAtMs
+		o.ArrivalMs = max(o.ArrivalMs, a.arrivalMs)
 	}
 }
 
@@ -96,7 +94,7 @@ var generatedPart = pattern.Lazy(`[0-9a-f-]{8,}|[0-9]{5,}`)
 // group's consumers left, another group began whose id differs only in a generated part.
 func markReplaced(groups []Group) {
 	gone := func(g Group) bool {
-		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.RanLong()
+		return !g.Progress.LeftOut && !g.Progress.Replaced && g.Members == 0 && g.Progress.Activity.Expected()
 	}
 	if !slices.ContainsFunc(groups, gone) {
 		return
@@ -113,7 +111,7 @@ func markReplaced(groups []Group) {
 		if g := &groups[i]; gone(*g) {
 			g.Progress.Replaced = slices.ContainsFunc(starts[stem(g)], func(firstMs int64) bool {
 				gap := firstMs - g.Progress.Activity.LastMs
-				return max(gap, -gap) <= handover.Milliseconds()
+				return firstMs > g.Progress.Activity.FirstMs && max(gap, -gap) <= handover.Milliseconds()
 			})
 		}
 	}

@@ -39,7 +39,7 @@ func claimOf(g *group.Group, im *metadata.Image, nowMs int64) claim {
 	c := claim{
 		id: g.ID(), usedMs: g.LastUsedMs(), cost: len(coordinator.SharePartitions(g)),
 		live:    g.Members() > 0 || !a.Joined && a.RanLong() && nowMs-a.LastMs <= private.CommitGapMs,
-		notable: a.Established() || g.HasMissed() || g.Type() == group.Share,
+		notable: a.Established() || a.Expected() || g.HasMissed() || g.Type() == group.Share,
 	}
 	count := func(topic string) {
 		if t, ok := im.Topic(topic); ok {

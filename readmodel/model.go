@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel/history"
@@ -162,7 +163,7 @@ func (m *Model) Lags(ctx context.Context, q private.LagsRequest, seesGroup, sees
 	groups, complete := m.freshGroups(ctx, q, seesGroup)
 	a := private.Lags{Groups: map[string]private.TotalLag{}, Partial: !complete}
 	for _, g := range groups {
-		if g.Progress.Unsure {
+		if g.Progress.Unsure || lag.Undecided(&g.Progress) {
 			a.Unsure = append(a.Unsure, g.ID)
 		}
 		if g.Progress.LeftOut {

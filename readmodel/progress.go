@@ -46,24 +46,29 @@ type trackKey struct {
 
 type progressHistory struct {
 	samples window[sample]
-	stalled map[int32]stalledOffset // the partitions with unread records, while a member subscribes
-	since   int64                   // time of the first measurement, in ms
-	used    bool                    // measured since the last call of dropUnmeasured
+	waits   waits
+	offsets offsetSum
+	round   lag.Round // of the whole group, in the history of its first topic
+	since   int64     // time of the first measurement, in ms
+	used    bool      // measured since the last call of dropUnmeasured
 	absence absence
+	lastRates
 }
+
+// lastRates is what deriveProgress found last.
+type lastRates struct {
+	spanMs, read, arrived int64
+	byAge, bySize         float64
+}
+
+// offsetSum adds up the committed offsets of a topic.
+type offsetSum struct{ partitions, sum int64 }
 
 // sample is one measurement of a group's offsets in a topic.
 type sample struct {
 	partitions    int
 	end, lag      int64
 	byAge, bySize float64 // see private.Retention
-}
-
-// stalledOffset is a committed offset with unread records after it, and the time at which it was
-// first seen in that state.
-type stalledOffset struct {
-	offset Count
-	since  int64
 }
 
 // dropUnmeasured forgets the groups that were not measured since the last sweep.
@@ -77,34 +82,51 @@ func (ts *progressTracker) dropUnmeasured() {
 	})
 }
 
-// observe adds a measurement of a group's offsets, and fills in the values that come from comparing
-// it with earlier measurements.
-func (ts *progressTracker) observe(key trackKey, o *observation, nowMs int64) {
+// observe adds a measurement of a group in each of its topics to p, with the values that come from
+// comparing it with earlier measurements. It returns the group's habit from now on.
+func (ts *progressTracker) observe(p *private.GroupProgress, topics []observation) private.Habit {
+	if len(topics) == 0 {
+		return p.Activity.Habit
+	}
 	ts.mu.Lock()
 	defer ts.mu.Unlock()
-	t := ts.of[key]
-	if t == nil {
-		t = &progressHistory{since: nowMs}
-		ts.of[key] = t
-	}
-	t.used, o.WatchedMs = true, nowMs-t.since
-	for _, partition := range slices.Sorted(maps.Keys(o.waiting)) {
-		now := o.waiting[partition]
-		if before, ok := t.stalled[partition]; ok && before.offset == now.offset {
-			now.since = min(now.since, before.since)
+	moved := false
+	for i := range topics {
+		o := &topics[i]
+		t := ts.of[trackKey{p.Group, o.id}]
+		if t == nil {
+			t = &progressHistory{since: p.AtMs}
+			ts.of[trackKey{p.Group, o.id}] = t
+			o.backdateWaits(p)
 		}
-		o.waiting[partition] = now
-		if nowMs-now.since >= private.StuckAfterMs {
-			addStalled(&o.Stuck, private.Standing{Partition: partition, Offset: int64(now.offset), SinceMs: now.since})
-		}
+		moved = t.observe(p, o) || moved
+		p.Topics = append(p.Topics, o.TopicProgress)
 	}
-	t.stalled = o.waiting
+	return ts.of[trackKey{p.Group, topics[0].id}].round.Observe(p, moved)
+}
+
+// observe reports whether the group has moved an offset since the last measurement.
+func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (moved bool) {
+	t.used, o.WatchedMs = true, p.AtMs-t.since
+	moved = o.offsets.partitions == t.offsets.partitions && o.offsets.sum > t.offsets.sum
+	t.offsets = o.offsets
+	t.waits.observe(p, o)
 	if o.Unmeasured+o.Ahead == 0 {
-		t.deriveProgress(o, time.UnixMilli(nowMs))
+		// The rates of a group that commits rarely are right only from one commit to another.
+		rare := p.Activity.Habit.WaitMs >= minSpan.Milliseconds()/2
+		if !moved && rare && o.Subscribed && o.Waiting.Partitions > 0 && o.Stuck.Partitions == 0 {
+			o.SpanMs, o.Read, o.Arrived = t.spanMs, t.read, t.arrived
+			o.ByAge.PerSecond, o.BySize.PerSecond = t.byAge, t.bySize
+		} else {
+			t.deriveProgress(o, time.UnixMilli(p.AtMs))
+			t.lastRates = lastRates{o.SpanMs, o.Read, o.Arrived, o.ByAge.PerSecond, o.BySize.PerSecond}
+		}
 		if o.leftMs != 0 {
-			t.absence.observe(o, nowMs)
+			t.absence.observe(o, p.AtMs)
 		}
 	}
+	t.waits.judge(p, o)
+	return moved
 }
 
 func (t *progressHistory) deriveProgress(o *observation, now time.Time) {
@@ -125,21 +147,13 @@ func (t *progressHistory) deriveProgress(o *observation, now time.Time) {
 	}
 }
 
-// addStalled counts a stalled partition, and keeps the details of the one that has been stalled for
-// longest.
-func addStalled(all *private.Standing, one private.Standing) {
-	one.Partitions = all.Partitions + 1
-	if all.Partitions == 0 || one.SinceMs < all.SinceMs {
-		*all = one
-	}
-	all.Partitions = one.Partitions
-}
-
 // observation is one measurement of a group in a topic.
 type observation struct {
 	private.TopicProgress
 	sample  sample
-	waiting map[int32]stalledOffset
+	id      uuid.UUID
+	offsets offsetSum
+	waiting map[int32]wait
 	leftMs  int64 // when the group last had a consumer, if it is absent
 }
 
@@ -147,26 +161,27 @@ type observation struct {
 func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	g.Progress.Group, g.Progress.AtMs, g.Progress.Members = g.ID, s.now, g.Members
 	if seen := m.view.last().group(g.ID); seen != nil { // only a view shows the group's successor
-		g.Progress.Replaced = seen.Progress.Replaced && seen.Progress.Activity == g.Progress.Activity
+		g.Progress.Replaced = seen.Progress.Replaced && seen.Progress.Activity.LastMs == g.Progress.Activity.LastMs
 	}
-	var waits time.Duration
+	var delays time.Duration
 	if len(g.shared) > 0 {
-		waits = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
+		delays = share.LongestWait(&m.o.Groups.Config(g.ID).Share)
 		g.Progress.Letters = m.checkDeadLetters(s.im, g)
 	}
 	occupied := len(g.shared) > 0 && g.locks().Occupy(g.Members)
+	topics := make([]observation, len(g.Topics))
 	for i, read := range g.Topics {
-		t := g.metadata[i]
-		o := observation{TopicProgress: private.TopicProgress{
-			Topic: t.Name, Subscribed: read.Members > 0 || g.Members > 0 && slices.Contains(g.subscribed, t.Name),
+		t, o := g.metadata[i], &topics[i]
+		*o = observation{id: t.ID, TopicProgress: private.TopicProgress{
+			Topic: t.Name, Subscribed: read.Members > 0 || g.subscribes(t.Name),
 		}}
-		s.observe(&o, g, i)
+		s.observe(o, g, i)
 		o.Missed = g.missed[t.Name]
 		if len(g.shared) > 0 {
 			o.Queue.Deleted = o.Missed.Records // without what is dismissed
 			o.Queue.Compacted = m.retentionOf(s, t.Name).Compact
 		}
-		if occupied && o.Queue.Full == 0 {
+		if occupied && o.Queue.Full == 0 || !o.Subscribed && !g.absent() {
 			o.waiting = nil
 		}
 		g.Progress.Unsure = g.Progress.Unsure || o.Unmeasured > 0 || anyUnanswered(g.probes[i]) ||
@@ -175,13 +190,22 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 			o.leftMs, o.ArrivalMs = g.Progress.Activity.LastMs, s.lastArrivalMs(t)
 		}
 		o.findSlowest(read.Positions)
-		if o.Lag > o.Uncommitted || waits > 0 {
-			o.setRetentionRisk(m.retentionOf(s, t.Name), waits)
+		if o.Lag > o.Uncommitted || delays > 0 {
+			o.setRetentionRisk(m.retentionOf(s, t.Name), delays)
 		}
 		o.sample.byAge, o.sample.bySize = o.ByAge.Used, o.BySize.Used
-		m.tracks.observe(trackKey{g.ID, t.ID}, &o, s.now)
-		g.Progress.Topics = append(g.Progress.Topics, o.TopicProgress)
 	}
+	if habit := m.tracks.observe(&g.Progress, topics); habit != g.Progress.Activity.Habit {
+		g.Progress.Activity.Habit = habit
+		m.o.Groups.Learn(g.ID, habit)
+	}
+}
+
+// subscribes reports whether a member wants a topic. The subscriptions of a classic group's first
+// members are unknown until they have joined, and the wait of its records must not begin anew then.
+func (s *groupState) subscribes(topic string) bool {
+	joining := len(s.subscribed) == 0 && s.State == group.PreparingRebalance.String()
+	return s.Members > 0 && (joining || slices.Contains(s.subscribed, topic))
 }
 
 // locks sums up the locks of a share group in all its topics.
@@ -212,6 +236,9 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	readsUncommitted := false
 	for i, log := range s.leaderLogs(t) { // a log is zero if an earlier release leads it
 		p := &positions[i]
+		if p.Committed.Known() {
+			o.offsets = offsetSum{o.offsets.partitions + 1, o.offsets.sum + int64(p.Committed)}
+		}
 		at, measured := positionOf(p.Committed, log, g.probes[topic][i])
 		if stored, ok := g.starts[group.TopicPartition{Topic: t.Name, Partition: int32(i)}]; ok {
 			at.Done, at.Queue.GivenUp = stored.Complete, stored.GivenUp
@@ -251,7 +278,7 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 	held := log.Stable < log.HighWatermark && at.Next.Offset == log.Stable
 	if held && at.Next.Found {
 		if txn := s.describeOpenTxn(in, at.Next); txn.SinceMs >= 0 {
-			addStalled(&o.Held, txn)
+			addStanding(&o.Held, txn)
 		}
 	}
 	if at.Committed < 0 {
@@ -262,12 +289,12 @@ func (s *lagMeasurement) observeUnread(o *observation, in metadata.TxnPartition,
 		needed, offset = at.End-at.Committed, at.Next.Offset
 	}
 	o.BySize.Used = max(o.BySize.Used, float64(log.Size)*float64(needed)/float64(max(1, log.End-log.Start)))
-	deliverable := at.NextIsDue() && !held && (!at.Queue.Full || at.Queue.Paused == 0)
-	if o.Subscribed && (deliverable || at.Queue.OverdueMs >= private.StuckAfterMs) {
+	deliverable := at.NextIsDue() && (!at.Queue.Full || at.Queue.Paused == 0)
+	if deliverable || at.Queue.OverdueMs >= lag.UnusualMs(private.Habit{}) {
 		if o.waiting == nil {
-			o.waiting = map[int32]stalledOffset{}
+			o.waiting = map[int32]wait{}
 		}
-		o.waiting[in.Partition] = stalledOffset{Count(offset), s.now}
+		o.waiting[in.Partition] = wait{offset: offset, sinceMs: s.now, ageMs: at.AgeMs(s.now), held: held}
 	}
 }
 

@@ -271,9 +271,8 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	s.explains("jobs", "no-members", "Has no members, and 1,960 records to read.")
 	s.explains("done", "up-to-date", "Up to date.")
 	s.explains("dirty", "up-to-date", "Up to date.")
-	s.says("doctor --only group-trouble", exit.Unhealthy, "7 findings", "warning +group-trouble +group held +Held by",
-		"group stuck +Partition 4", "group slow +Reads", "group polls +Rebalances", "info +group-trouble +group idle",
-		"!group (fast|done|dirty|jobs)")
+	s.says("doctor --only group-trouble", exit.Unhealthy, "group slow +Reads", "info +group-trouble +group idle",
+		"!group (fast|done|dirty|jobs|polls|held|stuck)")
 	for path, want := range map[string][]string{
 		"/group?name=stuck": {`href="/topic/record?name=stuck&partition=4&offset=7"`},
 		"/group?name=fast":  {">17/s<", ">2/s<", ">4.0 min<"},
@@ -288,6 +287,11 @@ func TestGroupsSayWhyInKctlAndInTheConsole(t *testing.T) {
 	s.until("the overview names a group", func() bool {
 		return strings.Contains(s.page("/"), "Reads 4/s while 8/s arrive")
 	})
+
+	s.pass(7 * time.Minute) // the habits of a group that has never moved are unknown
+	s.measure()
+	s.says("doctor --only group-trouble -o jsonl", exit.Unhealthy, `"warning".*group held.*Held by`,
+		`"warning".*group stuck.*Partition 4`, "!group (done|dirty|jobs|polls)")
 
 	s.check(payments.EndTransaction(t.Context(), kgo.TryCommit))
 	s.until("the group is no longer held", func() bool {
@@ -324,7 +328,7 @@ func TestOnePartitionOfManyThatStandsStillIsNamed(t *testing.T) {
 	s.passMinute()
 	s.explains("g", "falling-behind", "Is 233 records behind, and the lag grows by 2/s: reads 22/s while 24/s arrive. "+
 		"Partition 4 is 1 minute behind, most others at most 1 second.")
-	s.says("doctor --only group-trouble", exit.Unhealthy, "kctl consume t -p 4 -s 7 -n 1", "!add members")
+	s.says("group describe g", 0, "kctl consume t -p 4 -s 7 -n 1", "!add members")
 }
 
 func TestSentencesKeepToTheUsersRights(t *testing.T) {

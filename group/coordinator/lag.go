@@ -17,6 +17,13 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
+// Learn replaces a group's habit, if this broker still coordinates it.
+func (c *Coordinator) Learn(id string, h private.Habit) {
+	if s, err := c.shardOf(id); err == nil {
+		_ = s.viewGroup(id, func(g *group.Group) { g.Learn(h) }) // else the next coordinator learns it
+	}
+}
+
 // Place is an offset in a partition: where a group reads next.
 type Place struct {
 	Topic     string

@@ -10,6 +10,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -53,9 +54,6 @@ const (
 	// behindFrom is the time lag from which a group counts as behind. A shorter lag is normal,
 	// because clients commit only every few seconds.
 	behindFrom = 30 * time.Second
-	// troubleFrom is how long an open transaction may block a group, or how far the group may fall
-	// behind, before that causes a warning.
-	troubleFrom = time.Minute
 	// lossHorizon is how far ahead a loss to retention is announced.
 	lossHorizon = 24 * time.Hour
 	// steadyBand is the fraction by which two rates may differ and still count as equal.
@@ -111,7 +109,7 @@ func allSentences(p private.GroupProgress) []Sentence {
 	for _, t := range p.Topics {
 		x := topicProgress{
 			t, p.Group, p.Members, time.UnixMilli(p.AtMs), len(p.Topics) > 1, p.Activity, p.Replaced,
-			locks.Occupy(p.Members),
+			locks.Occupy(p.Members), lag.Stalled(&p, &t), time.UnixMilli(lag.WaitingSinceMs(&p, &t)),
 		}
 		for _, s := range x.sentences() {
 			s.Topic = t.Topic
@@ -141,22 +139,22 @@ func oneIf(yes bool) int {
 
 func healthySentence(p private.GroupProgress) Sentence {
 	s := Sentence{Reason: UpToDate, Text: "Up to date"}
-	var lag int64
+	var unread int64
 	shown := true
 	for _, t := range p.Topics {
-		lag, shown = lag+t.Lag, shown && followsArrivals(t)
+		unread, shown = unread+t.Lag, shown && followsArrivals(t)
 	}
 	switch {
 	case len(p.Topics) == 0 && p.Hidden:
 		return Sentence{Reason: NotKnown, Severity: Info, Text: "Reads only topics that you may not describe."}
 	case len(p.Topics) == 0 && p.Members > 0:
 		return Sentence{Reason: NotKnown, Severity: Info, Text: "Has members, but no offsets in any topic."}
-	case p.Members == 0 && lag == 0:
+	case p.Members == 0 && unread == 0:
 		s = Sentence{Reason: NoMembers, Severity: Info, Text: "Has no members, and nothing to read"}
 	case !shown:
-		s = Sentence{Reason: Behind, Severity: Info, Text: "Has " + humanize.Count(lag, "new record") + " to read"}
-	case lag > 0:
-		s.Reason, s.Text = KeepsUp, "Keeps up, with "+humanize.Count(lag, "record")+" to read"
+		s = Sentence{Reason: Behind, Severity: Info, Text: "Has " + humanize.Count(unread, "new record") + " to read"}
+	case unread > 0:
+		s.Reason, s.Text = KeepsUp, "Keeps up, with "+humanize.Count(unread, "record")+" to read"
 	}
 	if p.Hidden {
 		s.Text += " in the topics that you may describe"
@@ -182,6 +180,23 @@ type topicProgress struct {
 	activity private.Activity
 	replaced bool
 	occupied bool // see private.Locks.Occupy
+	stalled  bool
+	since    time.Time // see lag.WaitingSinceMs
+}
+
+func warningIf(yes bool) Severity {
+	if yes {
+		return Warning
+	}
+	return Info
+}
+
+// isOverdue reports whether the group's oldest unread record is older than its habits explain. Like
+// isBehind, it does not rely on timestamps alone.
+func (t topicProgress) isOverdue() bool {
+	patience := lag.PatienceMs(t.activity.Habit)
+	return t.TimeLagMs >= patience ||
+		t.Arrived > 0 && float64(t.Lag-t.Uncommitted)/float64(t.Arrived)*float64(t.SpanMs) >= float64(patience)
 }
 
 // topicPhrase returns the preposition and the topic's name, for a sentence about a group with
@@ -221,10 +236,7 @@ func (t topicProgress) sentences() (all []Sentence) {
 	if t.Lag == 0 {
 		return all
 	}
-	s, isStopped := t.stopped()
-	if crashing, ok := t.keepsCrashing(); ok && s.Severity != Warning {
-		return append(all, crashing)
-	} else if isStopped {
+	if s, ok := t.stopped(); ok {
 		return append(all, s)
 	}
 	// After the last member has left, the rate of reading is that of the past, or of a reset.
@@ -289,7 +301,7 @@ func (t topicProgress) retentionRisk() []Sentence {
 	for i, r := range []private.Retention{t.ByAge, t.BySize} {
 		// The lag of a reading group goes up and down, which predicts nothing while it is far from
 		// the limit of retention.
-		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom
+		near := r.Used >= 0.5 || t.Read == 0 && t.timeLag() >= behindFrom && (t.stalled || !t.Subscribed)
 		if seconds := (1 - r.Used) / r.PerSecond; near && r.PerSecond > 0 && seconds < left {
 			left, setting = seconds, [...]string{"retention.ms", "retention.bytes"}[i]
 			enough = enoughRetention(r)
@@ -328,11 +340,9 @@ func (t topicProgress) held() []Sentence {
 		return nil
 	}
 	s := Sentence{
-		Reason: Held, Severity: Info, Partition: h.Partition, weight: age.Seconds(),
+		Reason: Held, Severity: warningIf(t.stalled && t.Subscribed && t.Stuck.Partitions == 0),
+		Partition: h.Partition, weight: age.Seconds(),
 		Advice: "read_committed consumers wait until it ends; see `kctl txn list` and `kctl txn find-hanging`",
-	}
-	if age >= troubleFrom {
-		s.Severity = Warning
 	}
 	holder := "an open transaction"
 	if h.Txn != "" {
@@ -346,11 +356,14 @@ func (t topicProgress) held() []Sentence {
 
 func (t topicProgress) stuck() []Sentence {
 	s := t.Stuck
+	if s.Partitions == 0 && t.stalled && t.Subscribed && t.held() == nil { // its members are new
+		s = t.Waiting
+	}
 	if s.Partitions == 0 {
 		return nil
 	}
 	return []Sentence{{
-		Reason: Stuck, Severity: Warning, Partition: s.Partition, weight: -float64(s.SinceMs),
+		Reason: Stuck, Severity: warningIf(t.stalled), Partition: s.Partition, weight: -float64(s.SinceMs),
 		Text: fmt.Sprintf("Partition %d%s has not moved since %s%s.", s.Partition, t.topicPhrase("of"),
 			clockTime(time.UnixMilli(s.SinceMs), t.now), otherPartitionsText(s, "stands still", "stand still")),
 		Advice: t.inspectAdvice(s),
@@ -390,7 +403,7 @@ func (t topicProgress) unreadTopicSentence() Sentence {
 	left := humanize.Count(t.Lag, "record")
 	if t.members > 0 {
 		s.Text = fmt.Sprintf("No member reads %s, which has %s to read.", t.Topic, left)
-		if t.Arrived > 0 && t.timeLag() >= deploymentTime { // no warning, since it may have unsubscribed
+		if t.Arrived > 0 && t.isOverdue() { // no warning, since it may have unsubscribed
 			s.check = groupStoppedID
 			s.Advice = "start the consumer of that topic, unless the group no longer needs it"
 		}
@@ -420,9 +433,8 @@ func (t topicProgress) compareRates(explained bool) []Sentence {
 		if arrive > read*(1+steadyBand) {
 			s.Text = fmt.Sprintf("Reads %s, and is %s.", rates, distance)
 		}
-		if t.timeLag() >= troubleFrom || t.Lag-t.Uncommitted > t.Arrived {
-			s.Severity = Warning
-		}
+		// For a group that does no work, the rule for a stall decides.
+		s.Severity = warningIf((t.Read > 0 || t.occupied) && t.isOverdue())
 		if !explained {
 			s.Advice = t.speedUpAdvice()
 		}
@@ -466,9 +478,6 @@ func (t topicProgress) speedUpAdvice() string {
 		return "start its consumers; if they run and assign partitions to themselves, make them faster"
 	case t.Read == 0:
 		return "it has committed nothing lately; read the logs of its members"
-	case t.WatchedMs < private.StuckAfterMs:
-		return "its coordinator cannot tell yet whether a partition is stuck; ask again in " +
-			roundedDuration(float64(private.StuckAfterMs-t.WatchedMs)/1000)
 	}
 	return "make its members faster, or add members, up to one for each partition"
 }

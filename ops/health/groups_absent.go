@@ -4,66 +4,38 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/humanize"
-	"github.com/karstlog/karst/protocol/private"
 )
 
 // The sentences about consumers that have gone, and about what they have missed.
 
-// deploymentTime is how long a group may be without members, while records wait, without a warning.
-const deploymentTime = 3 * time.Minute
-
-// stopped tells of consumers that have gone while records still arrive. That is a warning if they
-// had run for long, unless they have come back from such a pause before, or go on under a new id.
+// stopped tells of consumers that have gone while records still arrive.
 func (t topicProgress) stopped() (s Sentence, ok bool) {
 	a := t.activity
-	last := time.UnixMilli(a.LastMs)
-	away := t.now.Sub(last)
-	waited := min(away, time.Duration(max(t.TimeLagMs, t.UnreadMs))*time.Millisecond)
-	quiet, what := troubleFrom, "Its last member left"
-	if !a.Joined {
-		quiet, what = private.CommitGapMs*time.Millisecond, "It last committed"
-	}
-	// A single commit without a member is that of a tool.
-	if t.members > 0 || t.replaced || !a.Joined && a.RanMs == 0 ||
-		t.Lag == t.Uncommitted || t.ArrivalMs < a.LastMs || waited < quiet {
+	// Consumers that are no members may be between two commits.
+	gone := a.Joined || a.Consumed() && t.now.UnixMilli()-a.LastMs >= lag.PatienceMs(a.Habit)
+	arrived := t.ArrivalMs >= a.LastMs && t.now.Sub(t.since) >= time.Minute
+	if t.members > 0 || !t.stalled && (t.replaced || !gone || !arrived) {
 		return s, false
 	}
 	s = t.unreadTopicSentence()
-	s.check = groupStoppedID
-	s.Text += fmt.Sprintf(" %s at %s, and records have arrived since.", what, clockTime(last, t.now))
-	s.Advice = "start its consumers, and read their logs; if the group is no longer needed: " +
-		humanize.Command("`kctl group delete %s --yes`", groupArgument(t.group))
-	// The producers of a test may end a little after its consumers.
-	grows := t.ArrivalMs-a.LastMs >= troubleFrom.Milliseconds()
-	// A short return that has left most of the pause's records unread was no run of a job.
-	looked := a.RanMs < troubleFrom.Milliseconds() && t.TimeLagMs > away.Milliseconds()+a.PauseMs/2
-	if away.Milliseconds() <= 2*a.PauseMs && !looked {
+	s.check, s.Severity = groupStoppedID, warningIf(t.stalled)
+	s.Advice = "start its consumers, and read their logs; " +
+		humanize.Command("`kctl group describe %s` shows what waits", groupArgument(t.group))
+	last := clockTime(time.UnixMilli(a.LastMs), t.now)
+	switch {
+	case !arrived || t.since.UnixMilli() < a.BackMs:
+		s.Text += fmt.Sprintf(" Its consumers were last there at %s, and records have waited since %s.",
+			last, clockTime(t.since, t.now))
+	case a.Joined:
+		s.Text += fmt.Sprintf(" Its last member left at %s, and records have arrived since.", last)
+	default:
+		s.Text += fmt.Sprintf(" It last committed at %s, and records have arrived since.", last)
+	}
+	if a.PauseMs > 0 {
 		s.Text += fmt.Sprintf(" It has paused for %s before.", roundedDuration(float64(a.PauseMs)/1000))
-	} else if a.RanLong() && grows && waited >= deploymentTime {
-		s.Severity = Warning
 	}
-	return s, true
-}
-
-// crashLoopPause outlasts the five minutes for which Kubernetes delays a crashing container.
-const crashLoopPause = 6 * time.Minute
-
-// keepsCrashing tells of a service whose consumers keep coming back, and leave again without having
-// read the records that waited for them. It is never away for long, and never there long enough to
-// count as stuck.
-func (t topicProgress) keepsCrashing() (s Sentence, ok bool) {
-	a := t.activity
-	away := t.now.Sub(time.UnixMilli(a.LastMs))
-	returns := a.Joined && max(away, time.Duration(a.PauseMs)*time.Millisecond) < crashLoopPause
-	if t.members > 0 || t.replaced || !returns || !a.Established() ||
-		t.Read > 0 || t.Arrived == 0 || t.timeLag() < away+deploymentTime {
-		return s, false
-	}
-	s = t.unreadTopicSentence()
-	s.check, s.Severity, s.Advice = groupStoppedID, Warning, "read the logs of its consumers"
-	s.Text += fmt.Sprintf(" Its consumers have left without reading a record that has waited for %s.",
-		roundedDuration(t.timeLag().Seconds()))
 	return s, true
 }
 

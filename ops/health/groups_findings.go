@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"slices"
+	"strings"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
@@ -54,7 +55,7 @@ func groupsInTrouble(s *Snapshot) (out []Finding) {
 			continue
 		}
 		f := groupFinding(p, first)
-		matters := p.Members > 0 || first.skips || first.Reason == Compacted ||
+		matters := p.Members > 0 || first.skips || first.Reason == Compacted || first.Reason == Rebalancing ||
 			f.Loss && p.Activity.Established() && !p.Replaced
 		if !matters || first.Severity != Warning {
 			f.Severity = Info
@@ -78,6 +79,12 @@ func groupsWith(id string) func(*Snapshot) []Finding {
 }
 
 func groupFinding(p private.GroupProgress, s Sentence) Finding {
+	if s.Reason == Stuck || s.Reason == NoMembers || s.Reason == FallingBehind {
+		if causes := rebalancing(p); len(causes) > 0 && s.Severity == Warning {
+			s.Text += " " + causes[0].Text
+			s.Advice = strings.TrimSuffix(causes[0].Advice+"; "+s.Advice, "; ")
+		}
+	}
 	return Finding{
 		Severity: s.Severity, Subject: "group " + displayName(p.Group), Group: p.Group, Topic: s.Topic,
 		Evidence: s.Text, Loss: s.Reason == Lost,

@@ -17,11 +17,14 @@ var evening = time.Date(2030, 1, 2, 20, 0, 0, 0, time.UTC)
 
 func ago(d time.Duration) int64 { return evening.Add(-d).UnixMilli() }
 
+// busy is the habit of consumers that commit every few seconds.
+var busy = private.Habit{Rounds: 2}
+
 func reading(topics ...topic) private.GroupProgress {
 	for i := range topics {
 		topics[i].Topic, topics[i].Subscribed = fmt.Sprint("t", i), true
 	}
-	return private.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics}
+	return private.GroupProgress{Group: "g", AtMs: ago(0), Members: 1, Topics: topics, Activity: private.Activity{Habit: busy}}
 }
 
 // late is ten minutes behind, with so many records read and arrived in the last minute.
@@ -148,17 +151,17 @@ func TestExplain(t *testing.T) {
 			reading(expiring(late(720, 120), private.Retention{Used: 0.9, PerSecond: -0.001}, none)),
 			": Catches up in 6 minutes: reads 12/s while 2/s arrive.",
 		},
-		{departing(3, time.Minute, 0, java), "warning: Rebalances every minute because member app-1 misses its poll."},
-		{departing(8, 3*time.Second, 0, java), "warning: Rebalances every 3 seconds because member app-1 misses its poll."},
+		{departing(3, time.Minute, 0, java), "info: Rebalances every minute because member app-1 misses its poll."},
+		{departing(8, 3*time.Second, 0, java), "info: Rebalances every 3 seconds because member app-1 misses its poll."},
 		{departing(3, time.Minute, 5*time.Minute, java), ": Up to date."},
 		{departing(3, time.Second, 0, java), ": Up to date."},
 		{
 			departing(3, 5*time.Minute, 0, private.Rebalance{Member: "other#", Late: "m"}),
-			"warning: Rebalances every 5 minutes because member m misses its poll.",
+			"info: Rebalances every 5 minutes because member m misses its poll.",
 		},
 		{
 			departing(3, time.Minute, 0, private.Rebalance{Cause: string(group.CauseSession), Member: "m"}),
-			"warning: Rebalances every minute because member m stops sending heartbeats.",
+			"info: Rebalances every minute because member m stops sending heartbeats.",
 		},
 		{
 			departing(4, time.Minute, 0, private.Rebalance{Cause: left, Member: "pod#"}),
@@ -176,14 +179,12 @@ func TestExplain(t *testing.T) {
 }
 
 func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
-	watched := func(t topic, d time.Duration) topic { t.WatchedMs = d.Milliseconds(); return t }
-	slow := watched(late(240, 480), time.Hour)
+	slow := late(240, 480)
 	for want, p := range map[string]topic{
 		"add members":                     slow,
-		"ask again in 1 minute":           watched(slow, time.Minute),
-		"kctl consume t0 -p 4 -s 7":       watched(oneLate(240, 480), time.Hour),
-		"committed nothing":               watched(late(0, 480), time.Hour),
-		"kctl consume t0 -p 2":            with(slow, func(t *topic) { t.Stuck.Partitions, t.Stuck.Partition = 1, 2 }),
+		"kctl consume t0 -p 4 -s 7":       oneLate(240, 480),
+		"committed nothing":               late(0, 480),
+		"kctl consume t0 -p 2":            with(slow, func(t *topic) { t.Stuck.Partitions, t.Stuck.Partition, t.Stalled = 1, 2, true }),
 		"karst.replay.bytes.per.second=0": with(slow, func(t *topic) { t.Throttled = 1 }),
 	} {
 		s, _ := Trouble(reading(p))
@@ -191,6 +192,34 @@ func TestMoreMembersAreAdvisedOnlyIfNoPartitionIsStuck(t *testing.T) {
 		if !strings.Contains(s.Advice, want) || strings.Contains(all, "add members") != (want == "add members") {
 			t.Errorf("the advice is %q, want %q, of %s", s.Advice, want, all)
 		}
+	}
+}
+
+func TestDeparturesAreEvidenceUnlessNoOffsetCanShowAStall(t *testing.T) {
+	loop := departing(8, 25*time.Second, 0, private.Rebalance{Cause: string(group.CauseLeft), Member: "m"})
+	loop.Activity.BackMs = ago(time.Second)
+	for name, c := range map[string]struct {
+		topic topic
+		told  bool
+	}{
+		"keeps up":        {recent(81, 90), false},
+		"stalled":         {topic{Lag: 9, Waiting: private.Standing{Partitions: 1, SinceMs: ago(time.Hour)}}, true},
+		"never committed": {topic{Lag: 9, Uncommitted: 9}, true},
+	} {
+		loop.Topics = reading(c.topic).Topics
+		found := fmt.Sprint(groupsInTrouble(&Snapshot{Groups: []private.GroupProgress{loop}}))
+		if strings.Contains(found, "Rebalances every 25 seconds") != c.told {
+			t.Errorf("%s: %s", name, found)
+		}
+	}
+}
+
+func TestTwoDeploymentsAreNoSeries(t *testing.T) {
+	left := private.Rebalance{Cause: string(group.CauseLeft), Member: "m"}
+	p := departing(3, 10*time.Second, 12*time.Minute, left)
+	p.Rebalances = append(p.Rebalances, departing(3, 10*time.Second, 0, left).Rebalances...)
+	if s := Explain(p)[0]; s.Reason != UpToDate {
+		t.Errorf("%+v", s)
 	}
 }
 

@@ -84,7 +84,7 @@ func (t topicProgress) windowFull() []Sentence {
 			humanize.Count(t.Queue.Full, "partition"), t.topicPhrase("of")),
 		Advice: "delivery goes on when records are accepted or given up; read the logs of its members",
 	}
-	if t.Queue.Paused > 0 && t.timeLag() >= troubleFrom {
+	if t.Queue.Paused > 0 && t.timeLag() >= time.Minute {
 		s.Severity = Warning
 	}
 	return []Sentence{s}

@@ -34,9 +34,7 @@ func departedMember(r private.Rebalance) string {
 type departure struct {
 	is                func(private.Rebalance) bool
 	one, many, advice string
-	// troubleFrom is how long the departures must go on to cause a warning. Members also leave in
-	// each deployment.
-	troubleFrom time.Duration
+	orderly           bool // members also leave in this way in each deployment
 }
 
 func rebalancing(p private.GroupProgress) (all []Sentence) {
@@ -44,39 +42,57 @@ func rebalancing(p private.GroupProgress) (all []Sentence) {
 		return func(r private.Rebalance) bool { return r.Cause == string(cause) && !missedPoll(r) }
 	}
 	for _, d := range []departure{
-		{missedPoll, "misses its poll", "miss their polls", "lower max.poll.records, or raise max.poll.interval.ms", 0},
+		{missedPoll, "misses its poll", "miss their polls", "lower max.poll.records, or raise max.poll.interval.ms", false},
 		{
 			caused(group.CauseSession), "stops sending heartbeats", "stop sending heartbeats",
-			"look for crashes, long pauses and a failing network, or raise the session timeout", 0,
+			"look for crashes, long pauses and a failing network, or raise the session timeout", false,
 		},
 		{
 			caused(group.CauseLeft), "keeps leaving", "keep leaving",
-			"the members' logs say why: a restart, or more than max.poll.interval.ms between polls", 10 * time.Minute,
+			"the members' logs say why: a restart, or more than max.poll.interval.ms between polls", true,
 		},
 		{
 			caused(group.CauseUnwritten), "sends an assignment that cannot be stored", "send assignments that cannot be stored",
-			"`kctl doctor` says why the coordinator cannot write", 0,
+			"`kctl doctor` says why the coordinator cannot write", false,
 		},
 	} {
 		matching := slices.DeleteFunc(slices.Clone(p.Rebalances), func(r private.Rebalance) bool { return !d.is(r) })
-		all = append(all, d.recurringSentences(matching, p.AtMs)...)
+		all = append(all, d.recurringSentences(lastSeries(matching), p)...)
 	}
 	return all
 }
 
+// manyDepartures nearly fill a group's history of rebalances, together with the returns.
+const manyDepartures = 6
+
+// lastSeries leaves out the departures before a time of calm, such as those of an earlier deployment.
+func lastSeries(rs []private.Rebalance) []private.Rebalance {
+	var gaps []int64
+	for i := 1; i < len(rs); i++ {
+		gaps = append(gaps, rs[i].StartedMs-rs[i-1].StartedMs)
+	}
+	sorted := slices.Sorted(slices.Values(gaps))
+	for i, gap := range slices.Backward(gaps) {
+		if median := sorted[(len(sorted)-1)/2]; gap > 4*median+behindFrom.Milliseconds() && !missedPoll(rs[i]) {
+			return rs[i+1:]
+		}
+	}
+	return rs
+}
+
 // recurringSentences reports departures that have repeated, unless the next one is overdue, which
 // means that they have stopped.
-func (d departure) recurringSentences(rs []private.Rebalance, nowMs int64) []Sentence {
+func (d departure) recurringSentences(rs []private.Rebalance, p private.GroupProgress) []Sentence {
 	n := len(rs)
 	if n < 3 {
 		return nil
 	}
 	last := rs[n-1]
 	span := time.Duration(last.StartedMs-rs[0].StartedMs) * time.Millisecond
-	period, quiet := span/time.Duration(n-1), time.Duration(nowMs-last.StartedMs-last.TookMs)*time.Millisecond
+	period, quiet := span/time.Duration(n-1), time.Duration(p.AtMs-last.StartedMs-last.TookMs)*time.Millisecond
 	// A few departures within a minute may be a single event. But a fast loop fills the whole
 	// history in less than a minute, so many departures do count.
-	if span < time.Minute && n < 6 || quiet > 2*period+behindFrom {
+	if span < time.Minute && n < manyDepartures || quiet > 2*period+behindFrom {
 		return nil
 	}
 	why := "members " + d.many
@@ -84,12 +100,17 @@ func (d departure) recurringSentences(rs []private.Rebalance, nowMs int64) []Sen
 		why = "member " + displayName(departedMember(last)) + " " + d.one
 	}
 	s := Sentence{
-		Reason: Rebalancing, Severity: Info, Advice: d.advice, weight: float64(n),
+		Reason: Rebalancing, Advice: d.advice, weight: float64(n),
 		Text: fmt.Sprintf("Rebalances every %s because %s.", strings.TrimPrefix(roundedDuration(period.Seconds()), "1 "),
 			why),
 	}
-	if span >= d.troubleFrom {
-		s.Severity = Warning
-	}
+	// Departures are only evidence of a stall, unless the group has no offsets that could show one.
+	blind := len(p.Topics) == 0 && !p.Hidden || slices.ContainsFunc(p.Topics, func(t private.TopicProgress) bool {
+		return t.Uncommitted > 0 && t.Uncommitted == t.Lag && t.Read == 0 && p.Activity.MovedMs < rs[0].StartedMs
+	})
+	// Unlike a deployment, a loop keeps emptying the group. Unlike a job, it returns at once.
+	loops := n >= manyDepartures && p.Activity.BackMs > rs[n/2].StartedMs &&
+		p.Activity.PauseMs < behindFrom.Milliseconds()
+	s.Severity = warningIf(blind && (!d.orderly || loops))
 	return []Sentence{s}
 }

@@ -30,7 +30,7 @@ type Activity struct {
 	LastMs  int64 `json:"last_ms"`
 	// RanMs is how long its consumers have run, less their pauses.
 	RanMs int64 `json:"ran_ms"`
-	// PauseMs is the longest pause of consumers that are away for longer than they run, or 0.
+	// PauseMs is the longest pause of consumers that pause regularly or for longer than they run, or 0.
 	PauseMs int64 `json:"pause_ms,omitempty"`
 	// DismissedMs is the time up to which a user has dismissed the group's losses.
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
@@ -38,7 +38,29 @@ type Activity struct {
 	Joined bool `json:"joined,omitempty"`
 	// OnceLong says that RanLong held before a pause was taken off RanMs.
 	OnceLong bool `json:"once_long,omitempty"`
+	// Returns counts how often the consumers have come back, up to SeveralReturns.
+	Returns int8 `json:"returns,omitempty"`
+	// BackMs is when their last run began, and MovedMs when a commit last changed an offset; 0: not known.
+	BackMs  int64 `json:"back_ms,omitempty"`
+	MovedMs int64 `json:"moved_ms,omitempty"`
+	Habit   Habit `json:"habit,omitzero"`
 }
+
+// Habit is how long records usually wait for a commit while a group's consumers run.
+type Habit struct {
+	WaitMs int64 `json:"wait_ms,omitempty"`
+	Rounds int8  `json:"rounds,omitempty"` // from which it was learned; see lag.Round
+}
+
+// SeveralReturns is the number of returns from which a group is no experiment.
+const SeveralReturns = 3
+
+// Consumed reports whether the group was last used by a consumer. A single commit without a member
+// is that of a tool, unless it recurs.
+func (a Activity) Consumed() bool { return a.Joined || a.RanMs > 0 || a.Returns >= SeveralReturns }
+
+// Expected reports whether consumers that have gone should come back, unlike those of an experiment.
+func (a Activity) Expected() bool { return a.Consumed() && a.RanLong() || a.Returns >= SeveralReturns }
 
 // CommitGapMs is how long after its last commit a consumer that is no member counts as running.
 const CommitGapMs = 6 * 60_000
@@ -83,16 +105,19 @@ type TopicProgress struct {
 
 	ByAge  Retention `json:"by_age,omitzero"`
 	BySize Retention `json:"by_size,omitzero"`
-	Stuck  Standing  `json:"stuck,omitzero"` // with unread records and a member
+	Stuck  Standing  `json:"stuck,omitzero"` // with a member, and an unusually long wait
 	Held   Standing  `json:"held,omitzero"`  // at an open transaction
+	// Waiting has all partitions with due records beyond a committed offset, also without members.
+	Waiting Standing `json:"waiting,omitzero"`
+	// Stalled says that lag.Stalled has held, and that a wait of that time still goes on.
+	Stalled bool `json:"stalled,omitempty"`
 
 	// Slowest is the partition with the largest time lag, which is TimeLagMs. OthersTimeLagMs is
 	// the median time lag of the other partitions with a committed offset. Slowest.Partitions is 0
 	// if there are none, and otherwise 1.
 	Slowest         Standing `json:"slowest,omitzero"`
 	OthersTimeLagMs int64    `json:"others_time_lag_ms,omitempty"`
-	// WatchedMs is how long the coordinator has been measuring. A partition can count as Stuck only
-	// after StuckAfterMs of measuring.
+	// WatchedMs is how long the coordinator has been measuring.
 	WatchedMs int64 `json:"watched_ms,omitempty"`
 	// Throttled counts the partitions in which karst.replay.bytes.per.second slows the group down.
 	Throttled int `json:"throttled,omitempty"`
@@ -103,10 +128,8 @@ type TopicProgress struct {
 	Ahead int `json:"ahead,omitempty"`
 
 	Missed Missed `json:"missed,omitzero"`
-	// These are set if the group's consumers have gone. A record has arrived at ArrivalMs or later,
-	// and the coordinator has seen unread records for UnreadMs, whatever their timestamps say.
+	// ArrivalMs is set if the group's consumers have gone. A record has arrived then or later.
 	ArrivalMs int64 `json:"arrival_ms,omitempty"`
-	UnreadMs  int64 `json:"unread_ms,omitempty"`
 	// ExpiresAtMs is when the first offset with unread records behind it expires, if that is soon.
 	ExpiresAtMs int64 `json:"expires_at_ms,omitempty"`
 
@@ -132,7 +155,3 @@ type Standing struct {
 	SinceMs    int64  `json:"since_ms"`
 	Txn        string `json:"transactional_id,omitempty"` // empty if unknown or hidden
 }
-
-// StuckAfterMs is how long an offset must stay unchanged, while there are records to read, to count
-// as Stuck.
-const StuckAfterMs = 120_000
