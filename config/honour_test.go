@@ -277,6 +277,7 @@ var changedBy = map[string]string{
 	"replica.alter.log.dirs.io.max.bytes.per.second": "TestMoveKeepsToItsRate",
 	"transaction.partition.verification.enable":      "TestVerificationOfTransactionsIsSwitchedOff",
 
+	AcceptedFindings:               "TestAcceptedRefusalsAreShownAndRaiseNothing",
 	"karst.impaired.avoid.enable":  "TestSlowControllerIsOnlyNamedUntilTheStepsAreTurnedOn",
 	"karst.balance":                "TestThreeBrokersGrowToFiveByThemselves",
 	"karst.json.confluent":         "TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack",

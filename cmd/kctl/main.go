@@ -77,7 +77,7 @@ func commands(s *ui.Session) []*cli.Command {
 		),
 		cmdline.Under("Checks and repairs",
 			doctor.Command(s), eventscmd.Command(s), checkcmd.Command(s), metricscmd.Command(s), bench.Command(s),
-			filecmd.LogCommand(s), filecmd.StorageCommand(s), notifycmd.Command(s, doctor.IDs),
+			filecmd.LogCommand(s), filecmd.StorageCommand(s), notifycmd.Command(s, doctor.FindingIDs),
 		),
 		cmdline.Under("kctl itself",
 			helpcmd.ExplainCommand(s, configcmd.ExplainCommand(s)), profilecmd.Command(s), helpcmd.CompletionCommand(s),

@@ -418,7 +418,9 @@ func TestCertificatesAreIssuedAndChecked(t *testing.T) {
 	}
 	before := shared()
 	must(t, "", "cluster", "certs", "127.0.0.1", "--valid", "2d", "--dir", s.certs)
-	s.says("check cert "+s.certs+"/ca.pem "+s.certs+"/127.0.0.1/cluster.pem", checkcmd.Critical, "cluster.pem expires")
+	files := s.certs + "/ca.pem " + s.certs + "/127.0.0.1/cluster.pem"
+	s.says("check cert "+files, 0, "cluster.pem expires")
+	s.says("check cert --warn 30d "+files, checkcmd.Critical, "cluster.pem expires")
 	for _, name := range []string{"ca.key", "cluster-ca.key", "gossip.key", "127.0.0.1/listener.pem", "clients/app.pem"} {
 		if info, err := os.Stat(filepath.Join(s.certs, name)); err != nil || info.Mode() != 0o600 {
 			t.Errorf("%s: %v, %v", name, info, err)

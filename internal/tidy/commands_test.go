@@ -108,6 +108,9 @@ var notNames = map[string][]string{
 	"cmd/kctl/internal/securitycmd/token.go":     {"c.Command.Name"},
 	"console/mirror_forms.go":                    {"c.action"},
 	"mirror/freeze.go":                           {"patterns"},
+	"node/notify/ledger/text.go":                 {"f.ID"},
+	"ops/health/accepted.go":                     {"id", `strings.Join(slices.Compact(words), " ")`},
+	"ops/health/refusals.go":                     {`word(refusedUser(k.Refused), "USER")`, "op", "resource"},
 	"mirror/missing.go":                          {"flags"},
 	"mirror/missing_access.go": {
 		"b.Operation", "principal", "resourceFlag(b.Type, name)", "strings.ToLower(b.Permission.String())", "why.operations",

@@ -57,7 +57,7 @@ func (f Finding) acceptedBy() []string {
 	}
 	for _, id := range ids {
 		entries = append(entries, AcceptEntry(id, f.Subject))
-		if f.Group != "" && f.Inputs()&Groups != 0 {
+		if f.Group != "" && len(f.refusals) == 0 { // among refusals, a bare name is a topic's
 			entries = append(entries, AcceptEntry(id, f.Group))
 		}
 	}

@@ -284,4 +284,5 @@ func TestAcceptedRefusalsAreShownAndRaiseNothing(t *testing.T) {
 		r.Must(testkit.Unless(status == c.status, "after %s, the status is %d: %s", c.accept, status, out))
 		testkit.Await(t, func() error { return has(r.get("/metrics"), `{id="clients-refused",severity=`+c.series) })
 	}
+	r.Must(has(r.mustKctl("export"), "karst.findings.accepted", "clients-refused:b", "!clients-refused:a"))
 }

@@ -90,7 +90,7 @@ var notTried = map[string]string{
 const repository = "../../../.."
 
 func TestEveryAdviceIsFollowedInATest(t *testing.T) {
-	ids := IDs()
+	ids := FindingIDs()
 	followed := followedFindings(t)
 	for _, id := range ids {
 		switch listed := noCommand[id] + notTried[id]; {

@@ -95,8 +95,8 @@ func productionChecks() checks {
 	}}
 }
 
-// IDs lists the ids of all findings.
-func IDs() (ids []string) {
+// FindingIDs lists the ids of all findings.
+func FindingIDs() (ids []string) {
 	all := usualChecks().and(productionChecks())
 	for _, c := range all.cluster {
 		ids = append(ids, c.ID)
