@@ -107,7 +107,8 @@ func (c *conn) loginFailed(who Identity, clientID string, cause error) error {
 	if c.l.Security != nil {
 		c.l.Security().Report(who, clientID, cause)
 	}
-	switch reason := "listener " + c.l.Name + ": " + cause.Error(); {
+	reason := "listener " + c.l.Name + ": " + cause.Error()
+	switch {
 	case errors.Is(cause, errHandshake):
 		c.srv.opts.Ledger.FailedHandshake(who.Caller(clientID), reason)
 	case !errors.Is(cause, errNoKafkaClient):

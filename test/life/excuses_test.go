@@ -26,7 +26,7 @@ func (l *ledger) intends(f proc.Finding) bool {
 	if f.ID == refusedFinding {
 		return strings.Contains(f.Subject+f.Evidence, guest)
 	}
-	if f.ID == "broker-crashing" { // the story kills brokers often, and notices each death that it has not caused
+	if f.ID == "broker-crashing" { // the story kills brokers often
 		return true
 	}
 	if len(l.topics) == 0 {
