@@ -118,7 +118,7 @@ func joinedFix(all []Finding) string {
 		targets = append(targets, f.Target())
 	}
 	list := strings.Join(targets, " ")
-	// All targets of these checks have the same fix, so their id selects no topic too many.
+	// One command mends all targets of these checks, so their id selects no topic too many.
 	uniform := []string{lowMinISRID, "unclean-elections", "single-replica", "two-replicas", "too-few-brokers"}
 	if len(list) > maxTargetBytes && slices.Contains(uniform, first.ID) {
 		list = targetsOf(first.ID)
@@ -160,8 +160,11 @@ func (f Finding) sharedFix() (target, fix string) {
 }
 
 // Target is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
-// It is empty for other fixes.
+// It is empty for other fixes, except that scripts can raise a low minimum topic by topic.
 func (f Finding) Target() string {
+	if f.ID == lowMinISRID {
+		return f.Topic
+	}
 	target, _ := f.sharedFix()
 	return target
 }

@@ -21,7 +21,7 @@ func TestAdviceForALowMinimumFirstNamesTopicsWithTwoReplicas(t *testing.T) {
 		f, _ = Redact(f, func(_ acl.Operation, _ acl.ResourceType, name string) acl.Decision {
 			return acl.Decision{Allowed: name != hidden}
 		})
-		if !strings.Contains(f.Fix, want) || f.Subject != "t" || f.Target() != "" {
+		if !strings.Contains(f.Fix, want) || f.Subject != "t" || f.Target() != "t" {
 			t.Errorf("%+v lacks %q", f, want)
 		}
 	}
