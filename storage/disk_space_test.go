@@ -68,15 +68,20 @@ func TestTightDiskIsFreedAsFarAsTheSettingsAllow(t *testing.T) {
 
 func TestWellFilledDiskDeletesNothingSooner(t *testing.T) {
 	onSmallDisk(t, 3, commitlog.DefaultConfig(), func(r *rig, _ *Dirs, logs []*commitlog.Log) {
-		r.must(writeSteadily(logs[:1], 3400<<10)) // 83 %
 		logs[1].SetConfig(commitlog.Config{Delete: true, RetentionBytes: -1, RetentionAge: time.Millisecond})
 		logs[2].SetConfig(commitlog.Config{Compact: true, MinDirtyRatio: 0.5})
+		r.must(writeSteadily(logs[:1], 3400<<10)) // 83 %
 		r.must(writeSteadily(logs[1:], 200_000))
 		after(time.Minute)
 		for _, l := range logs[1:] {
 			if l.Size() < 100_000 {
 				r.t.Errorf("%d of 100,000 bytes are left in %s", l.Size(), l.Dir())
 			}
+		}
+		logs[0].SetConfig(commitlog.Config{Delete: true, RetentionBytes: 1 << 20, RetentionAge: -1})
+		after(time.Second)
+		if logs[0].Size() > 2<<20 {
+			r.t.Error("a retention that the user has shortened waits for the next round")
 		}
 	})
 }

@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"slices"
@@ -66,7 +67,7 @@ func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	if names, fixes := s.shorterDefaults(); len(names) > 0 {
 		f.Evidence += "; the brokers differ in " + strings.Join(names, " and ") + ", so the value that keeps most is in force"
 		f.Fix, f.Names = strings.Join(fixes, ". Also ")+". Or "+f.Fix, append(f.Names, clusterResource(true))
-	} else if due := disk.dueBytes(); due > disk.Lacks && disk.Lacks > 0 {
+	} else if due := disk.dueBytes(); due > disk.needs() && due > 0 {
 		f.Fix = "wait: retention.bytes is due to free " + humanize.Size(due) + " here when the leaders next check it, " +
 			"by default within five minutes. If that does not happen, " + f.Fix
 	} else if hasRoomElsewhere(s, broker, path, disk.smallestLarge()) {
@@ -125,16 +126,16 @@ func hasRoomElsewhere(s *Snapshot, broker int32, path string, logBytes int64) bo
 // above returns the bytes that are used beyond a share of the disk.
 func (d Crowded) above(share float64) int64 { return int64((d.Used() - share) * float64(d.Total)) }
 
+// needs returns the bytes that must be freed to end the refusals, or without any the warning.
+func (d Crowded) needs() int64 { return cmp.Or(d.Lacks, d.above(diskWarning)) }
+
 // deletion advises the mildest deletion that ends the trouble, if possible with room to spare. It
 // advises none that would not be enough.
 func (d Crowded) deletion() (advice string, topics []string) {
 	if len(d.Largest) == 0 {
 		return "", nil
 	}
-	least := d.Lacks
-	if least == 0 {
-		least = d.above(diskWarning)
-	}
+	least := d.needs()
 	for _, wanted := range []int64{max(d.above(diskAim), least+d.Total/20), 2 * least, least} {
 		if keep, freed, topics := d.retentionThatFrees(wanted); freed > 0 {
 			return fmt.Sprintf( // a follower frees less if its leader's segments end elsewhere

@@ -42,10 +42,17 @@ func (l *Log) SetConfig(c Config) {
 	// object store, producers should not have to wait for the next periodic run of retention.
 	// A restore waits for the space too.
 	grown := c.Archive.Tiered && c.Archive.End > old.Archive.End
-	if d := l.dir(); grown && (c.Archive.Restoring || d.space.Full()) && d.trimmed != nil {
+	d := l.dir()
+	awaited := grown && (c.Archive.Restoring || d.space.Full())
+	// So does a user who shortens the retention to relieve a disk.
+	shorter := isBelow(c.RetentionBytes, old.RetentionBytes) || isBelow(int64(c.RetentionAge), int64(old.RetentionAge))
+	if (awaited || shorter && d.space.Tight()) && d.trimmed != nil {
 		d.trimmed(l)
 	}
 }
+
+// isBelow compares two limits, each of which is negative for none.
+func isBelow(a, b int64) bool { return a >= 0 && (b < 0 || a < b) }
 
 // Config returns the current settings.
 func (l *Log) Config() Config { return *l.config.Load() }

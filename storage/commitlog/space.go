@@ -106,7 +106,7 @@ func (s *Space) Budget() int64 {
 }
 
 // Tight reports whether the disk is full or close to it. Files that no reader can reach any more
-// are then unlinked without their delay.
+// are then unlinked without their delay, and a shortened retention is applied at once.
 func (s *Space) Tight() bool {
 	return s.Full() || s.Budget() < min(s.total.Load()/8, maxEarlyStart)
 }
