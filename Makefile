@@ -19,7 +19,7 @@ SEEDS ?= 3000
 export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-full race-quick race-costly
-.PHONY: test test-all test-slow test-brokers test-releases test-unraced test-others
+.PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
@@ -58,12 +58,11 @@ with-tests-that = $(call with-files-that,$(1),*_test.go)
 # Some slow tests of these packages measure time, so they run one package at a time.
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
 SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
-QUICK = ./...
 
 # Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
 test: build ## the quick tests of every package; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
-	@GOGC=800 $(TALLY) -short $(QUICK)
+	@GOGC=800 $(TALLY) -short ./...
 
 test-all: test test-slow test-brokers ## also the slow tests, and those with processes, releases and root
 
@@ -140,9 +139,6 @@ UNRACED = $(sort $(filter-out $(RACED),$(SLOW)) $(call with-tests-that,^func ($(
 
 test-unraced: build ## the part of test-slow that `make race` leaves out or makes smaller
 	@$(TALLY) $(UNRACED)
-
-test-others: QUICK = $(filter-out $(BROKERS) $(UNRACED),$(PACKAGES))
-test-others: test ## `make test` without the packages that test-brokers and test-unraced run in full
 
 fuzz: ## every fuzz target for FUZZTIME
 	@scripts/fuzz.sh $(FUZZTIME)
