@@ -10,11 +10,11 @@ import (
 // growthWindow is a little below a minute, because the read model polls the broker once a minute.
 const growthWindow = 55 * time.Second
 
-// diskGrowth remembers two earlier readings of the log directories' sizes, so that kctl doctor can
+// diskGrowth remembers three earlier readings of the log directories' sizes, so that kctl doctor can
 // tell how fast a disk fills without waiting for a second reading.
 type diskGrowth struct {
-	mu           sync.Mutex
-	older, newer diskReading
+	mu                   sync.Mutex
+	oldest, older, newer diskReading
 }
 
 type diskReading struct {
@@ -23,18 +23,22 @@ type diskReading struct {
 }
 
 // observe compares directories with a reading that is at least growthWindow old, if there is one.
+// The growth counts only as far as the window before had it too, since a single step predicts nothing.
 func (g *diskGrowth) observe(now time.Time, dirs []private.Directory) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if now.Sub(g.newer.at) >= growthWindow {
-		g.older, g.newer = g.newer, diskReading{now, map[string]int64{}}
+		g.oldest, g.older, g.newer = g.older, g.newer, diskReading{now, map[string]int64{}}
 		for _, d := range dirs {
 			g.newer.usable[d.Path] = d.Usable
 		}
 	}
 	for i, d := range dirs {
-		if before, ok := g.older.usable[d.Path]; ok {
-			dirs[i].Grown, dirs[i].GrownInMs = before-d.Usable, now.Sub(g.older.at).Milliseconds()
+		first, known := g.oldest.usable[d.Path]
+		if before, ok := g.older.usable[d.Path]; ok && known {
+			span := now.Sub(g.older.at)
+			steady := float64(first-before) * span.Seconds() / g.older.at.Sub(g.oldest.at).Seconds()
+			dirs[i].Grown, dirs[i].GrownInMs = min(before-d.Usable, int64(steady)), span.Milliseconds()
 		}
 	}
 }
