@@ -52,11 +52,13 @@ type progressHistory struct {
 	since   int64     // time of the first measurement, in ms
 	used    bool      // measured since the last call of dropUnmeasured
 	absence absence
-	lastRates
+
+	commits  window[sample] // only the measurements after an offset has moved
+	atCommit progressRates  // from those
 }
 
-// lastRates is what deriveProgress found last.
-type lastRates struct {
+// progressRates is what deriveProgress finds.
+type progressRates struct {
 	spanMs, read, arrived int64
 	byAge, bySize         float64
 }
@@ -112,15 +114,7 @@ func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (mov
 	t.offsets = o.offsets
 	t.waits.observe(p, o)
 	if o.Unmeasured+o.Ahead == 0 {
-		// The rates of a group that commits rarely are right only from one commit to another.
-		rare := p.Activity.Habit.WaitMs >= minSpan.Milliseconds()/2
-		if !moved && rare && o.Subscribed && o.Waiting.Partitions > 0 && o.Stuck.Partitions == 0 {
-			o.SpanMs, o.Read, o.Arrived = t.spanMs, t.read, t.arrived
-			o.ByAge.PerSecond, o.BySize.PerSecond = t.byAge, t.bySize
-		} else {
-			t.deriveProgress(o, time.UnixMilli(p.AtMs))
-			t.lastRates = lastRates{o.SpanMs, o.Read, o.Arrived, o.ByAge.PerSecond, o.BySize.PerSecond}
-		}
+		t.deriveRates(p, o, moved)
 		if o.leftMs != 0 {
 			t.absence.observe(o, p.AtMs)
 		}
@@ -129,8 +123,24 @@ func (t *progressHistory) observe(p *private.GroupProgress, o *observation) (mov
 	return moved
 }
 
-func (t *progressHistory) deriveProgress(o *observation, now time.Time) {
-	w, is := &t.samples, o.sample
+// deriveRates fills in the rates. For a group that commits rarely, they are right only from one commit
+// to another.
+func (t *progressHistory) deriveRates(p *private.GroupProgress, o *observation, moved bool) {
+	now := time.UnixMilli(p.AtMs)
+	if moved {
+		c := *o
+		c.deriveProgress(&t.commits, now)
+		t.atCommit = progressRates{c.SpanMs, c.Read, c.Arrived, c.ByAge.PerSecond, c.BySize.PerSecond}
+	}
+	o.deriveProgress(&t.samples, now)
+	rare := p.Activity.Habit.WaitMs >= minSpan.Milliseconds()/2
+	if r := t.atCommit; rare && o.Subscribed && o.Waiting.Partitions > 0 && o.Stuck.Partitions == 0 {
+		o.SpanMs, o.Read, o.Arrived, o.ByAge.PerSecond, o.BySize.PerSecond = r.spanMs, r.read, r.arrived, r.byAge, r.bySize
+	}
+}
+
+func (o *observation) deriveProgress(w *window[sample], now time.Time) {
+	is := o.sample
 	if w.newer.partitions != is.partitions || w.newerAt.Sub(now) > progressWindow { // also if the clock went back
 		*w = window[sample]{is, is, now, now}
 	}

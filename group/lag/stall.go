@@ -111,7 +111,11 @@ func (r *Round) Observe(p *private.GroupProgress, moved bool) private.Habit {
 	if !r.moved || since <= r.beganMs || p.AtMs-r.beganMs < shortestRound.Milliseconds() {
 		return a.Habit
 	}
-	h := private.Habit{WaitMs: max(r.longestMs, a.Habit.WaitMs*3/4), Rounds: min(a.Habit.Rounds+1, knownAfter)}
+	faded := a.Habit.WaitMs * 3 / 4
+	if r.longestMs >= leastPatience.Milliseconds() { // the waits of a group that commits rarely vary widely
+		faded = a.Habit.WaitMs * 15 / 16
+	}
+	h := private.Habit{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, knownAfter)}
 	*r = Round{beganMs: p.AtMs}
 	return h
 }

@@ -80,6 +80,9 @@ func (s *Snapshot) gapFindings(gaps []Gap) (out []Finding) {
 		if !g.Excused {
 			f.brokers = s.lostMajority()
 		}
+		if !g.Excused && g.Of == Groups { // a coordinator that cannot write does not answer
+			f.needsRoom = []int32{someBroker}
+		}
 		out = append(out, f)
 	}
 	return out

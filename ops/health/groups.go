@@ -194,7 +194,7 @@ func warningIf(yes bool) Severity {
 // isOverdue reports whether the group's oldest unread record is older than its habits explain. Like
 // isBehind, it does not rely on timestamps alone.
 func (t topicProgress) isOverdue() bool {
-	patience := lag.PatienceMs(t.activity.Habit)
+	patience := max(lag.PatienceMs(t.activity.Habit), t.SpanMs)
 	return t.TimeLagMs >= patience ||
 		t.Arrived > 0 && float64(t.Lag-t.Uncommitted)/float64(t.Arrived)*float64(t.SpanMs) >= float64(patience)
 }

@@ -57,7 +57,8 @@ func (t topicProgress) expiring() []Sentence {
 			humanize.Command("`kctl group reset %s --to current --yes`", groupArgument(t.group)),
 	}
 	returnMs := t.activity.LastMs + t.activity.PauseMs
-	returnsInTime := t.now.UnixMilli() < returnMs && returnMs < t.ExpiresAtMs
+	mayBeLate := t.now.UnixMilli() < returnMs+t.activity.PauseMs && left > lossHorizon.Seconds()
+	returnsInTime := (t.now.UnixMilli() < returnMs || mayBeLate) && returnMs < t.ExpiresAtMs
 	if t.activity.Established() && !t.replaced && !returnsInTime {
 		s.Severity = Warning
 	}

@@ -150,7 +150,7 @@ func trimAdvice(t Topic, l private.Log) string {
 }
 
 func logsHeld(s *Snapshot) []Finding {
-	out := s.logsOfKind(private.LogHeld, func(_ int32, l private.Log) Finding {
+	out := s.logsOfKind(private.LogHeld, func(broker int32, l private.Log) Finding {
 		f := Finding{
 			Severity: Warning, Evidence: fmt.Sprintf("%s from offset %d on stay: %s", humanize.Size(l.Bytes), l.From, l.Reason),
 		}
@@ -170,7 +170,7 @@ func logsHeld(s *Snapshot) []Finding {
 		case cause == "room":
 			f.Fix = "compaction needs more room once: enlarge the disk, or free it in other topics"
 		default:
-			f.Fix = "the broker's log says more"
+			f.Fix, f.needsRoom = "the broker's log says more", []int32{broker}
 		}
 		return f
 	})
