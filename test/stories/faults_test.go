@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/node/notify/ledger"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/rig"
 	"github.com/karstlog/karst/test/internal/workload"
@@ -125,7 +124,7 @@ func TestDeadBrokerIsTold(t *testing.T) {
 		s := begin(t, 3)
 		await := func(event string) {
 			testkit.Poll(t, time.Second, 5*time.Minute, func() error {
-				return testkit.Unless(slices.ContainsFunc(s.messages(), func(m ledger.Message) bool {
+				return testkit.Unless(slices.ContainsFunc(s.messages(), func(m post) bool {
 					return string(m.Event) == event && len(m.Findings) > 0 && m.Findings[0].ID == "broker-down"
 				}), "the webhook has not got that the outage %s", event)
 			})

@@ -56,11 +56,14 @@ func (m *month) sink() {
 	a := m.group("sink", "orders", kgo.DisableAutoCommit())
 	a.repeats = true
 	a.start()
+	committed := m.pauses(a.Name)
 	m.every(2*day, 5*day, func() {
+		defer committed()
 		m.say("the sink commits")
 		testkit.Poll(m.T, time.Second, joinTime, a.commit) // a rebalance refuses a commit
 	})
 	m.every(6*day, 12*day, func() {
+		defer committed()
 		m.say("the sink restarts")
 		a.stop()
 		m.write("orders")
@@ -74,7 +77,9 @@ func (m *month) sink() {
 func (m *month) report() {
 	a := m.group("report", "orders", kgo.DisableAutoCommit())
 	a.Within = 0
+	committed := m.pauses(a.Name)
 	run := func(options ...kgo.Opt) {
+		defer committed()
 		m.say("the report runs")
 		a.start(options...)
 		a.catchUp()

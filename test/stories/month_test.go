@@ -43,7 +43,7 @@ type month struct {
 }
 
 // In a month without any accident, every reader that keeps up gets every record, nothing deleted
-// returns, what has expired goes, and no client is refused for long.
+// returns, what has expired goes, no client is refused for long, and the chat stays quiet.
 func TestMonth(t *testing.T) {
 	eachSeed(t, *months, func(t *testing.T, draw *rand.Rand) {
 		m := &month{story: begin(t, 3, dailyRounds, wellFilled), draw: draw}
@@ -67,6 +67,7 @@ func TestMonth(t *testing.T) {
 		m.stock.take()
 		m.load.DemandNoErrors()
 		m.finish(10 * time.Second)
+		m.judgeChat()
 		h := m.history()
 		workload.Report(t, slices.Concat(check.Set(h, check.SetOptions{}), check.Order(h)))
 		workload.Report(t, check.Illegal(check.Transactions(h)))
@@ -99,6 +100,23 @@ func (m *month) every(least, most time.Duration, do func()) {
 	for at := m.steps(least, most); at < len(m.agenda); at += m.steps(least, most) {
 		m.agenda[at] = append(m.agenda[at], do)
 	}
+}
+
+// pauses returns a function to call after each commit of a group that commits rarely. A pause that is
+// twice as long as any before may be told, since nobody can tell it from the group's death.
+func (m *month) pauses(group string) (committed func()) {
+	var longest time.Duration
+	var from, fromWall time.Time
+	committed = func() {
+		pause := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
+		if pause > 2*longest {
+			m.incidents = append(m.incidents,
+				&incident{name: "a long pause of " + group, is: ofGroup(group), from: from, to: time.Now()})
+		}
+		from, fromWall, longest = time.Now(), m.Wall(), max(longest, pause)
+	}
+	m.atEnd = append(m.atEnd, committed)
+	return committed
 }
 
 // write sends a record to each partition of a topic.

@@ -32,11 +32,12 @@ var (
 // story is a cluster with its webhook, and the history of its clients.
 type story struct {
 	rig.Cluster
-	load *workload.Load
-	apps []*app
+	load      *workload.Load
+	apps      []*app
+	incidents []*incident // of which the webhook may be told
 
 	mu   sync.Mutex
-	told []ledger.Message // to the webhook
+	told []post // to the webhook
 }
 
 func eachSeed(t *testing.T, n uint64, tell func(*testing.T, *rand.Rand)) {
@@ -77,10 +78,10 @@ func (s *story) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	s.say("the webhook gets %.200q", m.Text)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.told = append(s.told, m)
+	s.told = append(s.told, post{m, time.Now()})
 }
 
-func (s *story) messages() []ledger.Message {
+func (s *story) messages() []post {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.told
