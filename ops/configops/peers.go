@@ -75,7 +75,6 @@ func peersBehind(topic settings) peers {
 }
 
 func (all peers) add(id int32, name, value string, source kmsg.ConfigSource) {
-	all[id] = append(all[id], kmsg.DescribeConfigsResponseResourceConfig{
-		ConfigSynonyms: []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: name, Value: &value, Source: source}},
-	})
+	synonyms := []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: name, Value: &value, Source: source}}
+	all[id] = append(all[id], kmsg.DescribeConfigsResponseResourceConfig{ConfigSynonyms: synonyms})
 }

@@ -30,7 +30,8 @@ func TestAdviceSpreadsNoForgottenLine(t *testing.T) {
 			}
 		}
 		s := &Snapshot{Logs: []private.Logs{{Agreement: &private.Agreement{Differences: []private.Difference{d}}}}}
-		for _, x := range [][2]string{{adviceForDifference(d), c.agree}, {withRoomAdvice(s, Finding{}, 1, "/d").Fix, c.makeRoom}} {
+		full := withRoomAdvice(s, Finding{}, 1, "/d")
+		for _, x := range [][2]string{{adviceForDifference(d), c.agree}, {full.Fix, c.makeRoom}} {
 			fix, want := strings.TrimSuffix(x[0], freeSpaceFix), x[1]
 			deletes := want != "" && want < d.InForce
 			if printed(fix) != want || strings.Contains(fix, "deletes the records older than "+want) != deletes {
