@@ -120,5 +120,5 @@ func (d *workday) certificates() {
 	for at, life := range map[minute]time.Duration{0: 18 * time.Minute, 12: 18 * time.Minute, 34: 30 * day} {
 		d.at(at, func() { certstest.Swap(d.T, d.keyStore, d.certificate(life)) })
 	}
-	d.expect("a certificate expires", 25, 34, withID("certificate-expiring", "certificate-expired"))
+	d.expect("a certificate expires", 29, 34, withID("certificate-expiring", "certificate-expired"))
 }

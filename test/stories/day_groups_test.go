@@ -58,7 +58,7 @@ func (d *workday) ordinaryGroups() {
 			d.run(17+m, closingTime, beat, commits, service...)
 		}
 	}
-	d.run(0, closingTime, beat, reads, kgo.ShareGroup("workers"), kgo.ConsumeTopics("orders"))
+	d.run(0, closingTime, time.Millisecond, reads, kgo.ShareGroup("workers"), kgo.ConsumeTopics("orders"))
 	file := d.opened
 	d.run(0, closingTime, beat, func(ctx context.Context, cl *kgo.Client) {
 		reads(ctx, cl)

@@ -397,6 +397,8 @@ func (l *Ledger) hasLasted(e *entry) bool {
 	}
 	if e.Excused && f.Severity == health.Warning && followsRestarts(f) {
 		seen *= catchesUp
+	} else if e.Covered && f.ID == "retention-held" { // a compaction that has failed is retried only after minutes
+		seen *= recovers
 	} else if e.Covered {
 		seen *= lingers
 	}
