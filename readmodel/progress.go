@@ -134,7 +134,8 @@ func (t *progressHistory) deriveRates(p *private.GroupProgress, o *observation, 
 	}
 	o.deriveProgress(&t.samples, now)
 	rare := p.Activity.Habit.WaitMs >= minSpan.Milliseconds()/2
-	if r := t.atCommit; rare && o.Subscribed && o.Waiting.Partitions > 0 && o.Stuck.Partitions == 0 {
+	if rare && o.Subscribed && o.Waiting.Partitions > 0 && o.Stuck.Partitions == 0 {
+		r := t.atCommit
 		o.SpanMs, o.Read, o.Arrived, o.ByAge.PerSecond, o.BySize.PerSecond = r.spanMs, r.read, r.arrived, r.byAge, r.bySize
 	}
 }
