@@ -71,6 +71,12 @@ func (a *attendance) resume(nowMs int64) {
 	a.FirstMs, a.BackMs, a.LastMs = cmp.Or(a.FirstMs, nowMs), nowMs, nowMs
 }
 
+// timeOut notes that a member has vanished without leaving. If the group had been at work for a
+// minute, that is no end of an experiment, however young it is.
+func (a *attendance) timeOut() {
+	a.OnceLong = a.OnceLong || a.MovedMs-a.BackMs >= time.Minute.Milliseconds()
+}
+
 // toStore returns the Activity for a record, or nothing while it is a single moment.
 func (a *attendance) toStore() private.Activity {
 	if a.FirstMs == a.LastMs && a.DismissedMs == 0 {
@@ -131,6 +137,9 @@ func (s *Step) Activity() codec.Writer {
 	}
 	return nil
 }
+
+// TimeOut notes for the Activity that the session of a member has expired.
+func (s *Step) TimeOut() { s.kind.g.active.timeOut() }
 
 const activitySize = 8*8 + 3
 

@@ -77,6 +77,9 @@ func (g *Group) removeAndRebalance(s *step, kind Cause, out func(*member) bool) 
 		}
 	}
 	if len(gone) > 0 {
+		if kind == CauseSession {
+			g.active.timeOut()
+		}
 		g.rebalance(s, rebalanceCause{kind: kind, member: gone[0]})
 	}
 }

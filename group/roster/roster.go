@@ -359,6 +359,7 @@ func (r *Roster[K, D]) Tick(s *group.Step) {
 	for _, m := range r.Members() {
 		if due := min(m.session, m.rebalance); due <= s.Now.Mono && len(expired) < maxExpired {
 			expired = append(expired, m)
+			s.TimeOut()
 			r.history.begin(s.Now, group.CauseSession, m.ID)
 			if m.rebalance < m.session {
 				r.history.entry.Removed++

@@ -36,7 +36,7 @@ type Activity struct {
 	DismissedMs int64 `json:"dismissed_ms,omitempty"`
 	// Joined says that the last consumer was a member. Others show only by their commits.
 	Joined bool `json:"joined,omitempty"`
-	// OnceLong says that RanLong held before a pause was taken off RanMs.
+	// OnceLong says that RanLong held before a pause was taken off RanMs, or that a busy member died.
 	OnceLong bool `json:"once_long,omitempty"`
 	// Returns counts how often the consumers have come back, up to SeveralReturns.
 	Returns int8 `json:"returns,omitempty"`

@@ -106,6 +106,12 @@ func (d *workday) failingGroups() {
 	}
 	fails("stops-for-good", 4.25)
 
+	static := kgo.InstanceID("a") // such a member does not leave, like one that is killed
+	for group, opts := range map[string][]kgo.Opt{"killed": {static}, "killed-too": {static, kgo.ServerSideBalancer()}} {
+		d.run(0, 4, time.Second, commits, member(group, "clicks", opts...)...)
+		fails(group, 4)
+	}
+
 	d.consume("crashes-young", 0, 1, commits)
 	for m := minute(1.5); m < mended; m += 0.7 {
 		d.consume("crashes-young", m, m+0.1, reads)
