@@ -392,7 +392,9 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 			return nil, err
 		}
 		if err == nil {
-			if lacks = missing(&groups[0]); lacks == "" {
+			if lacks = missing(&groups[0]); lacks == "" && ctx.Err() != nil {
+				lacks = "is not fully measured" // the coordinator may know of more lag
+			} else if lacks == "" {
 				groupops.Explain(ctx, l.Ops(), groups)
 				if loss := groups[0].LossText(); loss != "" {
 					s.Warn("group %s: %s", groups[0].ID, loss)
