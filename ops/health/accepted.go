@@ -49,6 +49,10 @@ func Digests(entries []string) []string {
 	return out
 }
 
+// ExactSubject is the subject with the error and the user of a refusal. Whoever accepts that is
+// still told when another application fails in the same topic.
+func (f Finding) ExactSubject() string { return strings.TrimSpace(f.name() + " " + f.Kind) }
+
 // acceptedBy lists the entries that accept the finding.
 func (f Finding) acceptedBy() []string {
 	entries, ids := []string{f.ID}, []string{f.ID}
@@ -56,7 +60,7 @@ func (f Finding) acceptedBy() []string {
 		ids = stalledGroupIDs
 	}
 	for _, id := range ids {
-		entries = append(entries, AcceptEntry(id, f.Subject))
+		entries = append(entries, AcceptEntry(id, f.Subject), AcceptEntry(id, f.ExactSubject()))
 		if f.Group != "" && len(f.refusals) == 0 { // among refusals, a bare name is a topic's
 			entries = append(entries, AcceptEntry(id, f.Group))
 		}

@@ -116,3 +116,17 @@ func TestAQuorumThatCertificatesCostNeedsNoRecovery(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 }
+
+func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
+	found := []Finding{
+		{ID: clientsRefusedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:a"},
+		{ID: clientsRefusedID, Severity: Warning, Subject: "pay", Kind: "MESSAGE_TOO_LARGE for User:b"},
+	}
+	for subject, both := range map[string]bool{found[0].ExactSubject(): false, "pay": true} {
+		node := private.Node{Accepted: Digests([]string{AcceptEntry(clientsRefusedID, subject)})}
+		Cluster{Nodes: map[int32]private.Node{1: node}}.MarkAccepted(found)
+		if !found[0].Accepted || found[1].Accepted != both {
+			t.Errorf("with %q accepted: %+v", subject, found)
+		}
+	}
+}

@@ -62,7 +62,7 @@ func (l *Ledger) beginningText(m Message, entries []*entry) string {
 func acceptLine(f health.Folded, others map[string][]string) string {
 	var subjects []string
 	for _, one := range f.All {
-		subjects = append(append(subjects, one.Subject), others[one.Key()]...)
+		subjects = append(append(subjects, one.ExactSubject()), others[one.Key()]...)
 	}
 	command := health.AcceptCommand(f.ID, subjects)
 	if len(inert(command)) > maxLine {
@@ -114,7 +114,11 @@ func (b *book) stillOpen(ended []*entry) string {
 }
 
 func (m Message) firstLine(mark string, f health.Finding, all int) string {
-	return fmt.Sprintf("%s: %s %s%s, in %s at %s UTC", mark, f.ID, quoted(f.Subject), andMore(all-1), m.cluster(),
+	subject := quoted(f.Subject)
+	if f.Kind != "" { // a topic can have several refusals, each with its own end
+		subject += " (" + quoted(f.Kind) + ")"
+	}
+	return fmt.Sprintf("%s: %s %s%s, in %s at %s UTC", mark, f.ID, subject, andMore(all-1), m.cluster(),
 		m.Time.Format("2006-01-02 15:04"))
 }
 
