@@ -405,7 +405,7 @@ func (w *wire) classicBeat(member string, generation int32) {
 var varying = regexp.MustCompile(`^(record [36] .*010008).{16}$|^(record 16 .*).{32}(00)$`)
 
 // ownTag matches an assignment epoch with group.TagActivity or group.TagCounts, which Kafka skips.
-var ownTag = regexp.MustCompile(`^(record 6 .*)0[23](0008.{16})(?:6629.{82})?(?:68..(?:.{40})+)?$`)
+var ownTag = regexp.MustCompile(`^(record 6 .*)0[23](0008.{16})(?:6643.{134})?(?:68..(?:.{40})+)?$`)
 
 // records logs the newest value of each key of the group, for the given record types or all.
 func (w *wire) records(types ...int16) {
