@@ -77,10 +77,10 @@ func TestChangesGiveTheStatusesAndJSONOfReleases(t *testing.T) {
 	proc.EachReleaseFrom(t, 4, compareChanges)
 }
 
-// addedKey matches the one key that the releases lack, if it comes last in its object.
+// addedKey matches the one key that releases up to 0.5.0 lack, if it comes last in its object.
 var addedKey = regexp.MustCompile(`,\s+"missing": \[(?:\s+\{[^{}]*\},?)*\s*\](\s+\})`)
 
-func compareChanges(t *testing.T, released string, _ int) {
+func compareChanges(t *testing.T, released string, level int) {
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]
 	old, current := scriptedKctl(t, released), scriptedKctl(t, proc.Binary(t))
 	for line := range strings.SplitSeq(strings.ReplaceAll(changeScript, "SOURCE", source), "\n") {
@@ -92,7 +92,10 @@ func compareChanges(t *testing.T, released string, _ int) {
 			continue
 		}
 		for _, flag := range []string{" --dry-run", "", " --yes", " --yes"} {
-			want, got := old(line+flag, input), addedKey.ReplaceAllString(current(line+flag, input), "$1")
+			want, got := old(line+flag, input), current(line+flag, input)
+			if level <= 5 {
+				got = addedKey.ReplaceAllString(got, "$1")
+			}
 			if got != want {
 				t.Errorf("kctl %s gives %s\nbut the release gives %s", line+flag, got, want)
 			}
