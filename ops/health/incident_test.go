@@ -130,3 +130,11 @@ func TestAnAcceptedRefusalHidesNoOther(t *testing.T) {
 		}
 	}
 }
+
+func TestCompactionWithoutRoomIsAnEffectOfItsFullDisk(t *testing.T) {
+	s := &Snapshot{Logs: []private.Logs{{Broker: 2, Logs: []private.Log{{Kind: private.LogHeld, HeldBy: "room"}}}}}
+	found := belowFullDisks(append(logsHeld(s), Finding{ID: dirFullID, needsRoom: []int32{2}}))
+	if !found[1].Follows(found[0]) {
+		t.Errorf("%+v", found)
+	}
+}

@@ -169,6 +169,7 @@ func logsHeld(s *Snapshot) []Finding {
 			f.Fix = humanize.Command("`kctl partition list %s`", l.Topic) + " shows the lagging replicas"
 		case cause == "room":
 			f.Fix = "compaction needs more room once: enlarge the disk, or free it in other topics"
+			f.needsRoom = []int32{broker}
 		default:
 			f.Fix, f.needsRoom = "the broker's log says more", []int32{broker}
 		}
