@@ -18,7 +18,7 @@ SEEDS ?= 3000
 # With RAPID_SEED=0 they draw new ones.
 export RAPID_SEED ?= 1
 
-.PHONY: all build man run cluster dist check lint fuzz race race-full race-quick race-costly
+.PHONY: all build man run cluster dist check lint fuzz race race-clusters race-full race-quick race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
@@ -116,8 +116,9 @@ COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
 # or call what starts them. What starts them takes a context, a socket, a client or a whole broker.
 STARTS = (^|[{;])[[:space:]]*go |\.(AfterFunc|Parallel|Context)|SlowParallel|testkit\.Run
 CONCURRENT = $(call with-files-that,$(STARTS)|"(sync|net|unsafe)["/]|/(kgo|karsttest|tasks|synctest)",*.go)
-# The longest begin first. Tests of whole processes would run a binary that is built without it.
-RACED = ./test/mirror ./test/archive ./test/schemas $(filter-out ./test/% $(COSTLY),$(CONCURRENT))
+CLUSTERS = ./test/mirror ./test/archive ./test/schemas
+# Tests of whole processes would run a binary that is built without it.
+RACED = $(CLUSTERS) $(filter-out ./test/% $(COSTLY),$(CONCURRENT))
 # Without inlining, Karst's packages compile in a fifth less time. These quick tests count
 # allocations that only inlining avoids, so they are left to `make test`.
 NEED_INLINING = DoesNotAllocate|TestABatchParsesEachSchemaOnce
@@ -126,9 +127,11 @@ RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -gcflags='$(shell go
 	-timeout 30m -skip '$(ENUMERATIONS)|$(NEED_INLINING)'
 
 race: ## the tests under the race detector (needs a C compiler)
-	@$(EACH) race-full race-quick
+	@$(EACH) race-clusters race-full race-quick
+race-clusters:
+	@$(RACE) $(CLUSTERS)
 race-full:
-	@$(RACE) $(RACED)
+	@$(RACE) $(filter-out $(CLUSTERS),$(RACED))
 race-quick:
 	@$(RACE) -short $(COSTLY)
 
