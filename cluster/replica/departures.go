@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
@@ -21,31 +22,20 @@ type Departures struct {
 	mu   struct {
 		sync.Mutex
 		deleted map[uuid.UUID]bool
-		moved   map[metadata.PartitionID]departure
+		moved   map[metadata.PartitionID]partition.Departure
 		// current is set once the broker has caught up with the metadata log. From then on the Set
 		// itself sees each replica that is moved or deleted.
 		current bool
 	}
 }
 
-// departure says how a replica has left this broker.
-type departure uint8
-
-const (
-	notMoved departure = iota
-	moved
-	// The move has left one replica, which it has not copied. Only copying verifies checksums, so that
-	// replica may be damaged although it is in sync.
-	movedUnchecked
-)
-
 // departureOf judges a change that takes a replica from self. The unfinished copy of a cancelled
 // move is not worth keeping.
-func departureOf(self metadata.BrokerID, before, after *metadata.Partition) departure {
+func departureOf(self metadata.BrokerID, before, after *metadata.Partition) partition.Departure {
 	if leavesUnchecked(before, after) && hadReplica(before, self) {
-		return movedUnchecked
+		return partition.MovedUnchecked
 	}
-	return moved
+	return partition.Moved
 }
 
 func leavesUnchecked(before, after *metadata.Partition) bool {
@@ -60,7 +50,7 @@ func hadReplica(m *metadata.Partition, id metadata.BrokerID) bool {
 // NewDepartures returns an empty Departures for the broker self.
 func NewDepartures(self metadata.BrokerID) *Departures {
 	d := &Departures{self: self}
-	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]departure{}
+	d.mu.deleted, d.mu.moved = map[uuid.UUID]bool{}, map[metadata.PartitionID]partition.Departure{}
 	return d
 }
 
@@ -91,13 +81,13 @@ func (d *Departures) markCaughtUp() {
 	d.mu.current = true
 }
 
-func (d *Departures) addMoved(id metadata.PartitionID, how departure) {
+func (d *Departures) addMoved(id metadata.PartitionID, how partition.Departure) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.mu.moved[id] = how
 }
 
-func (d *Departures) movedOrDeleted(id metadata.PartitionID) (how departure, deleted bool) {
+func (d *Departures) movedOrDeleted(id metadata.PartitionID) (how partition.Departure, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.mu.moved[id], d.mu.deleted[id.Topic]

@@ -156,19 +156,12 @@ func (s *Set) replaceLog(ctx context.Context, p *Partition) {
 // some days.
 func (s *Set) deleteReplacedLogs(im *metadata.Image) {
 	for tp, index := range s.dirs.Replaced() {
-		if im.Index() < index { // a start replays images from before the log was replaced
-			continue
+		facts := partition.Stray{Broker: s.self, ReplacedAt: index, ImageIndex: im.Index()}
+		if t, ok := im.Topic(tp.Topic); ok && int(tp.Partition) < len(t.Partitions) {
+			facts.Partition = &t.Partitions[tp.Partition]
 		}
-		t, ok := im.Topic(tp.Topic)
-		if !ok || int(tp.Partition) >= len(t.Partitions) {
-			s.dirs.ReleaseReplaced(tp, false)
-			continue
-		}
-		switch m := &t.Partitions[tp.Partition]; {
-		case !slices.Contains(m.Replicas, s.self):
-			s.dirs.ReleaseReplaced(tp, false)
-		case slices.Contains(m.ISR, s.self):
-			s.dirs.ReleaseReplaced(tp, len(m.ISR) == 1)
+		if fate, _ := partition.FateOf(facts); fate != partition.Pending {
+			s.dirs.ReleaseReplaced(tp, fate == partition.Expires)
 		}
 	}
 }

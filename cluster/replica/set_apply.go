@@ -7,6 +7,7 @@ import (
 	"sync"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/storage"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -297,7 +298,7 @@ func (s *Set) removeMovedReplica(im *metadata.Image, t *topic, index int32, m me
 		return
 	}
 	how := departureOf(s.self, &p.role.Load().meta, &m)
-	if how == moved && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
+	if how == partition.Moved && !s.fencedIn(im) && !s.fencedIn(s.Image()) {
 		s.stopAndRemoveLog(p, why, s.dirs.Delete)
 		return
 	}

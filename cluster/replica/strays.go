@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/storage"
@@ -18,19 +18,7 @@ import (
 	"github.com/karstlog/karst/storage/mark"
 )
 
-// A stray is a log that is not assigned to this broker any more, which a broker finds after it was
-// down. Each stray may be the last copy of its records, so all are set aside: they are renamed, and
-// kept until they expire. A stray is deleted earlier only with a proof that it is not needed:
-//
-//   - Departures has seen its topic's id deleted, or
-//   - Departures has seen the replica moved, all replicas are in sync, and the leader has committed
-//     the stray's last leader epoch up to the stray's end. By the same test a follower knows that
-//     its log is a prefix of the leader's (KIP-101). That says nothing about damage, so it is no
-//     proof after a move that has left one unchecked replica.
-//
-// A stray with records that the leader lacks is a loss if those were committed, or if the partition
-// has a mark.Break since. It then waits for a person, like the records of a follower. Otherwise it
-// only expires: its extra records were probably never acknowledged, but nothing proves that.
+// This file gathers the facts about the logs that are set aside, and carries out partition.FateOf.
 
 const (
 	minStrayPause = 250 * time.Millisecond
@@ -69,15 +57,15 @@ type HoldRequest struct {
 	Last      commitlog.EpochEnd // see commitlog.EndAtRest
 }
 
-// Holding is the answer to a HoldRequest. Its values are sent between brokers.
-type Holding string
+// Holding is the answer to a HoldRequest.
+type Holding = partition.Holding
 
-// The answers to a HoldRequest. A leader of an earlier release sends no such answer.
+// The answers to a HoldRequest.
 const (
-	Held       Holding = "held"
-	HeldNotYet Holding = "not yet" // replicas are out of sync
-	NotHeld    Holding = "lacking"
-	Lost       Holding = "lost" // NotHeld, and the partition has lost records since
+	Held       = partition.Held
+	HeldNotYet = partition.HeldNotYet
+	NotHeld    = partition.NotHeld
+	Lost       = partition.Lost
 )
 
 // Holds tells whether the replicas of a partition that this broker leads have all records of
@@ -114,11 +102,10 @@ func predatesRewind(m *metadata.Partition, last commitlog.EpochEnd) bool {
 	return metadata.LeaderEpoch(last.Epoch) < m.Rewind.Epoch && m.Rewind != metadata.Rewind{}
 }
 
-// Stray is a log that was set aside because it is not assigned to this broker, with the reason why
-// it has not been deleted.
+// Stray is a log that was set aside, with the reason why it has not been deleted.
 type Stray struct {
 	storage.Stray
-	Reason string // why the log is kept, worded as a full clause
+	Reason string // a full clause
 }
 
 // Strays lists the logs that are set aside. It reads the disk.
@@ -126,17 +113,10 @@ func (s *Set) Strays() (all []Stray) {
 	im := s.Image()
 	for _, stray := range s.dirs.Strays() {
 		reason := s.strays.verdictOn(stray.Path).reason
-		t, known := im.TopicByID(stray.TopicID)
-		switch {
-		case stray.Kept:
-			reason = "it holds karst.keep"
-		case reason != "":
-		case known:
-			reason = "nothing proves that the replicas have its records"
-		default:
-			reason = "the cluster does not know the topic, and this run of the broker has not seen it deleted"
+		if reason == "" || stray.Kept {
+			_, reason = partition.FateOf(s.strays.factsOf(im, stray))
 		}
-		if known {
+		if t, known := im.TopicByID(stray.TopicID); known {
 			stray.Topic = t.Name
 		}
 		all = append(all, Stray{stray, reason})
@@ -199,7 +179,7 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	verdicts := map[string]strayVerdict{}
 	for _, stray := range j.set.dirs.Strays() {
 		v := j.verdictOn(stray.Path)
-		if stray.Recent && !stray.Kept && !v.final && ctx.Err() == nil {
+		if !v.final && ctx.Err() == nil {
 			v = j.checkStray(ctx, stray, v.last)
 			open = open || !v.final
 		}
@@ -211,39 +191,67 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 	return open
 }
 
+// factsOf returns what is known about a stray without reading it or asking its leader.
+func (j *strayCleaner) factsOf(im *metadata.Image, stray storage.Stray) partition.Stray {
+	facts := partition.Stray{
+		Broker: j.set.self, HasKeepFile: stray.Kept, Recent: stray.Recent, ImageIndex: im.Index(),
+		InGrace: j.set.env.mono().Sub(stray.Since) < j.grace,
+	}
+	facts.Departure, facts.TopicDeleted = j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
+	t, known := im.TopicByID(stray.TopicID)
+	facts.TopicDeleted = facts.TopicDeleted && !known // a restore brings a topic back with its id
+	if known && stray.Partition >= 0 && int(stray.Partition) < len(t.Partitions) {
+		facts.Partition = &t.Partitions[stray.Partition]
+	}
+	return facts
+}
+
+// checkStray carries out a stray's fate. last is that of its previous verdict.
 func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last *commitlog.EpochEnd) strayVerdict {
-	how, deleted := j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
-	t, known := j.set.Image().TopicByID(stray.TopicID)
-	switch {
-	case !known && deleted && j.set.env.mono().Sub(stray.Since) < j.grace:
-		return strayVerdict{reason: "its topic was deleted, and karst.delete.grace has not passed"}
-	case !known && deleted:
-		return j.deleteStray(stray, "its topic was deleted")
-	case !known || how == notMoved || int(stray.Partition) >= len(t.Partitions):
-		return strayVerdict{final: true}
+	im := j.set.Image()
+	facts := j.factsOf(im, stray)
+	fate, reason := partition.FateOf(facts)
+	var err error
+	if fate == partition.AskLeader {
+		last, err = j.learnHolding(ctx, im, stray, last, &facts)
+		fate, reason = partition.FateOf(facts)
 	}
-	if last == nil {
-		end, err := j.set.dirs.StrayEnd(stray)
-		if err != nil {
-			return strayVerdict{reason: "its end cannot be read: " + err.Error(), final: files.IsCorrupt(err)}
-		}
-		last = &end
-	}
-	holding, err := j.compare(ctx, &t.Partitions[stray.Partition], stray, *last)
-	if err == nil && holding == Lost {
-		err = j.tellLoss(t, stray, last.End)
+	if fate == partition.Deleted {
+		err = j.set.dirs.DeleteStray(stray, reason)
 	}
 	switch {
 	case err != nil:
-		return strayVerdict{reason: fmt.Sprint("the leader has not confirmed that it has the records: ", err), last: last}
-	case holding == Held && how == movedUnchecked:
-		return strayVerdict{final: true, reason: "a move has left one replica, and has not checked it for damage"}
-	case holding == Held:
-		return j.deleteStray(stray, "the replicas have all its records")
-	case holding == NotHeld || holding == Lost:
-		return strayVerdict{final: true, reason: "it has records that the leader lacks, so it may be their last copy"}
+		return strayVerdict{reason: reason + ": " + err.Error(), last: last}
+	case fate == partition.Kept: // an operator may remove the file, so no verdict is stored
+		return strayVerdict{final: true}
 	}
-	return strayVerdict{reason: "not all replicas are in sync yet; it is deleted when they are", last: last}
+	return strayVerdict{reason: reason, final: fate != partition.Pending && fate != partition.AskLeader, last: last}
+}
+
+// learnHolding adds the leader's answer to the facts, and tells of a loss that it reveals. It reads
+// the stray's end unless last has it, and returns that.
+func (j *strayCleaner) learnHolding(ctx context.Context, im *metadata.Image, stray storage.Stray,
+	last *commitlog.EpochEnd, facts *partition.Stray,
+) (*commitlog.EpochEnd, error) {
+	if last == nil {
+		end, err := j.set.dirs.StrayEnd(stray)
+		if facts.Damaged = files.IsCorrupt(err); facts.Damaged {
+			return nil, nil
+		} else if err != nil {
+			return nil, err
+		}
+		last = &end
+	}
+	holding, err := j.compare(ctx, facts.Partition, stray, *last)
+	if err == nil && holding == Lost {
+		t, _ := im.TopicByID(stray.TopicID)
+		facts.AcceptsLoss = j.set.settings(im, t.Name).Topic.Replication.UncleanElection
+		err = j.tellLoss(t, stray, last.End)
+	}
+	if err == nil {
+		facts.Holding = holding
+	}
+	return last, err
 }
 
 // compare asks the leader about all records of a stray, and if it lacks some, about the committed
@@ -283,11 +291,4 @@ func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, 
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	return j.heldBy(ctx, leader, q)
-}
-
-func (j *strayCleaner) deleteStray(stray storage.Stray, why string) strayVerdict {
-	if err := j.set.dirs.DeleteStray(stray, why); err != nil {
-		return strayVerdict{reason: why + ", but it cannot be deleted: " + err.Error()}
-	}
-	return strayVerdict{final: true}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -147,7 +148,7 @@ func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
 	}
 	for _, adding := range []ids{{1}, {2}} { // a cancelled move, and one that has copied
 		before := &metadata.Partition{Replicas: ids{1, 2}, Adding: adding}
-		if departureOf(1, before, &metadata.Partition{Replicas: ids{2}}) != moved {
+		if departureOf(1, before, &metadata.Partition{Replicas: ids{2}}) != partition.Moved {
 			t.Errorf("a move that was adding %v keeps the log", adding)
 		}
 	}
