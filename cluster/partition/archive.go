@@ -96,12 +96,3 @@ func (a Archived) Skips(log LogState) bool { return log.Start == log.End && a.Pa
 // RestartAtArchive would take a follower forward. The follower then loses nothing, even in the ISR:
 // each of its records is either in the archive or superseded by it.
 func (a Archived) Passed(log LogState) bool { return a.Tiered && log.End < a.End }
-
-// handleMovedToArchive handles the response that the fetch offset is only in the archive. If the
-// follower's image does not show that archive yet, the follower waits.
-func (a Archived) handleMovedToArchive(r FetchResponse, log LogState) Action {
-	if !a.Passed(log) {
-		return Action{Kind: Wait}
-	}
-	return Action{Kind: RestartAtArchive, To: a.End, LogStart: min(max(a.Start, r.LogStart), a.End)}
-}

@@ -91,7 +91,7 @@ func TestRepairKeepsWhatLogAndArchiveShare(t *testing.T) {
 }
 
 func TestFollowerBelowTheLocalStartRestartsAtTheArchive(t *testing.T) {
-	f := Follower{Epoch: 5}
+	f := following(5)
 	leader := LeaderLog{Start: 20, LocalStart: 80, End: 150, EndOf: func(metadata.LeaderEpoch) EpochEnd {
 		return EpochEnd{3, 150}
 	}}

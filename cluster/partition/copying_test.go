@@ -64,7 +64,7 @@ func TestCopyingATailAgainIsALossOnlyIfTheLeaderLacksIt(t *testing.T) {
 	endsAt := func(e EpochEnd) func(metadata.LeaderEpoch) EpochEnd {
 		return func(metadata.LeaderEpoch) EpochEnd { return e }
 	}
-	f, log := Follower{Epoch: last + metadata.EpochGap}, LogState{End: 25, HighWatermark: 15, LastEpoch: last}
+	f, log := following(last+metadata.EpochGap), LogState{End: 25, HighWatermark: 15, LastEpoch: last}
 	for leaders, lost := range map[EpochEnd]bool{{last, 25}: false, {last, 30}: false, {last, 15}: true, {1, 30}: true} {
 		x := Fetch{Member: copyMember(3), End: log.End, HighWatermark: log.HighWatermark}
 		leader := copyingLeader(f.Epoch, false)
@@ -77,7 +77,7 @@ func TestCopyingATailAgainIsALossOnlyIfTheLeaderLacksIt(t *testing.T) {
 }
 
 func TestFollowerTruncatesToABatchAcrossItsEnd(t *testing.T) {
-	f := Follower{Epoch: 100}
+	f := following(100)
 	for name, c := range map[string]struct {
 		log  LogState
 		want Action

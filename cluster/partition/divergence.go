@@ -7,7 +7,7 @@ import (
 )
 
 // When a follower's log diverges, the leader detects it in findDivergence and returns the end of the last epoch that
-// both may share. Follower.HandleResponse then picks the offset with divergencePoint, unless protectCommitted refuses.
+// both may share. Follower.HandleResponse then picks the offset with divergencePoint, and truncatedTo may refuse it.
 // Package replica truncates the log, in fetcher_divergence.go.
 
 // findDivergence checks the end of a follower's log against the leader's log.
@@ -16,7 +16,7 @@ func (log LeaderLog) findDivergence(q FetchRequest, eligible bool) FetchResponse
 	// A follower that ends below the leader's log start is normally just out of range, because
 	// retention has overtaken it. That cannot happen to a follower in the ISR or the ELR. Such a
 	// follower has records that this log may have lost, so it must refuse to truncate; see
-	// protectCommitted.
+	// truncatedTo.
 	if q.LastEpoch >= 0 && q.From < log.Start && eligible {
 		a.Diverging = &EpochEnd{Epoch: -1, End: log.Start}
 		return a
@@ -70,37 +70,41 @@ func divergencePoint(leader EpochEnd, log LogState, endOf func(metadata.LeaderEp
 	return max(min(leader.End, own.End), 0)
 }
 
-// handleOutOfRange handles a fetch offset outside the leader's log. Below the leader's start, the
-// log restarts there (KAFKA-9491). Above its end, only a Diverging response may truncate
-// (KAFKA-7414), unless the log has no epochs. In between, the leader's log has changed meanwhile
-// and the follower retries (KAFKA-2143).
-func (f Follower) handleOutOfRange(a FetchResponse, log LogState) Action {
-	switch {
-	case log.End < a.LogStart:
-		return guardDropOfDeleted(Action{Kind: Restart, To: a.LogStart}, log)
-	case log.LastEpoch < 0 && log.End > a.LeaderEnd && a.LeaderEnd >= a.LogStart:
-		return Action{Kind: Truncate, To: a.LeaderEnd}
+// divergedAt describes a log that is not the leader's from the given offset on.
+func (f *Follower) divergedAt(to int64, a FetchResponse, log LogState) logEnd {
+	log.Eligible = log.Eligible && !f.PredatesRecovery(log)
+	if a.Removals.breaksCompactedLog(to, log) {
+		return logEnd{outdated, to}
 	}
-	return Action{Kind: Wait}
+	return log.truncatedTo(to)
 }
 
-// protectCommitted refuses an action that takes committed records from a replica in the ISR or the
-// ELR. An unclean election and a recovery by the longest log leave the leader alone in the ISR, so
-// after those the followers do truncate, and keep the records aside (keep.go).
-func protectCommitted(a Action, log LogState) Action {
-	if log.Eligible && a.Kind == Truncate && a.To < log.HighWatermark {
-		return Action{Kind: Refuse, To: a.To}
+// truncatedTo protects the committed records of a replica in the ISR or the ELR. An unclean election
+// and a recovery by the longest log leave the leader alone in the ISR, so after those the followers
+// do truncate, and set the records aside (keep.go).
+func (log LogState) truncatedTo(to int64) logEnd {
+	if log.Eligible && to < log.HighWatermark {
+		return logEnd{committed, to}
 	}
-	return a
+	return logEnd{diverged, to}
 }
 
-// guardDropOfDeleted checks an action that discards committed records which the leader has already
-// deleted, so that nothing is lost. The leader requests such an action only from followers outside
-// the ISR and the ELR. A follower that still sees itself in one of them has stale metadata, as
-// after a pause, and waits for the new image.
-func guardDropOfDeleted(a Action, log LogState) Action {
+// overtakenByRetention reports whether a response with Diverging only means that the leader's
+// retention has overtaken the follower. The follower's log then ends exactly at the leader's log
+// start, or below it if the leader runs an earlier release.
+func (a FetchResponse) overtakenByRetention(log LogState) bool {
+	if a.Diverging.Epoch < 0 {
+		return a.Diverging.End == log.End
+	}
+	return log.End < a.LogStart
+}
+
+// behindStart checks the end of a log whose records the leader has all deleted. The leader says so
+// only to followers outside the ISR and the ELR. One that still sees itself in them has stale
+// metadata, as after a pause, and waits for the new image.
+func (log LogState) behindStart(end logEnd) logEnd {
 	if log.Eligible && log.End > log.Start {
-		return Action{Kind: Wait}
+		return logEnd{unclear, log.End}
 	}
-	return a
+	return end
 }

@@ -1,38 +1,16 @@
 // Package partition holds the replication state machines of a partition's leader and followers: log end offsets, the high
 // watermark, the ISR, and truncation by leader epoch (divergence.go). It is pure: it has no log, network or clock.
 //
-// Package replica passes events to a Leader or a Follower and executes the results. Neither is safe for concurrent use; the
-// partition's lock guards them.
+// Package replica passes events to a Leader or a Follower and executes the results. Neither is safe
+// for concurrent use.
 //
 // A leader has one ISR change in flight at a time. Its proposed members already hold the high
 // watermark back, because the controller may elect them as soon as the change commits.
 //
-// Below, a follower is eligible if it is in the ISR or ELR, and the removal offset lies just above
-// the highest tombstone or transaction marker that the leader's compaction has removed. The first
-// case that fits a fetch response decides what a follower does with its log:
-//
-//  1. The log is empty and the topic is tiered: it continues at the end of the archive, if the
-//     object store answers within 5 s.
-//  2. The log ends between the leader's log start and its local start: it is dropped, and continues
-//     at the end of the archive.
-//  3. The log ends below the leader's log start: it is emptied and begins there. An eligible
-//     follower keeps a log that has records, which is an error only if the leader counts it as
-//     eligible too.
-//  4. The log diverges: it is truncated, on an eligible follower never below its high watermark.
-//     Any other follower sets its log aside and copies it again if it diverges below the removal
-//     offset or inside its own compacted part.
-//  5. The log ends below the removal offset, and is empty or was copied since the leader's last
-//     removal: the follower records that offset, and appends.
-//  6. Any other log that ends below the removal offset is set aside and copied again. An eligible
-//     follower first waits until it has left the ISR and ELR.
-//  7. Otherwise the follower appends.
-//
-// In each case the follower first copies aside what its leader has lost; see keep.go. For
-// replicas whose logs start at different offsets, see start.go, and for logs from before a recovery
-// of the metadata, recovered.go.
-//
-// A log that was set aside is deleted when the replica is back in the ISR. If the unfinished copy
-// is elected instead, the old log stays for a week.
+// A follower goes through the phases in follower.go. For each response it compares the two logs' ends
+// and their starts (start.go), and finds the records that only it has (keep.go). Follower.decide then
+// picks the action. FateOf says what becomes of a log that was set aside. docs/architecture.md has
+// these rules on one screen.
 package partition
 
 import (
@@ -45,7 +23,7 @@ import (
 // its earlier fetches (KIP-841, KIP-903).
 type Member = metadata.Member
 
-// View is what the leader needs from one metadata image: a partition's state and the brokers of its
+// View is what a replica needs from one metadata image: a partition's state and the brokers of its
 // replicas. It is immutable.
 type View struct {
 	Leader         metadata.BrokerID
@@ -63,9 +41,12 @@ type View struct {
 	ELR []metadata.BrokerID
 	// Copying says that the log takes its batches from another cluster; see copying.go.
 	Copying bool
+	// OftenTrimmed says that DeleteRecords explains a higher log start far better than a wrong
+	// retention does. Only a follower needs it.
+	OftenTrimmed bool
 }
 
-// ViewOf returns what a partition's own metadata says: all but Peers and MinInsync.
+// ViewOf returns what a partition's own metadata says: all but Peers, MinInsync and OftenTrimmed.
 func ViewOf(m *metadata.Partition) View {
 	return View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,

@@ -1,88 +1,81 @@
 package partition
 
 import (
+	"slices"
+	"time"
+
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/storage/mark"
 )
 
-// LogState describes the offsets and epochs of a follower's own log.
-type LogState struct {
-	Start, End, HighWatermark int64
-	LastEpoch                 metadata.LeaderEpoch // the last batch's epoch; -1 if there is no batch or it has no epoch
-	Eligible                  bool                 // the replica is in the ISR or the ELR
-	Copying                   bool                 // as in View
+// Phase says how far a follower has come with its leader. It only ever advances.
+type Phase uint8
 
-	Undecided bool  // the log has a transaction that is open, or whose marker is not committed
-	Compacted int64 // below this offset, compaction has dropped superseded records
-	CopiedAt  int64 // the Version of the last Action.Inherit; 0 after a start or a truncation
-
-	LocalStart int64 // records below this offset are only in the archive; 0 may stand for Start
-	Archive    Archived
-	Mark       mark.Mark
-
-	AgreedStart int64 // see start.go
-	Unsettled   bool  // the retention in force is not known yet
-}
-
-// Follower decides what a follower does to its log in one leader epoch. It has no other state than the log.
-type Follower struct {
-	Epoch metadata.LeaderEpoch // the leader epoch in which this replica follows
-}
-
-// Action tells the caller what to do to the follower's log.
-type Action struct {
-	Kind ActionKind
-	// To is the offset to truncate to, or to restart at.
-	To int64
-	// Keep must be set aside first.
-	Keep Keep
-	// Break is the leader's. The caller stores it in the log before an Append writes anything.
-	Break mark.Break
-	// HighWatermark and LogStart are the leader's. After an Append the caller sets both on the log.
-	// It caps the high watermark at the log's new end, and the log start at the high watermark.
-	HighWatermark, LogStart int64
-	// AgreedStart is how far LogStart counts as agreed. The leader may have lost the records between
-	// the two, and a later leader that still has them must not delete them.
-	AgreedStart int64
-	// Inherit describes the tombstones and markers that the leader's compaction has removed. The
-	// caller must store it in the log before an Append writes anything, and also if the Append has no
-	// records.
-	Inherit Removals
-	// Resign marks a Wait that lasts until the replica has left the ISR and the ELR. The replica lacks
-	// committed records, or its metadata is stale. The caller asks the controller to remove the
-	// replica from both.
-	Resign bool
-}
-
-// ActionKind is the kind of an Action.
-type ActionKind int
-
-// The kinds of actions. After Append, Truncate, Restart and Ignore, the caller fetches again at once.
+// The phases, in their order.
 const (
-	Append   ActionKind = iota // write the bytes, if there are any
-	Truncate                   // truncate the log at To, and drop the epochs that begin at or after it
-	Restart                    // drop the whole log and begin at To
-	Wait                       // wrong leader or epoch; retry after a pause or a metadata change
-	Ignore                     // a stale response
-	// Committed records from To on would be lost; report that, keep the log, and fetch again later.
-	Refuse
-	Recopy // replace the log with an empty one that begins at To; see Removals
-	// RestartAtArchive drops the whole log and continues at To, the archive's end, with the leader
-	// epochs and producer state that the archive has there. The new log start is LogStart.
-	RestartAtArchive
-	// Refill stops fetching, leaves the ISR and the ELR, and then replaces the log with an empty one.
-	Refill
-	AskAgain // like Wait, but the leader must respond again even if it has no news
-	TakeOver // replace the leader, which lacks old records; otherwise like AskAgain
+	Preparing Phase = iota // it drops the records about which leader epochs can say nothing
+	Proving                // a log from before a recovery of the metadata must be compared first
+	Matching               // it fetches, but still doubts the leader's log start
+	Following              // it has got an Append, and takes every log start of this leader
+	Refilling              // it lacks old records, and waits for its log to be replaced
 )
 
-// Begin is called before the first fetch, until it returns Ignore. Only a log without epochs is truncated to the high watermark.
-// Any other keeps its records until the leader's epochs show a divergence (KIP-101).
+// Follower is the state of one log under one leader epoch. A new epoch or a new log gets a new one.
+//
+// The caller reports each change of the metadata to Update, calls Begin while the phase is
+// Preparing, and Next before each request. HandleResponse and Prove may read the disk but change
+// nothing, so they can run on a copy, without a lock. Their results must go through Take.
+type Follower struct {
+	Epoch metadata.LeaderEpoch // it never changes
+
+	o     FollowerOptions
+	phase Phase
+
+	leftISR, leftELR bool // at some time in this epoch, it was outside the ISR, or outside both
+	needed           bool // the ISR would be too small without it
+	oftenTrimmed     bool // as in View
+
+	// restarting is set while the caller carries out a RestartAtArchive. restarted is set afterwards,
+	// even if that has failed: an empty log is then fetched from the leader.
+	restarting, restarted bool
+	setAside              *Keep // the last one
+	refillAt              time.Time
+}
+
+// FollowerOptions are what a Follower needs apart from the metadata.
+type FollowerOptions struct {
+	Self     metadata.BrokerID
+	Front    Front
+	HasStore bool // the broker can read archives
+}
+
+// NewFollower returns the follower of the leader in v.
+func NewFollower(o FollowerOptions, v View) Follower {
+	f := Follower{Epoch: v.LeaderEpoch, o: o}
+	f.Update(v)
+	return f
+}
+
+// Update takes newer metadata or settings of the same leader epoch.
+func (f *Follower) Update(v View) {
+	f.leftISR = f.leftISR || !slices.Contains(v.ISR, f.o.Self)
+	f.leftELR = f.leftELR || !v.Eligible(f.o.Self)
+	f.needed, f.oftenTrimmed = !f.leftISR && len(v.ISR) <= v.minISR(), v.OftenTrimmed
+}
+
+// Phase returns the follower's phase.
+func (f *Follower) Phase() Phase { return f.phase }
+
+// Paused reports whether the follower sends no request and takes no response now.
+func (f *Follower) Paused() bool { return f.phase == Preparing || f.phase == Refilling || f.restarting }
+
+// Begin returns a truncation that must precede the first fetch, or else Ignore, which ends the phase
+// Preparing. Only a log without epochs is truncated to the high watermark. Any other keeps its
+// records until the leader's epochs show a divergence (KIP-101).
 //
 // A replica that was the leader, but never compared its log end with another replica's, drops its
 // own uncommitted appends. No eligible replica has copied them, and their epoch would make a log
 // that lacks committed records look like the longest.
-func (f Follower) Begin(log LogState, tail *Tail) Action {
+func (f *Follower) Begin(log LogState, tail *Tail) Action {
 	if keep := max(tail.inherited.End, log.HighWatermark); tail.led && log.End > keep {
 		return Action{Kind: Truncate, To: keep}
 	}
@@ -90,114 +83,72 @@ func (f Follower) Begin(log LogState, tail *Tail) Action {
 	if log.LastEpoch < 0 && log.End > log.HighWatermark {
 		return Action{Kind: Truncate, To: log.HighWatermark}
 	}
+	f.phase = max(f.phase, Proving)
 	return Action{Kind: Ignore}
 }
 
-// FetchRequest is what a follower asks its leader.
-type FetchRequest struct {
-	From      int64
-	LastEpoch metadata.LeaderEpoch // the leader epoch of the follower's last batch, or -1
-	Epoch     metadata.LeaderEpoch // the follower's current leader epoch
+// Next returns what to do when a request is due: Wait, RestartAtArchive, Prove or Ask.
+func (f *Follower) Next(log LogState) Action {
+	switch {
+	case f.Paused():
+		return Action{Kind: Wait}
+	case f.o.HasStore && !f.restarted && log.Archive.Skips(log):
+		return f.Take(Action{Kind: RestartAtArchive, To: log.Archive.End, LogStart: log.Start})
+	case f.phase == Proving && f.PredatesRecovery(log):
+		return Action{Kind: Prove}
+	}
+	return Action{Kind: Ask}
 }
 
 // NextFetch returns the next request.
-func (f Follower) NextFetch(log LogState) FetchRequest {
+func (f *Follower) NextFetch(log LogState) FetchRequest {
 	q := FetchRequest{From: log.End, LastEpoch: log.LastEpoch, Epoch: f.Epoch}
 	return q
 }
 
-// FetchResponse is the leader's response to a FetchRequest.
-type FetchResponse struct {
-	To      FetchRequest
-	Failure Failure
-	// Diverging is set when the leader's log diverges from the follower's: the largest epoch at or below the follower's last one that
-	// the leader has, and where it ends there (KIP-595).
-	Diverging     *EpochEnd
-	HighWatermark int64
-	LogStart      int64       // also with OutOfRange and MovedToArchive
-	LeaderEnd     int64       // with OutOfRange only
-	AgreedStart   AgreedStart // wherever LogStart is set
-	Refill        bool        // see StartVerdict
-	Removals      Removals
-	Break         mark.Break // of the leader's log
-	// Unverified says, with Diverging, that the leader has not compared its log with another yet.
-	Unverified bool
-	// HasTail says, with Diverging, that the leader has all the offsets that the follower drops. They
-	// are only fetched again; see Leader.DoubtsTail.
-	HasTail bool
-	// FirstBase and FirstEnd are the offsets of the first batch; both 0 if there is none.
-	FirstBase, FirstEnd int64
-}
-
-// overtakenByRetention reports whether a response with Diverging only means that the leader's
-// retention has overtaken the follower. The follower's log then ends exactly at the leader's log
-// start, or below it if the leader runs an earlier release.
-func (a FetchResponse) overtakenByRetention(log LogState) bool {
-	if a.Diverging.Epoch < 0 {
-		return a.Diverging.End == log.End
-	}
-	return log.End < a.LogStart
-}
-
-// Failure is the reason why a fetch failed.
-type Failure int
-
-// The fetch failures that a follower handles.
-const (
-	None       Failure = iota
-	OutOfRange         // From lies outside the leader's log
-	Elsewhere          // not the leader, an older or newer epoch, an unknown topic, a broken disk
-	// MovedToArchive says that From lies between the leader's start and its local start.
-	MovedToArchive
-)
-
-// HandleResponse returns the action for a fetch response. endOf searches the follower's own log for the largest epoch at or below
-// the given one, and its end; -1, -1 if there is none.
-func (f Follower) HandleResponse(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
-	action := f.chooseAction(a, log, endOf)
-	var recoveredAt int64
-	if action.removesFrom(log) < log.End && !log.Copying && f.Epoch >= recoverySign && !a.HasTail {
-		recoveredAt = endOf(min(log.LastEpoch, f.Epoch-repeatedRecoverySign)).End
-	}
-	action.Keep, action.Break = a.mustKeep(action, log, recoveredAt), a.Break
-	return action
-}
-
-func (f Follower) chooseAction(a FetchResponse, log LogState, endOf func(metadata.LeaderEpoch) EpochEnd) Action {
-	if a.To != f.NextFetch(log) {
-		return Action{Kind: Ignore}
-	}
+// Take records that an action begins, and returns it. If it may not begin yet, Take returns SetAside
+// or Wait in its place.
+func (f *Follower) Take(a Action) Action {
 	switch {
-	case a.Failure == Elsewhere:
+	case f.Paused():
 		return Action{Kind: Wait}
-	case a.Failure == OutOfRange:
-		return protectCommitted(f.handleOutOfRange(a, log), log)
-	case a.Failure == MovedToArchive:
-		return log.Archive.handleMovedToArchive(a, log)
-	case a.Diverging != nil:
-		to := divergencePoint(*a.Diverging, log, endOf)
-		if a.overtakenByRetention(log) && !a.Removals.breaksCompactedLog(to, log) {
-			return guardDropOfDeleted(Action{Kind: Truncate, To: to}, log)
-		}
-		return f.removeFrom(to, a, log)
-	case a.Removals.missedBy(log):
-		return recopyAction(a, log)
-	case a.straddlesLogEnd(log):
-		return f.removeFrom(a.FirstBase, a, log)
+	case f.MustSetAside(a.Keep):
+		return Action{Kind: SetAside, Keep: a.Keep}
+	case a.Kind == Proven:
+		f.phase = max(f.phase, Matching)
+	case a.Kind == Append:
+		f.phase = Following
+	case a.Kind == Refill:
+		f.phase = Refilling
+	case a.Kind == RestartAtArchive:
+		f.restarting = true
 	}
-	return Action{
-		Kind: Append, HighWatermark: a.HighWatermark, LogStart: a.LogStart, AgreedStart: a.startToAgree(log),
-		Inherit: a.Removals.inheritedBy(log),
-	}
+	return a
 }
 
-// removeFrom returns the action for a log that is not the leader's from the given offset on.
-func (f Follower) removeFrom(to int64, a FetchResponse, log LogState) Action {
-	recopy := recopyAction(a, log)
-	recopy.Keep.Range = mark.Range{From: to, To: log.End}
-	log.Eligible = log.Eligible && !f.PredatesRecovery(log)
-	if a.Removals.breaksCompactedLog(to, log) {
-		return recopy
+// MustSetAside reports whether k names records that are not copied aside yet.
+func (f *Follower) MustSetAside(k Keep) bool {
+	return !k.Empty() && (f.setAside == nil || *f.setAside != k)
+}
+
+// HasSetAside records that a SetAside has succeeded.
+func (f *Follower) HasSetAside(k Keep) { f.setAside = &k }
+
+// HasRestarted records that a RestartAtArchive has ended, with or without success.
+func (f *Follower) HasRestarted() { f.restarting, f.restarted = false, true }
+
+// refillDelay lets a proposal arrive by which the leader may be taking the follower into the ISR.
+const refillDelay = time.Second
+
+// Replace follows a Recopy, a Refill or a Resign, at a moment when the metadata cannot change. It
+// returns Recopy if the log may be replaced now, which it may not while it could be elected.
+// Otherwise it returns Wait. In the phase Refilling no response follows, so the caller asks again.
+func (f *Follower) Replace(log LogState, now time.Time) Action {
+	if f.phase == Refilling && f.refillAt.IsZero() {
+		f.refillAt = now.Add(refillDelay)
 	}
-	return protectCommitted(Action{Kind: Truncate, To: to}, log)
+	if log.Eligible || now.Before(f.refillAt) {
+		return Action{Kind: Wait, Resign: log.Eligible}
+	}
+	return Action{Kind: Recopy}
 }

@@ -57,15 +57,6 @@ func (r Removals) breaksCompactedLog(to int64, log LogState) bool {
 	return !log.Eligible && !log.isEmpty() && to < max(r.Below, log.Compacted)
 }
 
-// recopyAction returns the action that discards the log and copies it again. A replica in the ISR
-// or the ELR must leave them first, because it could still be elected.
-func recopyAction(a FetchResponse, log LogState) Action {
-	if log.Eligible {
-		return Action{Kind: Wait, Resign: true}
-	}
-	return Action{Kind: Recopy, To: a.LogStart}
-}
-
 // KeepFrom returns the offset from which compaction must keep tombstones and markers for now, given
 // the leader's Removals.Below. Without this, a follower that copies more slowly than the leader
 // compacts would have to start over again and again. Only followers that are alive and fetching

@@ -10,7 +10,7 @@ import (
 )
 
 func TestFollowerThatMissedRemovalsCopiesAgain(t *testing.T) {
-	f := Follower{Epoch: 9}
+	f := following(9)
 	endOf := func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{6, 50} }
 	removed := Removals{Below: 51, Version: 7}
 	diverging := &EpochEnd{6, 40}

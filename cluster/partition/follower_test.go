@@ -2,11 +2,18 @@ package partition
 
 import (
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/mark"
 )
+
+// following returns a follower that takes its leader's log start.
+func following(epoch metadata.LeaderEpoch) *Follower {
+	return &Follower{Epoch: epoch, phase: Following}
+}
 
 // The follower's log has epoch 2 from 0 to 20, epoch 5 from 20 to 40 and epoch 6 from 40 to 50.
 //
@@ -25,7 +32,7 @@ func TestFollowerDecides(t *testing.T) {
 		}
 		return EpochEnd{6, 50}
 	}
-	f := Follower{Epoch: 9}
+	f := following(9)
 	asked := f.NextFetch(log)
 	if want := (FetchRequest{From: 50, LastEpoch: 6, Epoch: 9}); asked != want {
 		t.Fatalf("asks %+v", asked)
@@ -77,7 +84,9 @@ func TestFollowerDecides(t *testing.T) {
 		{"not the leader", log, FetchResponse{Failure: Elsewhere}, Action{Kind: Wait}},
 	} {
 		c.a.To = f.NextFetch(c.log)
-		if d := cmp.Diff(c.want, f.chooseAction(c.a, c.log, endOf)); d != "" {
+		got := f.HandleResponse(c.a, c.log, endOf)
+		got.Keep = Keep{} // see TestFollowerKeepsWhatItsLeaderLacks
+		if d := cmp.Diff(c.want, got); d != "" {
 			t.Errorf("%s: %s", c.name, d)
 		}
 	}
@@ -91,7 +100,7 @@ func TestFollowerDecides(t *testing.T) {
 }
 
 func TestFollowerCutsToTheHighWatermarkOnlyWithoutEpochs(t *testing.T) {
-	f := Follower{Epoch: 9}
+	f := following(9)
 	if a := f.Begin(LogState{End: 50, HighWatermark: 30, LastEpoch: 6}, &Tail{}); a.Kind != Ignore {
 		t.Errorf("with epochs: %+v", a)
 	}
@@ -107,7 +116,7 @@ func TestUnverifiedLeaderDropsItsOwnAppendsOnce(t *testing.T) {
 	tail := UnverifiedTail()
 	tail.beginLeadership(EpochEnd{4, 40})
 	tail.beginLeadership(EpochEnd{5, 45}) // elected again, with its own appends
-	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
+	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 6}
 	for range 2 { // the first truncation fails
 		if a := f.Begin(log, &tail); a != (Action{Kind: Truncate, To: 40}) {
 			t.Errorf("after leading: %+v", a)
@@ -132,9 +141,48 @@ func TestFollowerIsVerifiedWhenItHasCaughtUp(t *testing.T) {
 		{"at the leader's end", LogState{End: 50, LastEpoch: 8}, 0, true},
 	} {
 		tail := UnverifiedTail()
-		Follower{Epoch: 9}.Copied(Action{HighWatermark: 40}, c.bytes, c.log, &tail)
+		following(9).Copied(Action{HighWatermark: 40}, c.bytes, c.log, &tail)
 		if tail.Verified() != c.want {
 			t.Errorf("%s: verified is %v", c.name, !c.want)
 		}
 	}
+}
+
+func TestFollowerGoesThroughItsPhases(t *testing.T) {
+	f := NewFollower(FollowerOptions{Self: 2, HasStore: true}, View{LeaderEpoch: afterRecovery})
+	expect := func(when string, a Action, kind ActionKind, phase Phase) {
+		t.Helper()
+		if a.Kind != kind || f.Phase() != phase {
+			t.Fatalf("%s: %+v in phase %d", when, a, f.Phase())
+		}
+	}
+	old, empty := LogState{End: 50, LastEpoch: 1}, LogState{LastEpoch: -1, Archive: tieredArchive}
+	expect("at first", f.Next(old), Wait, Preparing)
+	expect("with nothing to drop", f.Begin(old, &Tail{}), Ignore, Proving)
+	expect("from after the recovery", f.Next(LogState{End: 60, LastEpoch: afterRecovery}), Ask, Proving)
+	expect("truncated to before it", f.Next(old), Prove, Proving)
+	f.Take(Action{Kind: Proven})
+	expect("proven", f.Next(old), Ask, Matching)
+
+	expect("empty", f.Next(empty), RestartAtArchive, Matching)
+	expect("meanwhile", f.Take(Action{Kind: Append}), Wait, Matching)
+	f.HasRestarted()
+	expect("still empty", f.Next(empty), Ask, Matching)
+
+	a := Action{Kind: Append, Keep: Keep{Range: mark.Range{From: 20, To: 50}}}
+	expect("with a last copy", f.Take(a), SetAside, Matching)
+	f.HasSetAside(a.Keep)
+	expect("with that set aside", f.Take(a), Append, Following)
+	a.Keep.From--
+	expect("with one more record", f.Take(a), SetAside, Following)
+
+	now := time.Unix(1, 0)
+	expect("outdated", f.Replace(old, now), Recopy, Following)
+	f.Take(Action{Kind: Refill})
+	expect("emptied", f.Next(old), Wait, Refilling)
+	expect("while it may be joining", f.Replace(old, now), Wait, Refilling)
+	if a := f.Replace(LogState{Eligible: true}, now.Add(refillDelay)); a != (Action{Kind: Wait, Resign: true}) {
+		t.Errorf("while it may be elected: %+v", a)
+	}
+	expect("at last", f.Replace(old, now.Add(refillDelay)), Recopy, Refilling)
 }

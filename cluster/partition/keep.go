@@ -15,10 +15,10 @@ type Keep struct {
 	Loss mark.Loss
 }
 
-// mustKeep returns what the action would take from the log although the leader lacks it. The
+// mustKeep returns what following would take from the log although the leader lacks it. The
 // records below recoveredAt may be from before a recovery of the metadata.
-func (a FetchResponse) mustKeep(action Action, log LogState, recoveredAt int64) Keep {
-	if action.Kind == Wait && !action.Resign || action.Kind == Ignore || action.Kind == Refuse {
+func (a FetchResponse) mustKeep(end logEnd, log LogState, recoveredAt int64) Keep {
+	if end.is == unclear || end.is == committed {
 		return Keep{}
 	}
 	first, known := max(log.Start, log.LocalStart), log.Mark.Break
@@ -26,8 +26,8 @@ func (a FetchResponse) mustKeep(action Action, log LogState, recoveredAt int64) 
 	// A log with later epochs has been in step with a leader since that break.
 	affected := broken && int32(log.LastEpoch) <= a.Break.Epoch
 	// Below its start, the leader has deleted the records, unless it never had them.
-	lacked := mark.Range{From: max(first, action.removesFrom(log), a.leaderStart()), To: log.End}
-	if affected && a.Break.Offset < a.leaderStart() && action.Kind != Append {
+	lacked := mark.Range{From: max(first, end.wrongFrom, a.leaderStart()), To: log.End}
+	if affected && a.Break.Offset < a.leaderStart() && end.is != matches {
 		lacked.From = min(lacked.From, max(first, a.Break.Offset))
 	}
 	if holes := a.Break.Holes; broken && holes != known.Holes {
@@ -52,16 +52,4 @@ func (a FetchResponse) leaderStart() int64 {
 		return a.Diverging.End
 	}
 	return a.LogStart
-}
-
-// removesFrom returns the offset from which the action removes records that fetching will not bring
-// back, or the log's end.
-func (a Action) removesFrom(log LogState) int64 {
-	switch {
-	case a.Kind == Truncate:
-		return a.To
-	case !a.Keep.Empty(): // the log is copied again in place of a truncation
-		return a.Keep.From
-	}
-	return log.End
 }

@@ -42,7 +42,7 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 		"a hole beyond its end":    {FetchResponse{Break: holes(60, 70)}, none, false, false},
 	} {
 		log := LogState{Start: 10, End: 50, HighWatermark: 30, LastEpoch: 2, Mark: mark.Mark{Break: known}}
-		f := Follower{Epoch: 9}
+		f := following(9)
 		c.a.To = f.NextFetch(log)
 		got, want := f.HandleResponse(c.a, log, endOf).Keep, mark.Range{From: c.from, To: 50}
 		if c.from == none {
@@ -55,7 +55,7 @@ func TestFollowerKeepsWhatItsLeaderLacks(t *testing.T) {
 }
 
 func TestFollowerKeepsNothingForABreakBeforeItsRecords(t *testing.T) {
-	f, log := Follower{Epoch: 9}, LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
+	f, log := following(9), LogState{End: 50, HighWatermark: 30, LastEpoch: 4}
 	a := FetchResponse{To: f.NextFetch(log), Diverging: &EpochEnd{4, 40}, Break: mark.Break{Epoch: 3, Offset: 20}}
 	if got := f.HandleResponse(a, log, func(metadata.LeaderEpoch) EpochEnd { return EpochEnd{4, 50} }); !got.Keep.Empty() {
 		t.Errorf("%+v", got)

@@ -100,7 +100,7 @@ func (w *world) learn(r *modelReplica) {
 	case r.view.Leader != r.id:
 		r.lead = nil
 		if moved || r.follow == nil {
-			r.follow = &Follower{Epoch: r.view.LeaderEpoch}
+			r.follow = following(r.view.LeaderEpoch)
 			w.act(r, r.follow.Begin(r.state(), &Tail{}), nil)
 		}
 	case r.lead != nil && !moved:

@@ -30,9 +30,8 @@ func recoveredBetween(earlier, later metadata.LeaderEpoch) bool {
 	return earlier >= 0 && later-earlier >= recoverySign
 }
 
-// PredatesRecovery reports whether the log's last batch is from before a recovery. The caller must
-// then not fetch until Prove has returned Ignore, or this leader's records have been appended.
-func (f Follower) PredatesRecovery(log LogState) bool {
+// PredatesRecovery reports whether the log's last batch is from before a recovery.
+func (f *Follower) PredatesRecovery(log LogState) bool {
 	return !log.Copying && recoveredBetween(log.LastEpoch, f.Epoch)
 }
 
@@ -92,11 +91,11 @@ func (c *comparison) matches(offset int64) bool {
 	return same
 }
 
-// Prove compares the last batch that the follower and its leader should share. It returns Ignore if
+// Prove compares the last batch that the follower and its leader should share. It returns Proven if
 // the leader epochs can decide the rest. Otherwise it finds the last equal batch, and returns
 // the action that removes what follows it. If compaction has only made those records impossible to
 // compare, their copy expires and no loss is told.
-func (f Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
+func (f *Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
 	c := comparison{own: own, leader: leader}
 	same := c.matches(log.End - 1)
 	low, high := max(log.Start, log.LocalStart, c.theirs.Start, c.theirs.LocalStart), min(log.End, c.theirs.End)
@@ -105,7 +104,7 @@ func (f Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
 	}
 	hasNone := c.mine.Batch.Empty() || c.mine.Batch.From >= high
 	if c.err != nil || same || low >= high || hasNone || !c.conflict && log.Eligible {
-		return Action{Kind: Ignore}, c.err
+		return Action{Kind: Proven}, c.err
 	}
 	to := min(log.Start, c.theirs.Start) // if no batch is shared, then neither is the log start
 	for low < high && c.err == nil {
@@ -116,10 +115,10 @@ func (f Follower) Prove(log LogState, own, leader Sampler) (Action, error) {
 		}
 	}
 	a := FetchResponse{LogStart: c.theirs.Start}
-	action := f.removeFrom(to, a, log)
-	action.Keep = a.mustKeep(action, log, log.End)
+	end := f.divergedAt(to, a, log)
+	keep := a.mustKeep(end, log, log.End)
 	if !c.conflict {
-		action.Keep.Loss = mark.Loss{}
+		keep.Loss = mark.Loss{}
 	}
-	return action, c.err
+	return f.decide(a, log, end, logStart{is: accepted}, keep), c.err
 }

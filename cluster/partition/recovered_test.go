@@ -36,12 +36,12 @@ func TestFollowerProvesItsLogAfterARecovery(t *testing.T) {
 		to, kept    int64
 		told        bool
 	}{
-		{own: "abc", leader: "abc", kind: Ignore},
-		{own: "abc", leader: "abcd", kind: Ignore},
-		{own: "abc", leader: "a", kind: Ignore},
-		{own: "abc", leader: "", kind: Ignore},
-		{own: "abc", leader: "___d", kind: Ignore},
-		{own: "abc", leader: "..?d", kind: Ignore},
+		{own: "abc", leader: "abc", kind: Proven},
+		{own: "abc", leader: "abcd", kind: Proven},
+		{own: "abc", leader: "a", kind: Proven},
+		{own: "abc", leader: "", kind: Proven},
+		{own: "abc", leader: "___d", kind: Proven},
+		{own: "abc", leader: "..?d", kind: Proven},
 		{own: "abc", leader: "abx", kind: Truncate, to: 20, kept: 10, told: true},
 		{own: "abcdefg", leader: "ax", kind: Truncate, to: 10, kept: 60, told: true},
 		{
@@ -50,12 +50,12 @@ func TestFollowerProvesItsLogAfterARecovery(t *testing.T) {
 		},
 		{own: "__cd", leader: "axyz", log: LogState{Start: 20}, kind: Truncate, to: 0, kept: 20, told: true},
 		{own: "abc", leader: "ab.d", kind: Truncate, to: 20, kept: 10},
-		{own: "abc", leader: "ab.d", log: LogState{Eligible: true}, kind: Ignore},
+		{own: "abc", leader: "ab.d", log: LogState{Eligible: true}, kind: Proven},
 		{own: "abc", leader: "abx", log: LogState{Compacted: 30}, kind: Recopy, kept: 10, told: true},
 		{own: "abc", leader: "abx", log: LogState{Compacted: 30, Eligible: true}, kind: Wait, kept: 10, told: true},
 	} {
 		c.log.End, c.log.LastEpoch = 10*int64(len(c.own)), 1
-		a, err := Follower{Epoch: afterRecovery}.Prove(c.log, c.own.sample, c.leader.sample)
+		a, err := following(afterRecovery).Prove(c.log, c.own.sample, c.leader.sample)
 		if err != nil || a.Kind != c.kind || a.To != c.to || a.Keep.To-a.Keep.From != c.kept ||
 			(a.Keep.Loss != mark.Loss{}) != c.told {
 			t.Errorf("%s under %s: %+v, %v", c.own, c.leader, a, err)
@@ -73,7 +73,7 @@ func TestProofFailsWithAnyOfItsSamples(t *testing.T) {
 			}
 			return spelled("abxyz").sample(offset)
 		}
-		_, err := Follower{Epoch: afterRecovery}.Prove(LogState{End: 70, LastEpoch: 1}, spelled("abcdefg").sample, leader)
+		_, err := following(afterRecovery).Prove(LogState{End: 70, LastEpoch: 1}, spelled("abcdefg").sample, leader)
 		if !errors.Is(err, gone) {
 			t.Errorf("sample %d: %v", failing, err)
 		}
@@ -92,7 +92,7 @@ func TestOldDiskReturnsAfterARecovery(t *testing.T) {
 		"a member, before writes": {2, 50, 50, 0, Wait},
 		"a member, after writes":  {2, 50, 50, 5, Truncate},
 	} {
-		l, f, now := copyingLeader(afterRecovery, false), Follower{Epoch: afterRecovery}, time.Unix(1, 0)
+		l, f, now := copyingLeader(afterRecovery, false), following(afterRecovery), time.Unix(1, 0)
 		l.follower(2).mayJoin = true
 		l.Appended(30+c.appended, 30+c.appended)
 		endsAt := func(end int64) func(metadata.LeaderEpoch) EpochEnd {
@@ -132,7 +132,7 @@ func TestFollowerKeepsWhatASecondRecoveryHasForgotten(t *testing.T) {
 
 		first + 3: {}, // ordinary elections
 	} {
-		f := Follower{Epoch: epoch}
+		f := following(epoch)
 		a := f.HandleResponse(FetchResponse{To: f.NextFetch(log), Diverging: &EpochEnd{Epoch: 1, End: 20}}, log, endOf)
 		if a.Kind != Truncate || a.Keep.Range != lost || a.Keep.Loss.Range != lost {
 			t.Errorf("%d epochs later: %+v", epoch-first, a)

@@ -1,6 +1,9 @@
 package partition
 
-import "github.com/karstlog/karst/storage/mark"
+import (
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/storage/mark"
+)
 
 // Only a leader raises a partition's log start, by retention or for DeleteRecords. Each log records
 // how far its start was raised so, as its agreed start. The highest agreed start counts, whichever
@@ -14,10 +17,10 @@ import "github.com/karstlog/karst/storage/mark"
 //   - A follower takes the leadership over. If it was away, it may instead have missed a
 //     DeleteRecords, so it follows, but sets the records aside first.
 //
-// Once a follower has accepted a leader's start, it obeys that leader. In a leader of an earlier
-// release, it could not tell retention from DeleteRecords.
+// From the phase Following on, a follower takes every start of its leader. In a leader of an
+// earlier release, it could not tell retention from DeleteRecords.
 
-// AgreedStart is the offset below which a log's records were deleted on a leader's word.
+// AgreedStart is the offset below which a log's records were deleted by a leader's decision.
 type AgreedStart struct {
 	Offset   int64
 	Reported bool // earlier releases report none
@@ -39,8 +42,11 @@ type StartVerdict struct {
 	Wait   bool  // the follower gets the failure Elsewhere
 }
 
-// JudgeStart compares a follower's start with that of the leader's log.
-func JudgeStart(x Fetch, q FetchRequest, eligible bool, log LogState, front Front) (v StartVerdict) {
+// JudgeStart compares a follower's start with that of the leader's log, which ended at epochStart
+// when the leadership began.
+func JudgeStart(x Fetch, q FetchRequest, eligible bool, epochStart int64, log LogState, front Front) (v StartVerdict) {
+	// After a recovery, even a member of the ISR may have deleted offsets that are in use again.
+	eligible = eligible && x.AgreedStart.Offset <= epochStart
 	// An empty log matches any other. Its start may be from before a loss, after which the offsets
 	// were given to new records.
 	if eligible || q.LastEpoch >= 0 {
@@ -69,71 +75,81 @@ func (l *Leader) AdoptStart(offset int64) { l.adopted = max(l.adopted, offset) }
 // high watermark.
 func (l *Leader) AdoptedStart() int64 { return min(l.adopted, l.hw) }
 
-// StartCheck is what a follower knows when it compares its log start with its leader's.
-type StartCheck struct {
-	Accepted bool // it has carried out an Append of this leader
-	// These say that it has been in the ISR, or at least in the ELR, for all of this leader epoch.
-	StayedInISR, StayedEligible bool
-	// Needed says that the ISR would be too small without it.
-	Needed bool
-	// OftenTrimmed says that an order explains a higher start far better than a wrong retention does.
-	OftenTrimmed bool
-	Front        Front
+// logStart says how the start of a follower's log stands to the leader's.
+type logStart struct {
+	is     startState
+	lacked mark.Range // with leaderDoubted, the records that only the follower has
 }
 
-// Review returns the action that replaces the result of Follower.HandleResponse.
-func (c StartCheck) Review(action Action, a FetchResponse, log LogState) Action {
+type startState uint8
+
+const (
+	accepted        startState = iota // the follower takes the leader's start
+	unsettled                         // the starts differ, and the retention in force is not known yet
+	followerEmptied                   // the follower lacks records that retention keeps
+	leaderEmptied                     // the leader lacks such records
+	leaderDoubted                     // it lacks them, or has trimmed them while the follower was away
+)
+
+// compareStarts may read the disk. keep has the records that are set aside anyway.
+func (f *Follower) compareStarts(a FetchResponse, log LogState, end logEnd, keep Keep) logStart {
+	lacked, above := f.unagreed(a, log), f.startsAboveEarlierRelease(a, log)
 	switch {
-	case action.Kind == Ignore || a.Failure == Elsewhere || action.Kind == Refuse:
-		return action
-	case log.Unsettled && (!c.unagreed(a, log).Empty() || c.startsAboveEarlierRelease(a, log)):
-		return Action{Kind: AskAgain}
-	case action.Kind == Append && (a.Refill || c.startsAboveEarlierRelease(a, log) && c.seemsEmptied(a, log)):
-		return Action{Kind: Refill, Keep: action.Keep}
-	}
-	lacked := c.unagreed(a, log)
-	switch {
-	case lacked.Empty() || c.hasExpired(lacked, a) || !action.Keep.Empty() && action.Keep.From <= lacked.From:
+	case log.Unsettled && (!lacked.Empty() || above):
+		return logStart{is: unsettled}
+	case end.is == matches && (a.Refill || above && f.seemsEmptied(a, log)):
+		return logStart{is: followerEmptied}
+	case lacked.Empty() || !keep.Empty() && keep.From <= lacked.From || f.hasExpired(lacked, a):
+		return logStart{is: accepted}
 	// DeleteRecords waits for the ISR. It does not wait for the ELR, but this leader would report it.
-	case c.StayedInISR || c.StayedEligible && a.AgreedStart.Reported:
-		return Action{Kind: TakeOver}
-	case action.Kind != Wait:
-		action.AgreedStart = 0
-		keep := &action.Keep
-		keep.Range = mark.Range{From: lacked.From, To: log.End}
-		if keep.Loss == (mark.Loss{}) && !c.OftenTrimmed {
-			keep.Loss = mark.Loss{Range: lacked, Why: "the leader lacked records that retention keeps, " +
-				"which is no loss if they were trimmed"}
-		}
+	case !f.leftISR || !f.leftELR && a.AgreedStart.Reported:
+		return logStart{is: leaderEmptied}
 	}
-	return action
+	return logStart{leaderDoubted, lacked}
 }
 
-// unagreed returns the follower's records that the leader may have deleted on its own word.
-func (c StartCheck) unagreed(a FetchResponse, log LogState) mark.Range {
+// keepAlso extends a Keep to the old records that a doubted leader lacks.
+func (f *Follower) keepAlso(keep Keep, lacked mark.Range, log LogState) Keep {
+	keep.Range = mark.Range{From: lacked.From, To: log.End}
+	if keep.Loss == (mark.Loss{}) && !f.oftenTrimmed {
+		keep.Loss = mark.Loss{Range: lacked, Why: "the leader lacked records that retention keeps, " +
+			"which is no loss if they were trimmed"}
+	}
+	return keep
+}
+
+// OftenTrimmed returns View.OftenTrimmed. A mirror follows its source's start, and Kafka Streams
+// trims its repartition topics, for which it turns retention off.
+func OftenTrimmed(im *metadata.Image, topic string, m *metadata.Partition) bool {
+	own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})
+	return m.Copying != nil || own["retention.ms"] == "-1"
+}
+
+// unagreed returns the follower's records that the leader lacks above its agreed start.
+func (f *Follower) unagreed(a FetchResponse, log LogState) mark.Range {
 	r := mark.Range{From: max(log.Start, a.AgreedStart.Offset), To: min(a.LogStart, log.End)}
-	accepted := c.Accepted || log.LastEpoch == a.To.Epoch
-	if r.Empty() || accepted || log.Archive.Tiered || c.Front.SplitsBatch(r.To) {
+	followed := f.phase == Following || log.LastEpoch == a.To.Epoch
+	if r.Empty() || followed || log.Archive.Tiered || f.o.Front.SplitsBatch(r.To) {
 		return mark.Range{}
 	}
 	return r
 }
 
-func (c StartCheck) hasExpired(r mark.Range, a FetchResponse) bool {
-	retained, err := c.Front.Retains(r.From, r.To, max(a.HighWatermark, a.LeaderEnd))
+func (f *Follower) hasExpired(r mark.Range, a FetchResponse) bool {
+	retained, err := f.o.Front.Retains(r.From, r.To, max(a.HighWatermark, a.LeaderEnd))
 	return err == nil && !retained
 }
 
-func (c StartCheck) startsAboveEarlierRelease(a FetchResponse, log LogState) bool {
-	return !a.AgreedStart.Reported && !c.Accepted && !log.Archive.Tiered &&
-		log.Start > max(a.LogStart, log.AgreedStart) && !c.Front.SplitsBatch(log.Start)
+func (f *Follower) startsAboveEarlierRelease(a FetchResponse, log LogState) bool {
+	return !a.AgreedStart.Reported && f.phase != Following && !log.Archive.Tiered &&
+		log.Start > max(a.LogStart, log.AgreedStart) && !f.o.Front.SplitsBatch(log.Start)
 }
 
 // seemsEmptied stands in for JudgeStart if the leader does not run it. The follower
 // cannot see the records that it lacks, so it goes by its own first one. That may cost a needless
 // copy, for which no write must wait.
-func (c StartCheck) seemsEmptied(a FetchResponse, log LogState) bool {
-	return !c.Needed && (log.Start == log.End || !c.hasExpired(mark.Range{From: log.Start, To: log.Start + 1}, a))
+func (f *Follower) seemsEmptied(a FetchResponse, log LogState) bool {
+	return !f.needed && (log.Start == log.End || !f.hasExpired(mark.Range{From: log.Start, To: log.Start + 1}, a))
 }
 
 // startToAgree returns Action.AgreedStart. A start that the follower has already is agreed only as

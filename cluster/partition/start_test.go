@@ -4,6 +4,7 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/storage/mark"
 )
 
@@ -29,6 +30,7 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 		"it has heard of a trim": {start: agreed, want: StartVerdict{Adopt: 50}},
 		"of a trim of all":       {start: agreed, q: empty, eligible: true, want: StartVerdict{Adopt: 50}},
 		"of another history's":   {start: agreed, q: empty, want: StartVerdict{Refill: true}},
+		"of offsets in new use":  {start: AgreedStart{51, true}, q: empty, eligible: true, want: StartVerdict{Refill: true}},
 		"it was emptied":         {start: unagreed, eligible: true, want: StartVerdict{Refill: true}},
 		"the records expired":    {start: unagreed, front: tens{keptFrom: 50}},
 		"they cannot be read":    {start: unagreed, front: tens{err: errors.New("damaged")}},
@@ -36,7 +38,7 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 		"it is tiered":           {start: unagreed, log: LogState{Archive: Archived{Tiered: true}}},
 		"an earlier release":     {},
 	} {
-		got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, c.log, c.front)
+		got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
 		if got != c.want {
 			t.Errorf("%s: %+v, want %+v", name, got, c.want)
 		}
@@ -46,7 +48,7 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
 	for _, reported := range []bool{false, true} {
 		x := Fetch{LogStart: 55, AgreedStart: AgreedStart{Reported: reported}}
-		if got := JudgeStart(x, FetchRequest{}, true, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
+		if got := JudgeStart(x, FetchRequest{}, true, 50, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
 			t.Errorf("%+v: %+v", x, got)
 		}
 	}
@@ -54,11 +56,13 @@ func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
 
 func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	type input struct {
-		StartCheck
+		Follower
 		a   FetchResponse
 		log LogState
 	}
-	away := func(x *input) { x.StayedInISR, x.StayedEligible = false, false }
+	both := []metadata.BrokerID{1, 2}
+	inSync := View{LeaderEpoch: 2, Replicas: both, ISR: both, MinInsync: 1}
+	away := func(x *input) { x.Update(View{}); x.Update(inSync) }
 	emptied := func(x *input) { x.a.LogStart, x.log.Start = 0, 50 }
 	for name, c := range map[string]struct {
 		change     func(*input)
@@ -68,20 +72,20 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 	}{
 		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
 		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = AgreedStart{50, true} }, agreed: 50},
-		"expired records":    {change: func(x *input) { x.Front = tens{keptFrom: 50} }, agreed: 50},
-		"unreadable records": {change: func(x *input) { x.Front = tens{50, errors.New("bad")} }, want: TakeOver},
+		"expired records":    {change: func(x *input) { x.o.Front = tens{keptFrom: 50} }, agreed: 50},
+		"unreadable records": {change: func(x *input) { x.o.Front = tens{50, errors.New("bad")} }, want: TakeOver},
 		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
-		"an accepted leader": {change: func(x *input) { x.Accepted = true }, agreed: 50},
+		"an accepted leader": {change: func(x *input) { x.phase = Following }, agreed: 50},
 		"before a restart":   {change: func(x *input) { x.log.LastEpoch = 2 }, agreed: 50},
 		"unknown retention":  {change: func(x *input) { x.log.Unsettled = true }, want: AskAgain},
 		"it was away":        {change: away, kept: true, told: true},
-		"a mirror was away":  {change: func(x *input) { away(x); x.OftenTrimmed = true }, kept: true},
+		"a mirror was away":  {change: func(x *input) { x.Update(View{OftenTrimmed: true}) }, kept: true},
 		"it was overtaken": {
 			change: func(x *input) { away(x); x.a.Failure, x.a.LogStart = OutOfRange, 200 },
 			want:   Restart, kept: true, told: true,
 		},
 		"in the ELR": {
-			change: func(x *input) { x.StayedInISR, x.a.AgreedStart.Reported = false, true }, want: TakeOver,
+			change: func(x *input) { x.Update(View{ELR: both}); x.a.AgreedStart.Reported = true }, want: TakeOver,
 		},
 		"a new copy of a trimmed batch": {
 			change: func(x *input) {
@@ -91,20 +95,20 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 		},
 		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
 		"it was emptied":          {change: emptied, want: Refill},
-		"but is needed":           {change: func(x *input) { emptied(x); x.Needed = true }},
+		"but is needed":           {change: func(x *input) { emptied(x); x.Update(View{Replicas: both, ISR: both, MinInsync: 2}) }},
 		"by a trim":               {change: func(x *input) { emptied(x); x.log.AgreedStart = 50 }},
-		"by retention":            {change: func(x *input) { emptied(x); x.Front = tens{keptFrom: 60} }},
+		"by retention":            {change: func(x *input) { emptied(x); x.o.Front = tens{keptFrom: 60} }},
 		"the leader sees no lack": {change: func(x *input) { emptied(x); x.a.AgreedStart.Reported = true }},
-		"the leader sees one":     {change: func(x *input) { x.Accepted, x.a.Refill = true, true }, want: Refill},
+		"the leader sees one":     {change: func(x *input) { x.phase, x.a.Refill = Following, true }, want: Refill},
 	} {
-		f, x := Follower{Epoch: 2}, input{
-			StartCheck{StayedInISR: true, StayedEligible: true, Front: tens{}},
+		x := input{
+			NewFollower(FollowerOptions{Self: 2, Front: tens{}}, inSync),
 			FetchResponse{LogStart: 50, HighWatermark: 100},
 			LogState{End: 100, HighWatermark: 100, LastEpoch: 1},
 		}
 		c.change(&x)
-		x.a.To = f.NextFetch(x.log)
-		got := x.Review(f.HandleResponse(x.a, x.log, nil), x.a, x.log)
+		x.a.To = x.NextFetch(x.log)
+		got := x.HandleResponse(x.a, x.log, nil)
 		kept, told := got.Keep.Range == mark.Range{To: 100}, got.Keep.Loss != mark.Loss{}
 		if got.Kind != c.want || got.AgreedStart != c.agreed || kept != c.kept || told != c.told ||
 			got.Kind == Append && got.LogStart != x.a.LogStart {

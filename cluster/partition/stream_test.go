@@ -45,7 +45,7 @@ func TestReceiverTakesOnlyWhatContinuesItsRun(t *testing.T) {
 	if g := r.Grant(8, 50); g != (Grant{Run: 7, Received: 30, Ahead: 50}) {
 		t.Errorf("a run that works grants %+v", g)
 	}
-	f, log := Follower{Epoch: 3}, LogState{End: 20, LastEpoch: 3}
+	f, log := following(3), LogState{End: 20, LastEpoch: 3}
 	for from, want := range map[int64]ActionKind{10: Ignore, 20: Append, 30: Ignore} {
 		q, current := r.Answered(Position{7, from}, f.NextFetch(log))
 		if got := f.HandleResponse(FetchResponse{To: q}, log, nil).Kind; !current || got != want {

@@ -34,12 +34,12 @@ func (t Tail) shorterThan(q FetchRequest) bool {
 // CaughtUp reports whether the log lacks nothing at its end after an Append action that wrote the
 // given number of bytes: it has reached the leader's high watermark, and has all records of earlier
 // leader epochs.
-func (f Follower) CaughtUp(a Action, bytes int, log LogState) bool {
+func (f *Follower) CaughtUp(a Action, bytes int, log LogState) bool {
 	return log.End >= a.HighWatermark && (bytes == 0 || log.LastEpoch == f.Epoch)
 }
 
 // Copied verifies the log's Tail if the log has caught up.
-func (f Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
+func (f *Follower) Copied(a Action, bytes int, log LogState, tail *Tail) {
 	if f.CaughtUp(a, bytes, log) {
 		*tail = Tail{}
 	}

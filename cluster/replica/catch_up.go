@@ -154,8 +154,7 @@ func (s *Set) restartFollower(ctx context.Context, c *archiveCatchUp) {
 		s.env.confirmer.log.warn("follower cannot restart at the end of the archive", "store",
 			"topic", p.Topic(), "partition", p.index, "err", err)
 	}
-	d.restarted.Store(true)
-	d.restarting.Store(false)
+	d.change((*partition.Follower).HasRestarted)
 	if err != nil && c.moved {
 		d.f.backOff(d)
 		return
@@ -361,7 +360,5 @@ func epochEnds(starts []files.EpochStart, end int64) []partition.EpochEnd {
 // partition is not fetched until a worker has run the job. The parameters moved and start set the
 // job's fields of the same names.
 func (d *followedPartition) restartAtArchive(moved bool, start int64) {
-	if !d.restarting.Swap(true) {
-		d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
-	}
+	d.p.env.catchUps.add(&archiveCatchUp{p: d.p, epoch: d.machine.Epoch, follower: d, moved: moved, start: start})
 }

@@ -102,27 +102,16 @@ type followedPartition struct {
 	p       *Partition
 	f       *fetcher
 	key     partitionKey
-	machine partition.Follower
-	begun   atomic.Bool // Follower.Begin has prepared the log for the first fetch
-	proven  atomic.Bool // the log needs no Follower.Prove any more
 	refused atomic.Bool // the log refused the last write because its disk is full or stalled
 	// reportsRemovals is set once the leader has sent partition.Removals; earlier releases do not.
 	reportsRemovals atomic.Bool
-	// restarting is set while a worker restarts the log at the archive's end; see restartAtArchive.
-	// restarted is set afterwards, even if that failed: a log that is still empty, or empty again,
-	// is then fetched from the leader.
-	restarting, restarted atomic.Bool
 	// syncWanted is the log's end offset at the time when the leader last asked for a sync.
 	syncWanted atomic.Int64
-	kept       atomic.Pointer[partition.Keep] // what runKeeper has last set aside
-	// leftISR and leftELR say that the follower has been outside the ISR, or outside both.
-	leftISR, leftELR atomic.Bool
-	refillAt         atomic.Pointer[time.Time] // see queueRefill
 	// handling is held while a response is handled, since the two lanes do that concurrently.
 	handling sync.Mutex
-	accepted bool // see partition.StartCheck; guarded by handling
 
-	// Guarded by f.mu.
+	// Guarded by f.mu, except machine.Epoch.
+	machine     partition.Follower
 	receiver    partition.Receiver
 	listed      bool                   // the partition is in f.mu.dirty
 	lastRequest partition.FetchRequest // the last request sent for this partition
@@ -136,16 +125,41 @@ type followedPartition struct {
 	firstRequest int64
 }
 
-// follow assigns p to the leader's fetcher for this epoch, and removes it from any other.
-func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata.LeaderEpoch) {
+// change runs an event of the follower's state machine under its lock.
+func (d *followedPartition) change(event func(*partition.Follower)) {
+	d.f.mu.Lock()
+	defer d.f.mu.Unlock()
+	event(&d.machine)
+}
+
+// snapshot returns a copy of the follower's state machine, for decisions that read the disk.
+func (d *followedPartition) snapshot() partition.Follower {
+	d.f.mu.Lock()
+	defer d.f.mu.Unlock()
+	return d.machine
+}
+
+// update gives p's follower, if it has one, the partition's present metadata and settings.
+func (a *fetchers) update(p *Partition, im *metadata.Image) {
+	a.mu.Lock()
+	d := a.mu.of[p]
+	a.mu.Unlock()
+	if d != nil {
+		d.change(func(f *partition.Follower) { f.Update(p.followerView(im)) })
+	}
+}
+
+// follow assigns p to its leader's fetcher for this epoch, and removes it from any other.
+func (a *fetchers) follow(p *Partition, im *metadata.Image) {
 	if a.dial == nil {
 		return
 	}
+	leader, epoch := p.role.Load().meta.Leader, p.role.Load().meta.LeaderEpoch
 	a.mu.Lock()
 	old := a.mu.of[p]
 	if old != nil && old.f.source == leader && old.machine.Epoch == epoch {
-		old.noteMembership()
 		a.mu.Unlock()
+		a.update(p, im)
 		return
 	}
 	f := a.mu.bySource[leader]
@@ -156,10 +170,9 @@ func (a *fetchers) follow(p *Partition, leader metadata.BrokerID, epoch metadata
 		a.mu.fresh = append(a.mu.fresh, f)
 		tick.Wake(a.more)
 	}
-	d := &followedPartition{
-		p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, machine: partition.Follower{Epoch: epoch}, synced: -1,
-	}
-	d.noteMembership()
+	d := &followedPartition{p: p, f: f, key: partitionKey{p.TopicID(), p.Index()}, synced: -1}
+	o := partition.FollowerOptions{Self: p.env.self, Front: p.front(), HasStore: p.env.remote != nil}
+	d.machine = partition.NewFollower(o, p.followerView(im))
 	a.mu.of[p] = d
 	a.mu.Unlock()
 	if old != nil {
@@ -246,7 +259,7 @@ func (a *fetchers) queueReport(p *Partition, news func(*followedPartition) (fres
 // It may not while it is delayed, because a report is a fetch and would bypass the throttle. The
 // fetch after the delay reports everything.
 func (d *followedPartition) mayReportLocked() bool {
-	return d.begun.Load() && !d.gone && d.until.IsZero()
+	return !d.machine.Paused() && !d.gone && d.until.IsZero()
 }
 
 // run starts the fetchers as they are needed, and returns when all have ended.

@@ -69,17 +69,6 @@ func SampleLog(log *commitlog.Log, offset int64) (partition.Sample, error) {
 	return s, err
 }
 
-// awaitsProofLocked reports whether a partition must stay out of requests, and queues it for
-// runProofs if so.
-func (s *session) awaitsProofLocked(d *followedPartition) bool {
-	if d.proven.Load() || s.f.all.set.sampleOf == nil || !d.machine.PredatesRecovery(d.p.logState()) {
-		return false
-	}
-	s.unproven[d] = true
-	tick.Wake(s.moreUnproven)
-	return true
-}
-
 // runProofs compares the queued partitions with the leader's logs, until ctx ends.
 func (s *session) runProofs(ctx context.Context) {
 	for {
@@ -97,8 +86,8 @@ func (s *session) runProofs(ctx context.Context) {
 }
 
 func (s *session) prove(ctx context.Context, d *followedPartition) {
-	p, set := d.p, s.f.all.set
-	if ctx.Err() != nil || d.proven.Load() || !p.isFollowerIn(d.machine.Epoch) {
+	p, set, machine := d.p, s.f.all.set, d.snapshot()
+	if ctx.Err() != nil || machine.Phase() != partition.Proving || !p.isFollowerIn(d.machine.Epoch) {
 		return
 	}
 	var ownErr error
@@ -107,14 +96,17 @@ func (s *session) prove(ctx context.Context, d *followedPartition) {
 		return sample, ownErr
 	}
 	log := p.logState()
-	action, err := d.machine.Prove(log, own, func(offset int64) (partition.Sample, error) {
+	action, err := machine.Prove(log, own, func(offset int64) (partition.Sample, error) {
+		if set.sampleOf == nil {
+			return partition.Sample{}, ErrCannotTell
+		}
 		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		return set.sampleOf(ctx, s.f.source, SampleRequest{p.TopicID(), p.index, d.machine.Epoch, offset})
 	})
 	if errors.Is(err, ErrCannotTell) {
 		set.dirs.ScrubSoon(p.log) // the scrubber at least reports a difference
-		action, err = partition.Action{Kind: partition.Ignore}, nil
+		action, err = partition.Action{Kind: partition.Proven}, nil
 	}
 	d.handling.Lock()
 	defer d.handling.Unlock()
@@ -125,7 +117,6 @@ func (s *session) prove(ctx context.Context, d *followedPartition) {
 		s.logger(d).Debug("log is not compared with the leader's yet", "err", err)
 		s.f.backOff(d)
 	default:
-		d.proven.Store(action.Kind == partition.Ignore)
 		s.carryOut(d, action, &protocol.FollowedPartition{})
 		tick.Wake(s.f.wake)
 	}

@@ -46,9 +46,9 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 	defer d.handling.Unlock()
 	f.mu.Lock()
 	asked, current := s.answeredLocked(d, res)
-	current = current && !d.gone
+	current, machine := current && !d.gone, d.machine
 	f.mu.Unlock()
-	if !current || d.restarting.Load() {
+	if !current || machine.Paused() {
 		return
 	}
 	a := partition.FetchResponse{To: asked, HighWatermark: res.HighWatermark, LogStart: res.LogStart, LeaderEnd: res.StableOffset}
@@ -77,43 +77,42 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 		a.Diverging = &partition.EpochEnd{Epoch: metadata.LeaderEpoch(res.Diverging.Epoch), End: res.Diverging.End}
 		a.HasTail = res.HasTail
 	}
-	log := d.p.logState()
-	s.carryOut(d, d.startCheck().Review(d.machine.HandleResponse(a, log, d.p.endOf), a, log), res)
+	s.carryOut(d, machine.HandleResponse(a, d.p.logState(), d.p.endOf), res)
 }
 
-// carryOut takes the follower's action on a response, and decides when to fetch again.
+// carryOut takes the follower's action on a response. It leaves slow work to other goroutines.
 func (s *session) carryOut(d *followedPartition, action partition.Action, res *protocol.FollowedPartition) {
-	f := s.f
-	if !d.hasKept(action.Keep) {
+	d.change(func(f *partition.Follower) { action = f.Take(action) })
+	switch f := s.f; action.Kind {
+	case partition.SetAside:
+		f.all.queueSetAside(d, action.Keep)
 		f.askAgain(d)
-		return
-	}
-	switch action.Kind {
 	case partition.RestartAtArchive:
 		d.restartAtArchive(true, action.LogStart)
-		return
 	case partition.Refill:
-		f.all.queueRefill(d)
-		return
+		f.remove(d) // a fetch that waits at the leader could take it back into the ISR
+		f.all.reportOutdated(d)
 	case partition.TakeOver:
 		f.all.queueTakeOver(d)
-		fallthrough
+		f.askAgain(d)
 	case partition.AskAgain:
 		f.askAgain(d)
-		return
 	case partition.Refuse:
 		s.reportRefusedTruncation(d, action.To)
-	case partition.Append:
-		d.accepted = true
-		d.proven.Store(true)
-	}
-	if action.Kind == partition.Recopy || action.Resign {
-		f.all.reportOutdated(d)
-	}
-	if action.Kind == partition.Wait || action.Kind == partition.Refuse || action.Kind == partition.Recopy {
 		f.backOff(d)
-		return
+	case partition.Wait, partition.Recopy:
+		if action.Kind == partition.Recopy || action.Resign {
+			f.all.reportOutdated(d)
+		}
+		f.backOff(d)
+	default:
+		s.writeAndFetch(d, action, res)
 	}
+}
+
+// writeAndFetch applies an action to the log, and decides when to fetch again.
+func (s *session) writeAndFetch(d *followedPartition, action partition.Action, res *protocol.FollowedPartition) {
+	f := s.f
 	if err := s.applyAction(d, action, res.Records); err != nil {
 		s.handleWriteError(d, err)
 		return
@@ -179,7 +178,7 @@ func (s *session) appendRecords(d *followedPartition, a partition.Action, record
 	if len(records) > 0 && d.p.syncsEveryAppend() {
 		d.p.env.requestSync(log)
 	}
-	if err := d.p.adoptLeaderOffsets(d.machine, a, len(records)); err != nil {
+	if err := d.p.adoptLeaderOffsets(&d.machine, a, len(records)); err != nil {
 		return err
 	}
 	s.f.reportStart(d, log.Start())

@@ -230,13 +230,17 @@ func (s *session) buildRequest() bool {
 	rest := copy(f.mu.dirty, f.mu.dirty[n:])
 	clear(f.mu.dirty[rest:])
 	f.mu.dirty = f.mu.dirty[:rest]
+	var unprepared []*followedPartition
 	for _, d := range s.building {
 		d.listed = false
+		if d.machine.Phase() == partition.Preparing {
+			unprepared = append(unprepared, d)
+		}
 	}
 	forgotten := f.mu.forgotten
 	f.mu.forgotten = nil
 	f.mu.Unlock()
-	for _, d := range s.building {
+	for _, d := range unprepared {
 		s.prepareFirstFetch(d)
 	}
 	s.addPartitions()
@@ -249,17 +253,28 @@ func (s *session) buildRequest() bool {
 // prepareFirstFetch prepares a partition's log for its first fetch with Follower.Begin. If that
 // fails, the partition is retried later.
 func (s *session) prepareFirstFetch(d *followedPartition) {
-	for !d.begun.Load() {
-		a := d.p.actionBeforeFirstFetch(d.machine)
+	for a := d.begin(); a.Kind != partition.Ignore; a = d.begin() {
 		if err := s.applyAction(d, a, nil); err != nil {
 			s.handleWriteError(d, err)
 			return
 		}
-		d.begun.Store(a.Kind == partition.Ignore)
 	}
-	if a := d.p.archivedRange(); a.Tiered && d.p.env.remote != nil && !d.restarted.Load() && a.Skips(d.p.logState()) {
-		d.restartAtArchive(false, d.p.log.Start())
+}
+
+// nextLocked carries out Follower.Next, and reports whether d.lastRequest is to be sent.
+func (s *session) nextLocked(d *followedPartition) bool {
+	log := d.p.logState()
+	switch a := d.machine.Next(log); a.Kind {
+	case partition.Ask:
+		d.lastRequest = d.machine.NextFetch(log)
+		return true
+	case partition.Prove:
+		s.unproven[d] = true
+		tick.Wake(s.moreUnproven)
+	case partition.RestartAtArchive:
+		d.restartAtArchive(false, a.LogStart)
 	}
+	return false
 }
 
 // addPartitions adds the partitions in s.building to the fetch request.
@@ -269,10 +284,9 @@ func (s *session) addPartitions() {
 	s.f.mu.Lock()
 	defer s.f.mu.Unlock()
 	for _, d := range s.building {
-		if d.gone || !d.begun.Load() || d.restarting.Load() || s.awaitsProofLocked(d) {
+		if d.gone || !s.nextLocked(d) {
 			continue
 		}
-		d.lastRequest = d.machine.NextFetch(d.p.logState())
 		d.firstRequest = cmp.Or(d.firstRequest, o.sent+1)
 		s.f.mu.runs++
 		grant := d.receiver.Grant(s.f.mu.runs, d.bytesAhead())

@@ -2,8 +2,6 @@ package replica
 
 import (
 	"context"
-	"slices"
-	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -53,9 +51,9 @@ func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
 	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart.Offset, q.LastEpoch < 0}
 	if c.judged == nil || c.judged.of != of || c.judged.Wait {
 		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
-		// After a recovery, even a member of the ISR may have deleted offsets that are in use again.
-		eligible := isInISROrELR(&r.meta, c.session.follower.Broker) && q.agreedStart.Offset <= r.epochStart
-		c.judged = &judgedStart{partition.JudgeStart(x, q.FetchRequest, eligible, p.logState(), p.front()), of}
+		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)
+		verdict := partition.JudgeStart(x, q.FetchRequest, eligible, r.epochStart, p.logState(), p.front())
+		c.judged = &judgedStart{verdict, of}
 	}
 	return c.judged.StartVerdict
 }
@@ -68,34 +66,6 @@ func (p *Partition) adoptStart(start int64) {
 	}
 }
 
-// noteMembership records that the follower is outside the ISR, or outside the ELR too.
-func (d *followedPartition) noteMembership() {
-	m, self := &d.p.role.Load().meta, d.p.env.self
-	if !slices.Contains(m.ISR, self) {
-		d.leftISR.Store(true)
-	}
-	if !isInISROrELR(m, self) {
-		d.leftELR.Store(true)
-	}
-}
-
-// startCheck returns the input for a comparison of the follower's start with its leader's. The
-// caller holds d.handling.
-func (d *followedPartition) startCheck() partition.StartCheck {
-	p, r := d.p, d.p.role.Load()
-	if d.accepted {
-		return partition.StartCheck{Accepted: true}
-	}
-	have, want := p.isrSize(r)
-	own := d.f.all.set.Image().Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: p.Topic()})
-	return partition.StartCheck{
-		StayedInISR: !d.leftISR.Load(), StayedEligible: !d.leftELR.Load(), Front: p.front(),
-		Needed: !d.leftISR.Load() && have <= want,
-		// A mirror follows its source's start, and Kafka Streams trims its repartition topics.
-		OftenTrimmed: r.meta.Copying != nil || own["retention.ms"] == "-1",
-	}
-}
-
 // askAgain backs off, and has the leader forget the partition. Otherwise the next fetch of an idle
 // partition would get no response.
 func (f *fetcher) askAgain(d *followedPartition) {
@@ -105,14 +75,6 @@ func (f *fetcher) askAgain(d *followedPartition) {
 	}
 	f.mu.Unlock()
 	f.backOff(d)
-}
-
-// queueRefill stops the fetches of a follower that lacks old records, since they could take it back
-// into the ISR, and has its log replaced.
-func (a *fetchers) queueRefill(d *followedPartition) {
-	d.f.remove(d)
-	d.refillAt.Store(new(time.Now().Add(resignInterval))) // a change of the ISR may be on its way
-	a.reportOutdated(d)
 }
 
 // queueTakeOver queues a follower for Set.takeOverLeaderships.

@@ -120,19 +120,13 @@ func (s *Set) inheritBreak(p *Partition, b mark.Break) error {
 	return p.log.ChangeMark(mark.Mark{Break: b}.Merge)
 }
 
-// hasKept reports whether the follower may go on with its action. Otherwise it asks runKeeper for
-// the copy, which can take long, and the fetcher goes on with its other partitions.
-func (d *followedPartition) hasKept(k partition.Keep) bool {
-	if kept := d.kept.Load(); k.Empty() || kept != nil && *kept == k {
-		return true
-	}
-	all := d.f.all
-	all.mu.Lock()
-	all.mu.toKeep[d] = k
-	all.mu.Unlock()
+// queueSetAside leaves the copy to runKeeper, so that the fetcher goes on with its other partitions.
+func (a *fetchers) queueSetAside(d *followedPartition, k partition.Keep) {
 	d.p.hasLastCopy.Store(true)
-	tick.Wake(all.keep)
-	return false
+	a.mu.Lock()
+	a.mu.toKeep[d] = k
+	a.mu.Unlock()
+	tick.Wake(a.keep)
 }
 
 // runKeeper copies the records aside that followers are about to drop, until ctx ends.
@@ -157,8 +151,8 @@ func (a *fetchers) runKeeper(ctx context.Context) {
 }
 
 func (a *fetchers) keepAside(ctx context.Context, d *followedPartition, k partition.Keep) error {
-	p := d.p
-	if kept := d.kept.Load(); kept != nil && *kept == k || !p.isFollowerIn(d.machine.Epoch) || p.log.End() != k.To {
+	p, machine := d.p, d.snapshot()
+	if !machine.MustSetAside(k) || !p.isFollowerIn(machine.Epoch) || p.log.End() != k.To {
 		return nil // it was asked for twice
 	}
 	path, err := a.set.dirs.KeepAside(ctx, p.log, k.From)
@@ -175,7 +169,7 @@ func (a *fetchers) keepAside(ctx context.Context, d *followedPartition, k partit
 		a.set.logger.Error("follower has set aside committed records that its leader lacks", "dir", path)
 	}
 	p.hasLastCopy.Store(false)
-	d.kept.Store(&k)
+	d.change(func(f *partition.Follower) { f.HasSetAside(k) })
 	return nil
 }
 

@@ -21,15 +21,23 @@ func (p *Partition) logState() partition.LogState {
 	}
 }
 
-// actionBeforeFirstFetch returns the action that the follower must apply to its log before its
-// first fetch.
-func (p *Partition) actionBeforeFirstFetch(f partition.Follower) partition.Action {
+func (p *Partition) followerView(im *metadata.Image) partition.View {
+	m := &p.role.Load().meta
+	v := partition.ViewOf(m)
+	v.MinInsync = int(p.Settings().Topic.Replication.MinInsyncReplicas)
+	v.OftenTrimmed = partition.OftenTrimmed(im, p.Topic(), m)
+	return v
+}
+
+// begin calls Follower.Begin, unless the leader epoch is over.
+func (d *followedPartition) begin() partition.Action {
+	p, a := d.p, partition.Action{Kind: partition.Ignore}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if !p.isFollowerIn(f.Epoch) {
-		return partition.Action{Kind: partition.Ignore}
+	if p.isFollowerIn(d.machine.Epoch) {
+		d.change(func(f *partition.Follower) { a = f.Begin(p.logState(), &p.mu.tail) })
 	}
-	return f.Begin(p.logState(), &p.mu.tail)
+	return a
 }
 
 // ensureLogLoaded loads the log if it is idle, and returns the error if that fails. A log that
@@ -55,7 +63,7 @@ func (p *Partition) isFollowerIn(epoch metadata.LeaderEpoch) bool {
 
 // adoptLeaderOffsets applies the leader's high watermark and log start after the follower has
 // appended the given number of bytes, and wakes the consumers that read from this follower.
-func (p *Partition) adoptLeaderOffsets(f partition.Follower, a partition.Action, bytes int) error {
+func (p *Partition) adoptLeaderOffsets(f *partition.Follower, a partition.Action, bytes int) error {
 	p.mu.Lock()
 	if !p.isFollowerIn(f.Epoch) {
 		p.mu.Unlock()

@@ -118,16 +118,20 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	if !p.isFollowerIn(d.machine.Epoch) {
 		return false
 	}
-	eligible, why := isInISROrELR(m, s.self), "has missed records that compaction removed"
-	if at := d.refillAt.Load(); at != nil {
-		why = "lacks old records that its leader has"
-		if eligible || time.Now().Before(*at) {
-			s.fetchers.keepOutdated(d) // it does not fetch, so no response reports it again
-			return eligible
+	var action partition.Action
+	var refills bool
+	d.change(func(f *partition.Follower) {
+		action, refills = f.Replace(p.logState(), time.Now()), f.Phase() == partition.Refilling
+	})
+	if action.Kind != partition.Recopy {
+		if refills {
+			s.fetchers.keepOutdated(d)
 		}
+		return action.Resign
 	}
-	if eligible {
-		return true
+	why := "has missed records that compaction removed"
+	if refills {
+		why = "lacks old records that its leader has"
 	}
 	s.logger.Warn("follower "+why+"; its log is set aside and copied again",
 		"topic", p.Topic(), "partition", p.Index(), "broker", m.Leader, "end", p.log.End())

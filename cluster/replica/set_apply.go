@@ -128,7 +128,7 @@ func (s *Set) assignRole(p *Partition, im *metadata.Image, m metadata.Partition)
 	case r.err != nil || p.isBroken() || r.leads || r.awaitsArchive || r.meta.Leader < 0:
 		s.fetchers.drop(p)
 	default:
-		s.fetchers.follow(p, r.meta.Leader, r.meta.LeaderEpoch)
+		s.fetchers.follow(p, im)
 	}
 }
 

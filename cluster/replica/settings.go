@@ -103,6 +103,7 @@ func (s *Set) reloadSettings(im *metadata.Image, t *topic) {
 		if p := slot.Load(); p != nil && p.log != nil {
 			s.configureLog(p, im, p.role.Load().meta.Copying)
 			p.settingsChanged()
+			s.fetchers.update(p, im)
 		}
 	}
 }

@@ -22,8 +22,7 @@ type archiveState struct {
 	pointer metadata.Pointer
 	// busy is set while a leader is repaired, or a follower restarts at the archive's end. It neither
 	// serves nor fetches meanwhile.
-	busy      bool
-	copiesAll bool // a restart has failed, so an empty follower copies from its leader
+	busy bool
 
 	uploading                  bool
 	waitingSince, failingSince time.Duration // 0: no record waits; the last upload has not failed
@@ -108,9 +107,10 @@ func (r archiver) restartFollower(start int64) {
 	r.fromStore(func(*archive.Catalog) error { return nil }, func(c *archive.Catalog, err error) {
 		if err == nil {
 			r.n.w.store.Restarts++
-			err = r.restartAfter(c, min(start, c.End))
+			_ = r.restartAfter(c, min(start, c.End)) // the next response shows what is still needed
 		}
-		r.busy, r.copiesAll = false, err != nil
+		r.busy = false
+		r.follower.HasRestarted()
 	})
 }
 

@@ -68,17 +68,26 @@ func (r *replica) keepFrom() int64 {
 	return r.leader.KeepFrom(below)
 }
 
-// recopy replaces the log of a follower that has missed removals by an empty one.
-func (r *replica) recopy() {
-	n := r.n
-	n.w.logf("%s ends at %d and is copied again", r, r.log.End())
-	n.w.recopies++
-	n.w.checkRecopy(r)
-	r.replaceLog()
+// replace carries out Follower.Replace. The old log is dropped at once, so no check can rely on it.
+func (r *replica) replace() {
+	f := r.follower
+	if a := f.Replace(r.state(), r.n.mono()); a.Kind == partition.Recopy {
+		r.replaceLog()
+	} else if a.Resign {
+		r.resign()
+	}
+	if f.Phase() == partition.Refilling {
+		r.n.later(time.Second, func() {
+			if r.follower == f {
+				r.replace()
+			}
+		})
+	}
 }
 
 func (r *replica) replaceLog() {
 	n := r.n
+	n.w.logf("%s has the offsets %d to %d, and is copied again", r, r.log.Start(), r.log.End())
 	n.drop(r)
 	n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
 	n.imageChanged()

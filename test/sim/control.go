@@ -375,7 +375,7 @@ func (n *node) serve(p part, m *metadata.Partition) {
 
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	v := partition.ViewOf(m)
-	v.MinInsync = minInsync(n.image, p.name)
+	v.MinInsync, v.OftenTrimmed = minInsync(n.image, p.name), partition.OftenTrimmed(n.image, p.name, m)
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{

@@ -56,26 +56,30 @@ type followerFetch struct {
 	reply func(partition.Position, partition.FetchResponse, []byte)
 }
 
-// fetch sends the follower's next request to the leader.
+// fetch takes the follower's next step.
 func (r *replica) fetch() {
 	f, leader := r.follower, r.n.w.nodeByID(r.view.Leader)
-	if f == nil || leader == nil || r.inFlight != 0 || r.busy || r.n.w.now < r.n.fetchesFrom || r.log.Mark().HasHoles() {
+	if f == nil || leader == nil || r.inFlight != 0 || r.n.w.now < r.n.fetchesFrom || r.log.Mark().HasHoles() {
 		return
 	}
-	for !r.begun {
-		a := f.Begin(r.state(), &r.tail)
-		r.do(a, nil)
-		if r.begun = a.Kind == partition.Ignore; !r.begun && r.log.End() > a.To {
+	for f.Phase() == partition.Preparing {
+		if !r.do(f.Begin(r.state(), &r.tail), nil) {
 			return // the disk refused; the next tick tries again
 		}
 	}
-	if !r.startCheck.Accepted && f.PredatesRecovery(r.state()) && !r.prove(leader) {
-		return
+	switch a := f.Next(r.state()); a.Kind {
+	case partition.Ask:
+		r.ask(leader)
+	case partition.Prove:
+		r.prove(leader)
+	case partition.RestartAtArchive:
+		archiver{r}.restartFollower(a.LogStart)
 	}
-	if !r.copiesAll && (archiver{r}).archived().Skips(r.state()) {
-		archiver{r}.restartFollower(r.log.Start())
-		return
-	}
+}
+
+// ask sends the follower's next request to the leader.
+func (r *replica) ask(leader *node) {
+	f := r.follower
 	r.n.w.fetches++
 	id, state := r.n.w.fetches, r.state()
 	r.inFlight = id
@@ -93,7 +97,7 @@ func (r *replica) fetch() {
 		}
 		r.n.w.net.send(leader.conn(r.n, lane), func() {
 			r.n.deliver(func() {
-				if r.follower == f && !r.busy {
+				if r.follower == f && !f.Paused() {
 					r.handleResponse(at, a, p)
 				}
 			})
@@ -111,18 +115,17 @@ func (r *replica) fetch() {
 	})
 }
 
-// prove compares the log with the leader's, without delay, and reports whether it may fetch.
-func (r *replica) prove(n *node) bool {
+// prove compares the log with the leader's, without delay.
+func (r *replica) prove(n *node) {
 	leader := n.replicas[r.part]
 	if !n.up || leader == nil || leader.leader == nil || leader.view.LeaderEpoch != r.view.LeaderEpoch {
-		return false
+		return
 	}
 	a, err := r.follower.Prove(r.state(), r.sample, leader.sample)
 	if err != nil {
 		r.n.w.fail("%s: %v", r, err)
 	}
-	r.keepAside(a.Keep)
-	return r.do(a, nil) && a.Kind == partition.Ignore
+	r.carryOut(a, nil)
 }
 
 func (r *replica) sample(offset int64) (partition.Sample, error) {
@@ -169,8 +172,12 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 		q.refuse(a)
 		return
 	}
-	v := partition.JudgeStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.state(), commitlog.FrontOf(r.log))
-	if a.Refill = v.Refill; a.Refill {
+	v := partition.JudgeStart(q.Fetch, q.FetchRequest, r.view.Eligible(q.Broker), r.leader.EpochStart(), r.state(),
+		commitlog.FrontOf(r.log))
+	if v.Wait {
+		a.Failure = partition.Elsewhere
+	}
+	if a.Refill = v.Refill; v.Refill || v.Wait {
 		q.refuse(a)
 		return
 	}
@@ -221,40 +228,44 @@ func (r *replica) handleResponse(at partition.Position, a partition.FetchRespons
 	if r.n.w.now < r.n.deafUntil && a.Failure == partition.None { // as if the next response never came
 		a.HighWatermark, a.LogStart = min(a.HighWatermark, r.log.HighWatermark()), min(a.LogStart, r.log.Start())
 	}
-	action := r.startCheck.Review(r.follower.HandleResponse(a, r.state(), r.endOf), a, r.state())
-	if action.Kind != partition.Append {
+	r.carryOut(r.follower.HandleResponse(a, r.state(), r.endOf), p)
+}
+
+// carryOut takes an action. Unless it fetches at once, the next tick does.
+func (r *replica) carryOut(action partition.Action, p []byte) {
+	if action = r.follower.Take(action); action.Kind != partition.Append {
 		r.receiver.End()
 	}
-	r.keepAside(action.Keep)
 	switch action.Kind {
-	case partition.Append:
-		r.startCheck.Accepted = true
-	case partition.Recopy:
-		r.recopy()
-		return
-	case partition.Refill:
-		r.checkRefill()
-		r.refill()
-		return
-	case partition.TakeOver:
-		r.takeOver()
-		return
+	case partition.SetAside:
+		r.keepAside(action.Keep)
+		r.follower.HasSetAside(action.Keep)
+		r.fetch()
 	case partition.RestartAtArchive:
 		archiver{r}.restartFollower(action.LogStart)
-		return
+	case partition.Refill:
+		r.checkRefill()
+		r.replace()
+	case partition.Recopy:
+		r.n.w.recopies++
+		r.n.w.checkRecopy(r)
+		r.replace()
+	case partition.TakeOver:
+		r.takeOver()
+	case partition.Wait, partition.AskAgain, partition.Refuse:
+		if action.Resign {
+			r.replace()
+		}
+	default:
+		if !r.do(action, p) {
+			r.receiver.End()
+		} else if action.Kind == partition.Append {
+			r.receiver.Appended(len(p))
+		}
+		if !r.n.cannotWrite() {
+			r.fetch()
+		}
 	}
-	if action.Resign {
-		r.resign()
-	}
-	if !r.do(action, p) {
-		r.receiver.End()
-	} else if action.Kind == partition.Append {
-		r.receiver.Appended(len(p))
-	}
-	if action.Kind == partition.Wait || action.Kind == partition.Refuse || r.n.cannotWrite() {
-		return // the next tick asks again
-	}
-	r.fetch()
 }
 
 // do is a follower's work on its log. It reports whether the log took it.

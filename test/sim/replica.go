@@ -27,7 +27,6 @@ type replica struct {
 	tail     partition.Tail
 	leader   *partition.Leader
 	follower *partition.Follower
-	begun    bool  // the follower's Begin is done
 	inFlight int64 // the last request, until a response has come; else 0
 	receiver partition.Receiver
 	feeds    map[metadata.BrokerID]*feed // of a leader
@@ -38,9 +37,9 @@ type replica struct {
 	copying  *metadata.Copy
 	rewind   metadata.Rewind // the last one that was carried out
 	archiveState
-	startCheck partition.StartCheck
 
-	fetchedAt time.Time // when a follower last sent a fetch that counted
+	settledAt time.Duration // when it learns the retention that the brokers agree on
+	fetchedAt time.Time     // when a follower last sent a fetch that counted
 }
 
 // wait is a produce with acks=all until the high watermark passes it.
@@ -99,7 +98,7 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &replica{n: n, part: p, log: l}
+	r := &replica{n: n, part: p, log: l, settledAt: n.w.now + 50*time.Millisecond}
 	l.Removals().SetKeepFrom(r.keepFrom)
 	commitlog.FrontOf(l).SetLeads(r.appliesRetention)
 	return r, lower(l, l.End())
@@ -133,7 +132,7 @@ func (r *replica) state() partition.LogState {
 		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
 		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
 		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
-		AgreedStart: r.agreedStart().Offset, Copying: r.view.Copying,
+		AgreedStart: r.agreedStart().Offset, Copying: r.view.Copying, Unsettled: r.n.w.now < r.settledAt,
 	}
 }
 
@@ -149,13 +148,14 @@ func (r *replica) become(v partition.View) {
 	}
 	moved := v.LeaderEpoch > r.view.LeaderEpoch || (r.leader == nil && r.follower == nil && !r.busy)
 	r.view = v
-	r.noteMembership()
 	if v.Leader != r.n.id { // a leader may first have to catch up with the archive
 		r.settleMark()
 	}
 	switch {
 	case !moved && r.leader != nil:
 		r.act(r.leader.Update(v, r.n.mono()))
+	case !moved && r.follower != nil:
+		r.follower.Update(v)
 	case moved:
 		r.newRole()
 	}
@@ -165,7 +165,7 @@ func (r *replica) newRole() {
 	r.leader, r.follower, r.inFlight = nil, nil, 0
 	r.feeds = map[metadata.BrokerID]*feed{}
 	r.receiver.End()
-	r.busy, r.copiesAll = false, false
+	r.busy = false
 	r.endWaits(errNotLeader)
 	r.wake()
 	if err := r.log.SetEpoch(int32(r.view.LeaderEpoch)); err != nil {
@@ -177,10 +177,8 @@ func (r *replica) newRole() {
 		archiver{r}.leadOrRepair()
 	case metadata.NoBroker:
 	default:
-		r.follower = &partition.Follower{Epoch: r.view.LeaderEpoch}
-		r.begun = false
-		r.startCheck = partition.StartCheck{StayedInISR: true, StayedEligible: true, Front: commitlog.FrontOf(r.log)}
-		r.noteMembership()
+		o := partition.FollowerOptions{Self: r.n.id, Front: commitlog.FrontOf(r.log), HasStore: r.n.w.store != nil}
+		r.follower = new(partition.NewFollower(o, r.view))
 		r.fetch()
 	}
 }

@@ -2,8 +2,6 @@ package sim
 
 import (
 	"errors"
-	"slices"
-	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -18,31 +16,6 @@ func (r *replica) agreedStart() partition.AgreedStart {
 }
 
 func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }
-
-func (r *replica) noteMembership() {
-	c := &r.startCheck
-	c.StayedInISR = c.StayedInISR && slices.Contains(r.view.ISR, r.n.id)
-	c.StayedEligible = c.StayedEligible && r.view.Eligible(r.n.id)
-}
-
-// refill stops following, and replaces the log once the replica cannot be elected.
-func (r *replica) refill() {
-	f := r.follower
-	r.busy = true
-	if r.view.Eligible(r.n.id) {
-		r.resign()
-	}
-	r.n.later(time.Second, func() {
-		switch {
-		case r.follower != f:
-		case r.view.Eligible(r.n.id):
-			r.refill()
-		default:
-			r.n.w.logf("%s starts at %d and is filled again", r, r.log.Start())
-			r.replaceLog()
-		}
-	})
-}
 
 // checkRefill fails unless an earlier release has emptied a log, or this one has no batch by which
 // to prove its start.
