@@ -4,7 +4,17 @@ import sys
 import threading
 import time
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+
+
+producers = []  # closing one that hangs would hang too
+
+
+def new_producer(member):
+    producer = Producer({"bootstrap.servers": sys.argv[1], "transactional.id": member, "log_level": 2})
+    producers.append(producer)
+    producer.init_transactions()
+    return producer
 
 
 def consume(group, member):
@@ -20,8 +30,7 @@ def consume(group, member):
         settings["partition.assignment.strategy"] = "cooperative-sticky"
     consumer = Consumer(settings)
     if txn:
-        producer = Producer({"bootstrap.servers": sys.argv[1], "transactional.id": member, "log_level": 2})
-        producer.init_transactions()
+        producer = new_producer(member)
     consumer.subscribe(["work"])
     while True:
         positions = {}
@@ -36,13 +45,17 @@ def consume(group, member):
             continue
         producer.begin_transaction()
         try:
-            producer.send_offsets_to_transaction(list(positions.values()), consumer.consumer_group_metadata())
+            producer.send_offsets_to_transaction(list(positions.values()), consumer.consumer_group_metadata(), 10)
             time.sleep(0.2)
             producer.commit_transaction()
         except KafkaException as e:
             if e.args[0].fatal():
                 raise
-            producer.abort_transaction()
+            # librdkafka keeps waiting for a coordinator that has left the metadata (its issue 5511).
+            if e.args[0].code() == KafkaError._TIMED_OUT:
+                producer = new_producer(member)
+            else:
+                producer.abort_transaction()
             time.sleep(0.2)
 
 
