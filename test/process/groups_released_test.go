@@ -14,6 +14,7 @@ import (
 func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.ReleasedAt(t, 5) // the last that stores neither
+	_, last := proc.LastRelease(t)
 	c := proc.NewCluster(t, 1)
 	b := c.Broker(1)
 	b.SetBinary(released) // it founds the cluster
@@ -51,6 +52,8 @@ func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 			}
 		}
 	}
+	allSay("Has lost 8 records", "classic", "consumer", "share")
+	restartWith(last) // it stores both, but no habits
 	allSay("Has lost 8 records", "classic", "consumer", "share")
 	restartWith(released)
 	allSay("nothing to read", "classic", "consumer")
