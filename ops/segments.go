@@ -69,7 +69,7 @@ func gatherLargest(ctx context.Context, c Client, s *health.Snapshot, checks []h
 	if len(s.Live) == 0 && c.gatherTopics(ctx, &more) == nil {
 		s.Topics = more.Topics
 	}
-	if len(s.Logs) == 0 { // they tell of defaults in which the brokers differ
+	if len(s.Logs) == 0 { // they tell of stray logs, and of defaults in which the brokers differ
 		c.gatherLogs(ctx, &more)
 		s.Logs = more.Logs
 	}

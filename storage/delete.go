@@ -35,8 +35,7 @@ func (d *Dirs) Stray(tps ...files.TopicPartition) error {
 func (d *Dirs) remove(tp files.TopicPartition, suffix string) error { return d.removeAt(tp, suffix, 0) }
 
 // removeAt takes a partition out of service and renames its directory with suffix. If Replace is
-// the caller, replacedAt is its metadata index, and the directory is kept until ReleaseReplaced.
-// Otherwise replacedAt is 0.
+// the caller, replacedAt is its metadata index, and otherwise 0.
 func (d *Dirs) removeAt(tp files.TopicPartition, suffix string, replacedAt uint64) error {
 	s, err := d.table.acquire(tp)
 	if err != nil {
@@ -129,11 +128,7 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		}
 	}
 	if suffix == files.SuffixStray {
-		if s.replacedAt > 0 {
-			d.recordReplacedLog(s, aside)
-		} else {
-			dir.addStray(aside, s)
-		}
+		dir.addStray(aside, s)
 		return dir.fs.SyncDir(dir.path)
 	}
 	if dir.hasLargeManifest() {

@@ -46,7 +46,6 @@ type env struct {
 	metrics     *dirsMetrics
 	dirs        []*directory
 	table       slotTable
-	replaced    replacedLogs
 	pages       *pageWindow
 }
 
@@ -65,7 +64,7 @@ type DirInfo struct {
 	Device        string // identifies its file system; empty when unknown
 	Err           error  // why the directory is offline; nil if it is online
 	Total, Usable int64  // bytes of the file system; -1 when unknown
-	StrayBytes    int64  // the bytes that stray logs take, of partitions that the cluster does not know
+	StrayBytes    int64  // the bytes that stray logs take
 	Lacks         int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
 	Logs          []LogInfo
@@ -97,7 +96,6 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	}
 	d.table.mu.slots = map[files.TopicPartition]*slot{}
 	d.owed.of = map[replicaID]mark.Causes{}
-	d.replaced.of = map[files.TopicPartition]replacedLog{}
 	d.mover = mover{env: &d.env, logOptions: d.logOptions, wake: make(chan struct{}, 1)}
 	d.mover.limiter = pace.Pacer{Clock: o.Mono, Slack: shortestMovePause}
 	d.pages = newPageWindow(&d.env)

@@ -1,60 +1,44 @@
 package storage
 
 import (
-	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
-	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
-func TestReplacedLogStaysUntilItIsReleased(t *testing.T) {
-	for _, keep := range []bool{false, true} {
-		synctest.Test(t, func(t *testing.T) {
-			r := newRig(t, 1)
-			r.o.StrayKeep = time.Hour
-			strays := func() (n int) {
-				entries, err := r.o.FS.ReadDir(r.o.Paths[0])
-				if err != nil {
-					t.Fatal(err)
-				}
-				for _, e := range entries {
-					if strings.HasSuffix(e.Name(), files.SuffixStray) {
-						n++
-					}
-				}
-				return n
+func TestReplacedLogStaysUntilItsReplacementEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.o.StrayKeep = time.Hour
+		d := r.start()
+		for i, causes := range []mark.Causes{0, mark.Recopied, 0} { // the second log is an unfinished copy
+			l := r.log(d, orders, 1)
+			if l.End() != 0 {
+				t.Fatalf("the new log ends at %d", l.End())
 			}
-			d := r.start()
-			for index := range uint64(2) { // the second log is an unfinished copy
-				l := r.log(d, orders, 1)
-				if l.End() != 0 {
-					t.Fatalf("the new log ends at %d", l.End())
-				}
-				r.fill(l, 10)
-				if err := d.Replace(orders, 7+index); err != nil {
-					t.Fatal(err)
-				}
+			r.fill(l, 10)
+			r.must(l.ChangeMark(mark.Mark{Causes: causes}.Merge))
+			r.must(d.Replace(orders, uint64(7+i)))
+		}
+		r.close(d)
+		d = r.start()
+		stop := r.run(d)
+		after(2 * time.Hour)
+		all := d.Strays()
+		if len(all) != 2 || all[0].ReplacedAt+all[1].ReplacedAt != 7+9 ||
+			d.Space()[0].StrayBytes != all[0].Bytes+all[1].Bytes {
+			t.Fatalf("the strays are %+v", all)
+		}
+		r.must(d.EndReplacement(all[0]))
+		for _, want := range []int{2, 1} {
+			after(40 * time.Minute)
+			if got := d.Strays(); len(got) != want {
+				t.Errorf("the strays are %+v, want %d", got, want)
 			}
-			r.close(d)
-			d = r.start()
-			stop := r.run(d)
-			after(2 * time.Hour)
-			if got := d.Replaced(); len(got) != 1 || got[orders] != 7 || strays() != 1 {
-				t.Fatalf("replaced: %v, %d strays", got, strays())
-			}
-			d.ReleaseReplaced(orders, keep)
-			after(time.Minute)
-			if (strays() == 1) != keep || len(d.Replaced()) > 0 {
-				t.Errorf("keep is %v, and %d strays are left", keep, strays())
-			}
-			after(time.Hour)
-			if strays() > 0 {
-				t.Error("the stray has not expired")
-			}
-			stop()
-			r.close(d)
-		})
-	}
+		}
+		stop()
+		r.close(d)
+	})
 }

@@ -85,9 +85,7 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 			// An unfinished move's copy can go, because its original is in another directory.
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			if dir.isKept(path) || !st.loadReplacedLog(dir, path) {
-				dir.addStray(path, nil)
-			}
+			dir.addStray(path, nil)
 		case "":
 			found = append(found, &slot{tp: tp, dir: dir})
 		}

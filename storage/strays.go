@@ -21,7 +21,7 @@ import (
 )
 
 // A stray is a log that was set aside instead of being deleted, because it may be the last copy of
-// its records: the cluster does not know its partition, or knows it with another topic id. Its
+// its records, for example because the cluster does not know its partition. Its
 // directory is renamed with the suffix -stray, as in Kafka, and is deleted after StrayKeep. This
 // package cannot tell whether the records exist elsewhere. So it lists the strays for its caller,
 // and deletes one early only when it is told to.
@@ -30,7 +30,7 @@ import (
 // expiry.
 const strayFile = "karst.stray"
 
-// Stray is a log that the cluster does not know, and that was set aside in place of being deleted.
+// Stray is a log that was set aside in place of being deleted.
 type Stray struct {
 	files.TopicPartition           // a very long topic name is cut short
 	TopicID              uuid.UUID // zero if it is not known
@@ -41,11 +41,12 @@ type Stray struct {
 	Kept                 bool          // the directory holds dirstate.KeepFile, so the log does not expire
 	Recent               bool          // the log was in service, or had its partition's name, earlier in this run
 	HighWatermark        int64         // of a Recent one
+	ReplacedAt           uint64        // the index that Replace was given, or 0; such a log does not expire
 
 	dated time.Time // see dateStray
 }
 
-// strayList holds the stray logs of one log directory, except the logs that Replace has set aside.
+// strayList holds the stray logs of one log directory.
 type strayList struct {
 	mu struct {
 		sync.Mutex
@@ -69,12 +70,18 @@ func (l *strayList) drop(path string) {
 	}
 }
 
-func (l *strayList) update(s Stray) {
+func (l *strayList) update(path string, change func(*Stray)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.mu.all, func(old Stray) bool { return old.Path == s.Path }); i >= 0 {
-		l.mu.all[i] = s
+	if i := slices.IndexFunc(l.mu.all, func(s Stray) bool { return s.Path == path }); i >= 0 {
+		change(&l.mu.all[i])
 	}
+}
+
+func (l *strayList) has(match func(Stray) bool) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.ContainsFunc(l.mu.all, match)
 }
 
 func (l *strayList) list() []Stray {
@@ -104,7 +111,13 @@ func (l *strayList) bytes() int64 {
 // from is the slot that the log has had in this run, or nil.
 func (dir *directory) addStray(path string, from *slot) {
 	s := Stray{Path: path, TopicPartition: files.PartitionAside(path)}
-	if from != nil {
+	switch {
+	case from == nil:
+		dir.readReplaced(&s)
+	case from.replacedAt > 0:
+		s.TopicPartition, s.ReplacedAt = from.tp, from.replacedAt
+		dir.writeReplaced(s)
+	default:
 		s.Recent, s.HighWatermark = true, from.lastWatermark
 	}
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
@@ -116,17 +129,17 @@ func (dir *directory) addStray(path string, from *slot) {
 			s.Bytes += info.Size()
 		}
 	}
-	s.Since, s.dated = dir.o.Mono(), dir.dateStray(path)
+	s.Since, s.dated = dir.o.Mono(), dir.dateStray(s)
 	dir.strays.add(s)
 	tick.Wake(dir.reaper.wake)
 }
 
-// dateStray returns when the stray at path was set aside, according to its strayFile. If that file
+// dateStray returns when a stray was set aside, according to its strayFile. If that file
 // is missing, or its time lies in the future, it writes the present time. It returns zero for a
-// stray that is kept, and while the clock is in doubt, as it is early in a start.
-func (dir *directory) dateStray(path string) time.Time {
-	now, note := dir.o.Wall(), filepath.Join(path, strayFile)
-	if dir.isKept(path) {
+// kept or replaced log, and while the clock is in doubt, as it is early in a start.
+func (dir *directory) dateStray(s Stray) time.Time {
+	now, note := dir.o.Wall(), filepath.Join(s.Path, strayFile)
+	if s.ReplacedAt > 0 || dir.isKept(s.Path) {
 		return time.Time{}
 	}
 	b, err := files.Read(dir.fs, note, files.MaxMetaBytes)
@@ -137,7 +150,7 @@ func (dir *directory) dateStray(path string) time.Time {
 		return time.Time{}
 	}
 	if err := vfs.WriteAtomic(dir.fs, note, strconv.AppendInt(nil, now.UnixMilli(), 10)); err != nil {
-		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", path, "err", err)
+		dir.o.Logger.Warn("cannot record when a log was set aside", "dir", s.Path, "err", err)
 	}
 	return now
 }
@@ -165,8 +178,8 @@ func (dir *directory) expireStrays(ctx context.Context) time.Duration {
 	wait := time.Hour
 	for _, s := range dir.strays.list() {
 		if s.dated.IsZero() || s.dated.After(dir.o.Wall()) {
-			s.dated = dir.dateStray(s.Path)
-			dir.strays.update(s)
+			s.dated = dir.dateStray(s)
+			dir.strays.update(s.Path, func(listed *Stray) { listed.dated = s.dated })
 		}
 		if left := dir.timeLeft(s); left > 0 {
 			wait = min(wait, max(left, time.Second), time.Minute) // the clock may stand still, or catch up

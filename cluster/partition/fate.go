@@ -77,10 +77,6 @@ func FateOf(s Stray) (fate Fate, reason string) {
 		return Kept, "it holds karst.keep"
 	case replaced && (s.ImageIndex < s.ReplacedAt || s.isOutOfSync()):
 		return Pending, "it is the old log of a replica that is being copied again"
-	case replaced && m != nil && slices.Equal(m.ISR, []metadata.BrokerID{s.Broker}):
-		return Expires, "its unfinished copy may have been elected"
-	case replaced:
-		return Deleted, "it was copied again"
 	case deleted && s.InGrace:
 		return Pending, "its topic was deleted, and karst.delete.grace has not passed"
 	case deleted:
@@ -95,8 +91,12 @@ func FateOf(s Stray) (fate Fate, reason string) {
 		return AskLeader, "the leader has not confirmed that it has the records"
 	case s.Holding == Lost && !s.AcceptsLoss:
 		return Kept, mayBeLastCopy
-	case s.Holding == Lost || s.Holding == NotHeld:
+	case s.Holding == Lost || s.Holding == NotHeld && !replaced:
 		return Expires, mayBeLastCopy
+	case replaced && len(m.ISR) < 2:
+		return Expires, "it was to be copied again, but only one replica is in sync"
+	case replaced: // the follower has set aside what the leader lacked, before it replaced the log
+		return Deleted, "it was copied again, or the replica has moved"
 	case s.Holding != Held:
 		return Pending, "not all replicas are in sync yet; it is deleted when they are"
 	case s.Departure == MovedUnchecked:

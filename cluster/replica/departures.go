@@ -87,6 +87,12 @@ func (d *Departures) addMoved(id metadata.PartitionID, how partition.Departure) 
 	d.mu.moved[id] = how
 }
 
+func (d *Departures) addDeleted(topic uuid.UUID) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.mu.deleted[topic] = true
+}
+
 func (d *Departures) movedOrDeleted(id metadata.PartitionID) (how partition.Departure, deleted bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

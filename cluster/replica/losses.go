@@ -114,8 +114,10 @@ func (s *Set) inheritBreak(p *Partition, b mark.Break) error {
 	if b.Epoch <= p.log.Mark().Break.Epoch {
 		return nil
 	}
-	if err := s.keepStrays(p); err != nil { // a damaged log may have been set aside for this one
-		return err
+	if b.Epoch != p.formerBreak { // the log that was set aside for this one may have what was lost
+		if err := s.keepStrays(p); err != nil {
+			return err
+		}
 	}
 	return p.log.ChangeMark(mark.Mark{Break: b}.Merge)
 }

@@ -128,6 +128,7 @@ type Partition struct {
 	maybeUnconfirmed atomic.Bool
 	// hasLastCopy is set while records that the leader lacks are still to be set aside.
 	hasLastCopy atomic.Bool
+	formerBreak int32                     // the epoch of the mark.Break in the intact log that this one replaces
 	formerEnd   atomic.Pointer[formerEnd] // see witnesses.go
 	// reopenable is set if the partition went offline because its log could not be prepared for its
 	// role, which may work later.

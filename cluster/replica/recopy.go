@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol"
@@ -141,31 +140,19 @@ func (s *Set) recopy(ctx context.Context, d *followedPartition) (mustResign bool
 	return false
 }
 
-// replaceLog sets a log aside until deleteReplacedLogs, and begins an empty one. The caller holds
-// Set.applying.
+// replaceLog sets an intact log aside until its copy is in sync, and calls copyAgain.
 func (s *Set) replaceLog(ctx context.Context, p *Partition) {
-	r := p.openRequest()
-	r.New, r.IfMissing = true, mark.Recopied
-	if err := s.dirs.Replace(r.TopicPartition, s.Image().Index()); err != nil {
+	if err := s.dirs.Replace(p.topicPartition(), s.Image().Index()); err != nil {
 		s.logger.Error("partition is offline", "topic", p.Topic(), "partition", p.Index(), "err", err)
 		p.fail(p.offlineError(err))
 		return
 	}
-	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
+	s.copyAgain(ctx, p)
 }
 
-// deleteReplacedLogs deletes the old logs that replaceLog has set aside, once the replica is in
-// sync again or no longer assigned to this broker. If the replica is alone in the ISR, its
-// unfinished copy may have been elected and may be worse than the old log, which then stays for
-// some days.
-func (s *Set) deleteReplacedLogs(im *metadata.Image) {
-	for tp, index := range s.dirs.Replaced() {
-		facts := partition.Stray{Broker: s.self, ReplacedAt: index, ImageIndex: im.Index()}
-		if t, ok := im.Topic(tp.Topic); ok && int(tp.Partition) < len(t.Partitions) {
-			facts.Partition = &t.Partitions[tp.Partition]
-		}
-		if fate, _ := partition.FateOf(facts); fate != partition.Pending {
-			s.dirs.ReleaseReplaced(tp, fate == partition.Expires)
-		}
-	}
+// copyAgain begins an empty log in place of one that was set aside. The caller holds Set.applying.
+func (s *Set) copyAgain(ctx context.Context, p *Partition) {
+	r := p.openRequest()
+	r.New, r.IfMissing = true, mark.Recopied
+	_ = s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true) // it fails only when ctx ends
 }

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -17,6 +18,7 @@ import (
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/mark"
 )
 
 // keyed is a batch of one record at an offset. An empty value is a tombstone; a producer above 0 is in a transaction.
@@ -68,10 +70,44 @@ func TestReplacedLogOutlivesImagesFromBeforeItsReplacement(t *testing.T) {
 	if err := s.dirs.Replace(files.TopicPartition{Topic: "t"}, s.im.Index()+2); err != nil {
 		t.Fatal(err)
 	}
-	for i, want := range []int{1, 0} {
+	for i, want := range []bool{true, false} {
 		s.topic(fmt.Sprint("other", i), 1, nil)
-		if len(s.dirs.Replaced()) != want {
-			t.Errorf("after %d more images: %v", i+1, s.dirs.Replaced())
+		s.strays.checkAll(t.Context())
+		if s.dirs.HasReplaced() != want {
+			t.Errorf("after %d more images: %v", i+1, s.Strays())
+		}
+	}
+}
+
+// The old log has known of a loss in epoch 3, and its copy is in sync.
+func TestReplacedLogStaysOnlyIfItMayBeTheLastCopy(t *testing.T) {
+	for name, c := range map[string]struct {
+		inherits      int32
+		holding       Holding
+		unclean       bool
+		deletesTopic  bool
+		stays, isKept bool
+	}{
+		"only the old loss":          {inherits: 3, holding: Held},
+		"a new one":                  {inherits: 4, holding: Held, stays: true, isKept: true},
+		"that only the leader knows": {holding: Lost, stays: true, isKept: true},
+		"that the topic accepts":     {inherits: 4, holding: Lost, unclean: true, stays: true},
+		"a deleted topic":            {deletesTopic: true},
+	} {
+		s, p := tenRecords(t, map[string]string{"unclean.leader.election.enable": fmt.Sprint(c.unclean)}, 2, 1)
+		err := s.inheritBreak(p, mark.Break{Epoch: 3})
+		s.replaceLog(t.Context(), p)
+		if err := errors.Join(err, s.inheritBreak(s.get("t", 0), mark.Break{Epoch: c.inherits})); err != nil {
+			t.Fatal(err)
+		}
+		if c.deletesTopic {
+			s.apply(metadata.DeleteTopic{ID: p.TopicID()})
+		}
+		s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return c.holding, nil }
+		s.strays.checkAll(t.Context())
+		s.restart()
+		if all := s.Strays(); (len(all) == 1) != c.stays || c.stays && all[0].Kept != c.isKept || s.dirs.HasReplaced() {
+			t.Errorf("%s: %+v", name, all)
 		}
 	}
 }

@@ -192,16 +192,15 @@ func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	}
 	s.logger.Warn(what+" is set aside and copied from its leader", "topic", p.Topic(), "partition", p.Index(),
 		"broker", m.Leader)
-	r := p.openRequest()
-	r.New, r.IfMissing = true, mark.Recopied
-	if err := s.dirs.Stray(r.TopicPartition); err != nil {
+	if err := s.dirs.Stray(p.topicPartition()); err != nil {
 		return err
 	}
 	var err error
 	if dispute != nil { // the leader may never have had its records
 		err = s.keepStrays(p)
 	}
-	return errors.Join(err, s.openLogs(ctx, s.Image(), []storage.OpenRequest{r}, true))
+	s.copyAgain(ctx, p)
+	return err
 }
 
 // reopen tries again to open logs that could not be opened.

@@ -107,8 +107,8 @@ func TestFollowerWithoutTheRewoundFileSetsItsLogAside(t *testing.T) {
 	for _, p := range s.findFailures().unrewound {
 		s.replaceUnrewoundLog(t.Context(), p)
 	}
-	if p := s.get("c", 0); p.Offline() || p.log.End() != 0 || len(s.dirs.Replaced()) != 1 {
-		t.Errorf("offline: %t; the log ends at %d; set aside: %v", p.Offline(), p.log.End(), s.dirs.Replaced())
+	if p := s.get("c", 0); p.Offline() || p.log.End() != 0 || !s.dirs.HasReplaced() {
+		t.Errorf("offline: %t; the log ends at %d; set aside: %v", p.Offline(), p.log.End(), s.Strays())
 	}
 }
 

@@ -91,8 +91,10 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	if err := s.openLogs(ctx, im, opens, first && s.restarted); err != nil {
 		return err
 	}
-	s.deleteReplacedLogs(im)
 	s.publish(im)
+	if s.dirs.HasReplaced() {
+		tick.Wake(s.strays.more)
+	}
 	tick.Wake(s.witnesses.more)
 	return nil
 }
@@ -240,7 +242,8 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		if !ok {
 			return
 		}
-		if old := t.partition(tp.Partition); old != nil { // the log is rebuilt or reopened
+		old := t.partition(tp.Partition)
+		if old != nil { // the log is rebuilt or reopened
 			if isTransient(err) && isTransient(old.role.Load().err) {
 				return
 			}
@@ -260,6 +263,9 @@ func (s *Set) openLogs(ctx context.Context, im *metadata.Image, requests []stora
 		p := newPartition(partitionOptions{
 			topic: t, index: tp.Partition, env: s.env, log: log, openErr: err, unverified: unverified,
 		})
+		if old != nil && old.log != nil && !old.hasBadRecords() {
+			p.formerBreak = old.log.Mark().Break.Epoch
+		}
 		if log != nil {
 			p.retainTombstones()
 			p.front().SetLeads(p.appliesRetention)
@@ -327,6 +333,9 @@ func (s *Set) removeTopic(t *metadata.Topic) {
 	here, ok := s.byID.get(t.ID)
 	if !ok {
 		return
+	}
+	if s.dirs.HasReplaced() {
+		s.strays.departures.addDeleted(t.ID)
 	}
 	s.byID.remove(t.ID)
 	if named, ok := s.byName.get(t.Name); ok && named == here {

@@ -130,7 +130,7 @@ type strayCleaner struct {
 	departures *Departures
 	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
 	grace      time.Duration
-	more       chan struct{} // signalled when further logs were set aside
+	more       chan struct{} // signalled when a fate may have changed
 	mu         struct {
 		sync.Mutex
 		verdicts map[string]strayVerdict // by the path of the stray log
@@ -155,7 +155,7 @@ func (j *strayCleaner) verdictOn(path string) strayVerdict {
 	return j.mu.verdicts[path]
 }
 
-// run checks the strays whenever logs were set aside, and again with a backoff while any verdict is
+// run checks the strays whenever more is signalled, and again with a backoff while any verdict is
 // not final.
 func (j *strayCleaner) run(ctx context.Context) {
 	var again <-chan time.Time
@@ -194,8 +194,8 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 // factsOf returns what is known about a stray without reading it or asking its leader.
 func (j *strayCleaner) factsOf(im *metadata.Image, stray storage.Stray) partition.Stray {
 	facts := partition.Stray{
-		Broker: j.set.self, HasKeepFile: stray.Kept, Recent: stray.Recent, ImageIndex: im.Index(),
-		InGrace: j.set.env.mono().Sub(stray.Since) < j.grace,
+		Broker: j.set.self, HasKeepFile: stray.Kept, Recent: stray.Recent, ReplacedAt: stray.ReplacedAt,
+		ImageIndex: im.Index(), InGrace: j.set.env.mono().Sub(stray.Since) < j.grace,
 	}
 	facts.Departure, facts.TopicDeleted = j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := im.TopicByID(stray.TopicID)
@@ -216,20 +216,23 @@ func (j *strayCleaner) checkStray(ctx context.Context, stray storage.Stray, last
 		last, err = j.learnHolding(ctx, im, stray, last, &facts)
 		fate, reason = partition.FateOf(facts)
 	}
-	if fate == partition.Deleted {
+	switch fate {
+	case partition.Deleted:
 		err = j.set.dirs.DeleteStray(stray, reason)
+	case partition.Kept, partition.Expires:
+		err = j.set.dirs.EndReplacement(stray)
 	}
 	switch {
 	case err != nil:
-		return strayVerdict{reason: reason + ": " + err.Error(), last: last}
-	case fate == partition.Kept: // an operator may remove the file, so no verdict is stored
+		return strayVerdict{reason: reason + "; the last attempt failed: " + err.Error(), last: last}
+	case stray.Kept: // the reason is not stored, because an operator may remove the file
 		return strayVerdict{final: true}
 	}
 	return strayVerdict{reason: reason, final: fate != partition.Pending && fate != partition.AskLeader, last: last}
 }
 
-// learnHolding adds the leader's answer to the facts, and tells of a loss that it reveals. It reads
-// the stray's end unless last has it, and returns that.
+// learnHolding adds the leader's answer to the facts. If that reveals a loss, all strays of the
+// partition are kept. It reads the stray's end unless last has it, and returns that.
 func (j *strayCleaner) learnHolding(ctx context.Context, im *metadata.Image, stray storage.Stray,
 	last *commitlog.EpochEnd, facts *partition.Stray,
 ) (*commitlog.EpochEnd, error) {
@@ -245,8 +248,9 @@ func (j *strayCleaner) learnHolding(ctx context.Context, im *metadata.Image, str
 	holding, err := j.compare(ctx, facts.Partition, stray, *last)
 	if err == nil && holding == Lost {
 		t, _ := im.TopicByID(stray.TopicID)
-		facts.AcceptsLoss = j.set.settings(im, t.Name).Topic.Replication.UncleanElection
-		err = j.tellLoss(t, stray, last.End)
+		settings := j.set.settings(im, t.Name)
+		stray.Topic, facts.AcceptsLoss = t.Name, settings.Topic.Replication.UncleanElection
+		err = errors.Join(j.set.keepStraysOf(t.ID, stray.Partition, settings), j.tellLoss(stray, last.End))
 	}
 	if err == nil {
 		facts.Holding = holding
@@ -272,13 +276,13 @@ func (j *strayCleaner) compare(ctx context.Context, m *metadata.Partition, stray
 	return holding, err
 }
 
-func (j *strayCleaner) tellLoss(t *metadata.Topic, stray storage.Stray, end int64) error {
-	stray.Topic = t.Name
-	loss := mark.Loss{
-		Range: mark.Range{From: mark.Unknown, To: end}, Why: "the leader lacked records of a former replica",
+func (j *strayCleaner) tellLoss(stray storage.Stray, end int64) error {
+	if stray.ReplacedAt > 0 { // the leader has told of it
+		return nil
 	}
-	return errors.Join(j.set.keepStraysOf(t.ID, stray.Partition, j.set.settings(j.set.Image(), t.Name)),
-		j.set.dirs.TellLossIn(stray, loss))
+	return j.set.dirs.TellLossIn(stray, mark.Loss{
+		Range: mark.Range{From: mark.Unknown, To: end}, Why: "the leader lacked records of a former replica",
+	})
 }
 
 func (j *strayCleaner) askLeader(ctx context.Context, leader metadata.BrokerID, q HoldRequest) (Holding, error) {

@@ -18,12 +18,16 @@ func (h *Handlers) sortedStrays() []replica.Stray {
 	})
 }
 
+// isProtected reports whether a stray does not expire, so that a plain prune leaves it too.
+func isProtected(s replica.Stray) bool { return s.Kept || s.ReplacedAt > 0 }
+
 func (h *Handlers) sumStrays() (sums []private.Strays) {
 	for _, s := range h.sortedStrays() {
 		left := s.Left.Milliseconds()
 		if n := len(sums); n == 0 || sums[n-1].Topic != s.Topic || sums[n-1].Reason != s.Reason {
 			sums = append(sums, private.Strays{
-				Topic: s.Topic, Reason: s.Reason, Kept: s.Kept, ExpiresInMs: left, Path: absolute(s.Path),
+				Topic: s.Topic, Reason: s.Reason, Kept: isProtected(s), ExpiresInMs: left, Path: absolute(s.Path),
+				Replaced: isProtected(s) && !s.Kept,
 			})
 		}
 		sum := &sums[len(sums)-1]
@@ -42,8 +46,8 @@ func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a 
 		case len(q.Paths) == 0:
 		case !slices.Contains(q.Paths, s.Path):
 			continue
-		case s.Kept && !q.Kept:
-			err = fmt.Errorf("%s holds karst.keep, a file that protects it from deletion", s.Path)
+		case isProtected(s) && !q.Kept:
+			err = fmt.Errorf("only --kept deletes %s, because %s", s.Path, s.Reason)
 		default:
 			err = h.o.Dirs.DeleteStray(s.Stray, "kctl broker prune")
 		}
@@ -52,7 +56,7 @@ func (h *Handlers) pruneStrayLogs(_ context.Context, q private.PruneRequest) (a 
 			return a
 		}
 		a.Strays = append(a.Strays, private.Stray{
-			Path: s.Path, Topic: s.Topic, Partition: s.Partition, Bytes: s.Bytes, Reason: s.Reason, Kept: s.Kept,
+			Path: s.Path, Topic: s.Topic, Partition: s.Partition, Bytes: s.Bytes, Reason: s.Reason, Kept: isProtected(s),
 		})
 	}
 	return a

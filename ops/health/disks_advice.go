@@ -55,7 +55,8 @@ func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-fillin
 
 // withRoomAdvice gives a finding about a directory's space its fix. That begins with a command that
 // is enough, if one is known: a move if some disk has room, and only otherwise a deletion. But a
-// shorter default that is not in force yet comes first, since it is the likely cause.
+// shorter default that is not in force yet comes first, since it is the likely cause. Stray logs come
+// before any record that is still served.
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	f.Fix = freeSpaceFix
 	var disk Crowded // of unknown content unless it is found
@@ -64,19 +65,22 @@ func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 			disk = d
 		}
 	}
+	prune, topics := s.pruning(disk)
 	if names, fixes := s.shorterDefaults(); len(names) > 0 {
 		f.Evidence += "; the brokers differ in " + strings.Join(names, " and ") + ", so the value that keeps most is in force"
-		f.Fix, f.Names = strings.Join(fixes, ". Also ")+". Or "+f.Fix, append(f.Names, clusterResource(true))
+		f.Fix, f.Names = prune+strings.Join(fixes, ". Also ")+". Or "+f.Fix, append(f.Names, clusterResource(true))
 	} else if due := disk.dueBytes(); due > disk.needs() && due > 0 {
 		f.Fix = "wait: retention.bytes is due to free " + humanize.Size(due) + " here when the leaders next check it, " +
-			"by default within five minutes. If that does not happen, " + f.Fix
+			"by default within five minutes. If that does not happen, " + prune + f.Fix
 	} else if hasRoomElsewhere(s, broker, path, disk.smallestLarge()) {
-		f.Fix = "`kctl partition rebalance --yes` moves partitions to emptier disks. Or " + f.Fix
-	} else if advice, topics := disk.deletion(); advice != "" {
-		f.Fix = advice + ". Or " + f.Fix
-		for _, name := range topics {
-			f.Names = append(f.Names, Resource{acl.Topic, name, true})
-		}
+		f.Fix = "`kctl partition rebalance --yes` moves partitions to emptier disks. Or " + prune + f.Fix
+	} else if advice, shrunk := disk.deletion(); advice != "" {
+		f.Fix, topics = prune+advice+". Or "+f.Fix, append(topics, shrunk...)
+	} else {
+		f.Fix = prune + f.Fix
+	}
+	for _, name := range topics {
+		f.Names = append(f.Names, Resource{acl.Topic, name, true})
 	}
 	return f
 }

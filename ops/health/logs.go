@@ -72,7 +72,7 @@ func logsDamaged(s *Snapshot) []Finding {
 		case slices.ContainsFunc(p.ISR, func(id int32) bool { return id != broker }):
 			fix = "nothing, as long as another replica is in sync: it is copied anew from there. Look at the disk"
 		default:
-			fix = nameCopies(copies) + "no other replica is in sync, so start the brokers that are down. " +
+			fix = aside + nameCopies(copies) + "no other replica is in sync, so start the brokers that are down. " +
 				"If this finding stays, " + fix + ", and the best log of all replicas leads"
 		}
 		return Finding{Severity: Critical, Evidence: atOffsets(l), Fix: fix}

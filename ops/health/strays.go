@@ -1,7 +1,10 @@
 package health
 
 import (
+	"cmp"
 	"fmt"
+	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -30,9 +33,11 @@ func strayLogs(s *Snapshot) (out []Finding) {
 
 func strayFinding(broker int32, severity Severity, strays private.Strays) Finding {
 	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
-	flag, otherwise := "", "otherwise that happens in "+humanize.Duration(left)
-	if strays.Kept {
-		flag, otherwise = " --kept", "nothing else does"
+	otherwise := "otherwise that happens in " + humanize.Duration(left)
+	if strays.Replaced { // that needs nobody, and the advice for a full disk names them
+		severity, otherwise = Info, "otherwise that happens when the new copy is in sync"
+	} else if strays.Kept {
+		otherwise = "nothing else does"
 	}
 	if strays.Path != "" {
 		strays.Reason += "; the first is " + strays.Path
@@ -41,9 +46,49 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
 			humanize.Count(len(strays.Partitions), "log"), firstTenIDs(strays.Partitions), strays.Reason),
-		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s",
-			humanize.Command(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic), otherwise),
+		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s", pruneCommand(broker, strays), otherwise),
 	}
+}
+
+func pruneCommand(broker int32, strays private.Strays) string {
+	flag := ""
+	if strays.Kept {
+		flag = " --kept"
+	}
+	return humanize.Command(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic)
+}
+
+// pruning begins the advice for a crowded disk with its largest stray logs, or returns "".
+func (s *Snapshot) pruning(d Crowded) (advice string, topics []string) {
+	var here []private.Strays
+	for _, a := range s.Logs {
+		for _, strays := range a.Strays {
+			if a.Broker == d.Broker && slices.ContainsFunc(strays.Paths, d.holds) {
+				here = append(here, strays)
+			}
+		}
+	}
+	slices.SortStableFunc(here, func(a, b private.Strays) int { return cmp.Compare(b.Bytes, a.Bytes) })
+	var freed int64
+	for _, strays := range here[:min(len(here), namedLosses)] {
+		advice += fmt.Sprintf("%s frees %s that is set aside, if those records are not needed (%s)",
+			pruneCommand(d.Broker, strays), humanize.Size(strays.Bytes), strays.Reason)
+		topics = append(topics, strays.Topic)
+		if freed += strays.Bytes; freed > d.needs() {
+			return advice + ". Or ", topics
+		}
+		advice += ". For more room, "
+	}
+	return advice, topics
+}
+
+// holds reports whether a log's absolute path lies on the disk, whose own paths may be relative.
+func (d Crowded) holds(log string) bool {
+	return slices.ContainsFunc(d.Paths, func(dir string) bool {
+		dir = filepath.Clean(dir)
+		return filepath.Dir(log) == dir ||
+			!filepath.IsAbs(dir) && strings.HasSuffix(filepath.Dir(log), strings.TrimLeft(dir, "./"))
+	})
 }
 
 // rescueFromStrays begins the advice for a damaged log with the stray logs of its partition, such as
@@ -53,7 +98,7 @@ func (s *Snapshot) rescueFromStrays(l private.Log) string {
 	if len(places) == 0 {
 		return ""
 	}
-	return "a log that was set aside may still have the records, so save them before it expires: " +
+	return "a log that was set aside may still have the records, so save them first: " +
 		strings.Join(places, ", or ") + " prints them, and docs/operations.md shows how to write them back. " +
 		"Apart from that, "
 }

@@ -25,7 +25,7 @@ type Stray struct {
 	Partition int32  `json:"partition"`
 	Bytes     int64  `json:"bytes"`
 	Reason    string `json:"reason"`         // why it was not deleted, as a full clause
-	Kept      bool   `json:"kept,omitempty"` // it holds karst.keep, and does not expire
+	Kept      bool   `json:"kept,omitempty"` // it does not expire, and only --kept deletes it
 }
 
 // Strays sums up the stray logs of one topic that are kept for the same reason.
@@ -39,4 +39,6 @@ type Strays struct {
 	Path        string  `json:"path,omitempty"` // of the first log; releases up to level 4 send none
 	// Paths has the directory for each entry of Partitions; releases up to level 5 send none.
 	Paths []string `json:"paths,omitempty"`
+	// Replaced says that the logs are Kept only until their replicas have been copied again.
+	Replaced bool `json:"replaced,omitempty"`
 }

@@ -34,7 +34,7 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 			Text: func(r prunedLog) string { return humanize.Size(r.Bytes) },
 		},
 		{
-			Key: "status", Doc: "deleted; planned with --dry-run; kept for karst.keep; failed",
+			Key: "status", Doc: "deleted; planned with --dry-run; kept if it needs --kept; failed",
 			Value: func(r prunedLog) any { return r.status },
 		},
 		{Key: "reason", Doc: "why the broker had not deleted it", Value: func(r prunedLog) any { return r.Reason }},
@@ -50,7 +50,7 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 			"kctl broker prune 2 --dry-run",
 			"kctl broker prune 2 orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
-			&cli.BoolFlag{Name: "kept", Usage: "also those that hold a karst.keep file, as a loss or an import leaves them"},
+			&cli.BoolFlag{Name: "kept", Usage: "also those with a karst.keep file, and those that are being copied again"},
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, columns, prune),
 	})
@@ -88,7 +88,7 @@ func prune(s *ui.Session, c *cli.Context) ([]prunedLog, error) {
 	rows, q, losses := choosePruned(all, c.Args().Tail(), c.Bool("kept"))
 	switch {
 	case len(q.Paths) < len(rows):
-		s.Say("%s with karst.keep left alone; --kept includes them", humanize.Count(len(rows)-len(q.Paths), "log"))
+		s.Say("%s left alone; --kept includes them", humanize.Count(len(rows)-len(q.Paths), "log"))
 	case len(rows) == 0:
 		s.Say("broker %d has set no such log aside", id)
 	}
