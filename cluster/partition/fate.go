@@ -50,7 +50,8 @@ const (
 type Stray struct {
 	Broker      metadata.BrokerID
 	HasKeepFile bool
-	// Recent says that the log was in service in this run of the broker. Nothing explains an older one.
+	// Recent says that the log was in service in this run of the broker. Why an older one
+	// was set aside is not stored.
 	Recent bool
 	// ReplacedAt is the metadata index at which a follower began to copy this log again, or 0.
 	// ImageIndex is that of the image behind the fields below. A start replays older images.

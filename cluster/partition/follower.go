@@ -7,14 +7,14 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 )
 
-// Phase says how far a follower has come with its leader. It only ever advances.
+// Phase says how far a follower has come with its leader. It only ever advances, and may skip some.
 type Phase uint8
 
 // The phases, in their order.
 const (
-	Preparing Phase = iota // it drops the records about which leader epochs can say nothing
-	Proving                // a log from before a recovery of the metadata must be compared first
-	Matching               // it fetches, but still doubts the leader's log start
+	Preparing Phase = iota // see Begin
+	Proving                // it fetches, but a log from before a recovery of the metadata first needs Prove
+	Matching               // Prove has succeeded
 	Following              // it has got an Append, and takes every log start of this leader
 	Refilling              // it lacks old records, and waits for its log to be replaced
 )
@@ -140,7 +140,7 @@ func (f *Follower) HasRestarted() { f.restarting, f.restarted = false, true }
 // refillDelay lets a proposal arrive by which the leader may be taking the follower into the ISR.
 const refillDelay = time.Second
 
-// Replace follows a Recopy, a Refill or a Resign, at a moment when the metadata cannot change. It
+// Replace follows a Recopy, a Refill or a Resign, while the caller applies no metadata. It
 // returns Recopy if the log may be replaced now, which it may not while it could be elected.
 // Otherwise it returns Wait. In the phase Refilling no response follows, so the caller asks again.
 func (f *Follower) Replace(log LogState, now time.Time) Action {

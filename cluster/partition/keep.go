@@ -10,7 +10,7 @@ import "github.com/karstlog/karst/storage/mark"
 // names nothing.
 type Keep struct {
 	mark.Range
-	// Loss is to be told, and the copy waits for a person. If it is zero, nothing suggests that the
+	// Loss is reported to the operator, who frees the copy. If it is zero, nothing suggests that the
 	// records were committed, and the copy may expire.
 	Loss mark.Loss
 }

@@ -17,8 +17,8 @@ import (
 //   - A follower takes the leadership over. If it was away, it may instead have missed a
 //     DeleteRecords, so it follows, but sets the records aside first.
 //
-// From the phase Following on, a follower takes every start of its leader. In a leader of an
-// earlier release, it could not tell retention from DeleteRecords.
+// From the phase Following on, a follower takes every start of its leader. Otherwise each
+// DeleteRecords on a leader of an earlier release would look like a lack of records.
 
 // AgreedStart is the offset below which a log's records were deleted by a leader's decision.
 type AgreedStart struct {
@@ -101,7 +101,7 @@ func (f *Follower) compareStarts(a FetchResponse, log LogState, end logEnd, keep
 		return logStart{is: followerEmptied}
 	case lacked.Empty() || !keep.Empty() && keep.From <= lacked.From || f.hasExpired(lacked, a):
 		return logStart{is: accepted}
-	// DeleteRecords waits for the ISR. It does not wait for the ELR, but this leader would report it.
+	// DeleteRecords waits for the ISR. It does not wait for the ELR, but its agreed start would show.
 	case !f.leftISR || !f.leftELR && a.AgreedStart.Reported:
 		return logStart{is: leaderEmptied}
 	}
@@ -147,7 +147,7 @@ func (f *Follower) startsAboveEarlierRelease(a FetchResponse, log LogState) bool
 
 // seemsEmptied stands in for JudgeStart if the leader does not run it. The follower
 // cannot see the records that it lacks, so it goes by its own first one. That may cost a needless
-// copy, for which no write must wait.
+// copy, so a follower that acks=all needs in the ISR is left alone.
 func (f *Follower) seemsEmptied(a FetchResponse, log LogState) bool {
 	return !f.needed && (log.Start == log.End || !f.hasExpired(mark.Range{From: log.Start, To: log.Start + 1}, a))
 }
