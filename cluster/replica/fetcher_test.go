@@ -238,3 +238,23 @@ func TestResponseForAReplacedLogIsNotAppendedToTheNewOne(t *testing.T) {
 		wantEnd(1)
 	})
 }
+
+func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
+	site, p := tenRecords(t, nil, 2, 1)
+	site.fetchers.dial = func(context.Context, metadata.BrokerID) (net.Conn, error) { return nil, net.ErrClosed }
+	site.fetchers.follow(p, site.im)
+	d := site.fetchers.mu.of[p]
+	s := &session{f: d.f}
+	res := &protocol.FollowedPartition{TopicID: p.TopicID(), HighWatermark: 10, LogStart: 5}
+	allocations := testing.AllocsPerRun(100, func() {
+		d.f.refetch(d)
+		s.main.req.Topics = s.main.req.Topics[:0]
+		if !s.buildRequest() {
+			t.Fatal("the request is empty")
+		}
+		s.handlePartition(res)
+	})
+	if allocations > 0 || p.log.Start() != 5 {
+		t.Errorf("%v allocations, and the log starts at %d", allocations, p.log.Start())
+	}
+}
