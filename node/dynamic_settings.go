@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -48,10 +49,9 @@ func (n *Node) applySettings() {
 	if b, err := n.loginSettings(im); err == nil { // an error is met again, and reported, below
 		n.logins.Apply(b)
 	}
-	b, err := n.effectiveSettings(im)
-	if err != nil { // unexpected, since each setting was checked when it was set
-		n.log.Error("the new settings conflict; keeping the previous ones", "err", err)
-		return
+	b, conflicts := n.effectiveSettings(im)
+	for name, err := range conflicts {
+		n.log.Error("the new settings conflict on this broker; applying all but this one", "options", name, "err", err)
 	}
 	n.server.SetConnectionLimits(connectionLimits(b.Network))
 	n.quotas.SetConnectionRates(b.Quotas.ConnectionRates)
@@ -68,23 +68,42 @@ func (n *Node) applySettings() {
 
 // settingsAtStart returns the settings for opening the logs, including dynamic ones.
 func (n *Node) settingsAtStart() *config.Broker {
-	b, err := n.effectiveSettings(n.quorum.Image())
-	if err != nil { // applySettings reports the error
-		return n.o.Config
-	}
+	b, _ := n.effectiveSettings(n.quorum.Image()) // applySettings reports the conflicts
 	return b
 }
 
 // effectiveSettings overlays the static settings with the cluster-wide and per-broker dynamic ones.
-func (n *Node) effectiveSettings(im *metadata.Image) (*config.Broker, error) {
-	merged := maps.Clone(n.o.Static)
-	if merged == nil {
-		merged = map[string]string{}
+//
+// The broker that accepted a dynamic setting did not know this broker's file, so the two can
+// conflict. Such a setting is left out, and returned with its error.
+func (n *Node) effectiveSettings(im *metadata.Image) (_ *config.Broker, conflicts map[string]error) {
+	dynamic := overlay(im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
+		im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
+	if b, _, err := config.ParseBroker(overlay(n.o.Static, dynamic)); err == nil {
+		return b, nil
 	}
-	maps.Copy(merged, im.Configs(metadata.Resource{Type: metadata.ResourceBroker}))
-	maps.Copy(merged, im.Configs(metadata.Resource{Type: metadata.ResourceBroker, Name: strconv.Itoa(int(n.id))}))
-	b, _, err := config.ParseBroker(merged)
-	return b, err
+	effective, applied := n.o.Config, n.o.Static
+	for again := true; again; { // a setting may be valid only after another
+		again, conflicts = false, map[string]error{}
+		for _, name := range slices.Sorted(maps.Keys(dynamic)) {
+			trial := overlay(applied, map[string]string{name: dynamic[name]})
+			b, _, err := config.ParseBroker(trial)
+			if err != nil {
+				conflicts[name] = err
+				continue
+			}
+			effective, applied, again = b, trial, true
+			delete(dynamic, name)
+		}
+	}
+	return effective, conflicts
+}
+
+// overlay returns a new map with the settings of both. Those of upper win.
+func overlay(lower, upper map[string]string) map[string]string {
+	both := maps.Collect(maps.All(lower))
+	maps.Copy(both, upper)
+	return both
 }
 
 func connectionLimits(c config.Network) protocol.ConnectionLimits {

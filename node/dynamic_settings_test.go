@@ -112,6 +112,17 @@ func TestSettingsOfRunTimeCountAtTheNextStart(t *testing.T) {
 	testkit.Eventually(t, "seven threads", func() bool { return n.settingsAtStart().Storage.RecoveryThreads == 7 })
 }
 
+func TestSettingThatConflictsWithTheFileCancelsNoOther(t *testing.T) {
+	n := startNode(t, nil, "log.cleaner.max.compaction.lag.ms=10")
+	adm := n.admin(t)
+	set(t, adm, "log.cleaner.min.compaction.lag.ms", "20")
+	set(t, adm, "karst.disk.reserve", "1234")
+	testkit.Eventually(t, "the new reserve", func() bool { return n.dirs.Space()[0].Reserve == 1234 })
+	if _, conflicts := n.effectiveSettings(n.quorum.Image()); len(conflicts) != 1 {
+		t.Errorf("conflicts: %v", conflicts)
+	}
+}
+
 // karst.disk.stall.ms: a directory whose disk does not come back from a write is given up, and told of as offline. The
 // setting is changed while the disk hangs.
 func TestStallLimitIsChangedAtRunTime(t *testing.T) {
