@@ -18,23 +18,28 @@ func (m *Material) Verify(role Role, now time.Time) Verdict {
 	return v
 }
 
-// checkRenewal returns an error if peers that accept old may reject renewed.
+// checkRenewal returns an error if peers that accept old may reject renewed. It is asked again
+// at every reload, so a listener takes a rejected renewal once the old certificate has expired.
 func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) error {
 	renewed.revoked = old.revoked
 	was, is := old.Verify(c.Role, now), renewed.Verify(c.Role, now)
 	from, to := old.presented[0], renewed.presented[0]
 	onlyTrust := slices.EqualFunc(old.presented, renewed.presented, (*x509.Certificate).Equal)
+	isIntermediate := func(x *x509.Certificate) bool { return hasSigned(x, to) && !hasSigned(x, x) }
 	switch {
 	case onlyTrust && (c.Role == Listener || was.Fault != nil): // nothing may delay the removal of a CA
 		return nil
 	case is.Fault != nil && is.Fault.Error() != fmt.Sprint(was.Fault): // the peers may put up with an old fault
 		return is.Fault
+	case c.Role == Listener && now.After(was.Chain.end()): // no client accepts the old one
+		return nil
+	case c.Role == Listener && !is.trusted && Verify(old.presented, renewed.Trusted, c.Role, now).trusted:
+		return fmt.Errorf("the issuer %q is unknown, unlike that of the old certificate; add the missing "+
+			"intermediate certificate to the key store, or a new CA to the trust store, or restart", is.Chain.top().Issuer)
 	case !c.AllowDNChanges && from.Subject.String() != to.Subject.String():
 		return fmt.Errorf("the subject changes from %q to %q; set ssl.allow.dn.changes=true or restart",
 			from.Subject, to.Subject)
-	case len(is.Chain) == 1 && is.Doubt != nil && slices.ContainsFunc(old.presented, func(x *x509.Certificate) bool {
-		return hasSigned(x, to) && !hasSigned(x, x)
-	}):
+	case !was.trusted && len(is.Chain) == 1 && is.Doubt != nil && slices.ContainsFunc(old.presented, isIntermediate):
 		return fmt.Errorf("the intermediate certificate %q is missing, which the old key store had; add it, or "+
 			"restart if all clients have it", to.Issuer)
 	}
@@ -54,8 +59,8 @@ func (c Config) checkRenewal(old *Material, renewed Material, now time.Time) err
 
 // judgement is the verdict on the material that a source has in use.
 //
-// A listener cannot tell a planned change of its CA from a slip, even if its trust store has changed
-// too. So it warns for a day, unless the trust store has both CAs, as in an orderly rotation.
+// A listener whose trust store lacks its old CA cannot tell a planned change of that CA from a slip.
+// So it takes the new certificate, and warns for a day.
 // It also warns of a certificate that is weaker than the old one.
 type judgement struct {
 	Verdict

@@ -83,7 +83,8 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 		{"rotation", other.Issue("k").Store(), root.CertPEM + other.CertPEM, "good", "good"},
 		{"no intermediate", leaf.Store(), "", "rejected CN=issuing", "rejected CN=issuing"},
 		{"only trusted", leaf.Store(), root.CertPEM + issuing.CertPEM, "good", "warned is not sent"},
-		{"wrong intermediate", next.Issue("k").Store(issuing), "", "rejected CN=next", "warned CN=next"},
+		{"wrong intermediate", next.Issue("k").Store(issuing), "", "rejected CN=next", "rejected CN=next"},
+		{"no new intermediate", next.Issue("k").Store(), "", "rejected CN=next", "rejected CN=next"},
 		{"ended intermediate", leaf.Store(ended), "", `rejected issuing" expired`, `rejected issuing" expired`},
 		{"for servers", issuing.Issue("k", server).Store(issuing), "", "rejected clientAuth", "good"},
 		{"for clients", issuing.Issue("k", client).Store(issuing), "", "rejected serverAuth", "rejected serverAuth"},
@@ -93,10 +94,11 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 		{"SHA-1", issuing.Issue("k", sha1).Store(issuing), "", "rejected SHA1", "warned SHA1"},
 		{"key usage", issuing.Issue("k", signsNothing).Store(issuing), "", "good", "warned digitalSignature"},
 		{"curve", issuing.Certify(p224, "k").Store(issuing), "", "rejected P-224", "rejected P-224"},
-		{"foreign", other.Issue("k").Store(other), "", "rejected unknown", "warned another CA"},
-		{"self-signed", certstest.NewCA("k").Store(), "", "rejected unknown", "warned another CA"},
+		{"foreign", other.Issue("k").Store(other), "", "rejected unknown", "rejected unknown"},
+		{"self-signed", certstest.NewCA("k").Store(), "", "rejected unknown", "rejected unknown"},
 		{"other CA file", old, other.CertPEM, "rejected unknown", "noted unknown"},
 		{"half a CA file", old, root.CertPEM[:200], "rejected no END", "rejected no END"},
+		{"old CA removed", leaf.Store(), other.CertPEM, "rejected unknown", "warned unknown"},
 		{"all new", other.Issue("k").Store(), other.CertPEM, "good", "warned another CA"},
 	} {
 		for role, want := range map[Role]string{ClusterPort: c.cluster, Listener: c.listener} {
@@ -114,6 +116,7 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 	}
 
 	w, replace := watched(t, Listener, old, "")
+	demandOutcome(t, "only the leaf", replace(leaf.Store(), ""), "rejected is missing")
 	demandOutcome(t, "no trust store", replace(next.Issue("k").Store(next), ""), "noted CN=root")
 	demandOutcome(t, "cross-signed", replace(leaf.Store(issuing, crossed), ""), "noted no other chain")
 	demandOutcome(t, "with its root", replace(leaf.Store(issuing, root), ""), "good")
@@ -124,6 +127,23 @@ func TestRenewalsAreVerifiedAsPeersWill(t *testing.T) {
 	w, replace = watched(t, ClusterPort, leaf.Store(), root.CertPEM)
 	demandOutcome(t, "started so", w.Status()[0], "faulty CN=issuing")
 	demandOutcome(t, "mended", replace(old, ""), "good")
+}
+
+func TestOnlyTheClusterPortKeepsAnExpiredCertificate(t *testing.T) {
+	valid, otherHost := days(-1, 90), func(c *x509.Certificate) { c.DNSNames, c.IPAddresses = []string{"other"}, nil }
+	for name, renewed := range map[string]*certstest.Pair{
+		"subject": root.Issue("other", valid), "host": root.Issue("k", valid, otherHost),
+		"CA": certstest.NewCA("other", valid).Issue("k", valid),
+	} {
+		for _, role := range []Role{Listener, ClusterPort} {
+			w, replace := watched(t, role, root.Issue("k", days(-9, 1)).Store(), root.CertPEM)
+			demandOutcome(t, "another "+name, replace(renewed.Store(), ""), "rejected")
+			w.reload(time.Now().Add(2 * day))
+			if got := w.Status()[0]; got.Rejected != (role == ClusterPort) {
+				t.Errorf("another %s, role %d, after the expiry: %s", name, role, outcome(got))
+			}
+		}
+	}
 }
 
 func TestACertificateEndsWithItsChain(t *testing.T) {

@@ -133,7 +133,8 @@ func (r *renewals) slips() []slip {
 		{"SSL http", binary, "intermediate certificate"},
 		{"SSL http", binary[:300], "PKCS12"},
 		{"SSL http", string(certstest.Must(pkcs12.Modern.Encode(leaf.Key, leaf.Cert, nil, "new"))), "password"},
-		{"cluster", r.issue(other).Store(other), `"CN=other" is unknown`},
+		{all, r.issue(r.root.Issue("next", certstest.AsCA)).Store(ca), `"CN=next" is unknown`},
+		{all, r.issue(other).Store(other), `"CN=other" is unknown`},
 		{"ca", other.CertPEM, `"CN=root" is unknown`},
 		{"ca", r.root.CertPEM[:200], "no END line"},
 	}
@@ -173,11 +174,6 @@ func TestSlipsInARenewal(t *testing.T) {
 
 func (r *renewals) tryWhatCannotBeRejected() {
 	other := certstest.NewCA("other")
-	r.put("SSL http", r.issue(other).Store(), 3)
-	r.awaitNamed("certificate-issuer-unknown", "CN=other", 2)
-	r.putBack(3)
-	r.AwaitNoFinding("certificate-issuer-unknown")
-
 	r.put("cluster", r.issue(other).Store(), 3)
 	r.put("ca", other.CertPEM, 3)
 	r.mendRefusal("unknown authority")
