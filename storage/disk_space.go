@@ -39,7 +39,7 @@ func (dir *directory) measureSpace() {
 	dir.watch.wakeIfHurried()
 	if full := dir.watch.space.Full(); full != dir.loggedFull {
 		dir.loggedFull = full
-		dir.o.Logger.Warn("free disk space crossed the reserve",
+		dir.o.Logger.Warn("free disk space crossed the reserve (karst.disk.reserve)",
 			"dir", dir.path, "reached", full, "free", free, "reserve", reserve)
 	}
 }

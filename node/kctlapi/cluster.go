@@ -5,6 +5,7 @@ import (
 	"net"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/karstlog/karst/archive/backup/restore/plan"
@@ -203,13 +204,19 @@ func (h *Handlers) DescribeNode() private.Node {
 	for _, c := range h.o.Certs.Status() {
 		out.Certificates = append(out.Certificates, private.Certificate(c))
 	}
-	for _, d := range h.o.Dirs.Space() {
+	withLogs := sync.OnceValue(h.o.Dirs.Describe) // it visits every partition
+	for i, d := range h.o.Dirs.Space() {
 		dir := private.Directory{
 			Path: d.Path, Total: d.Total, Usable: d.Usable, StrayBytes: d.StrayBytes, Device: d.Device, Lacks: d.Lacks,
 			Reserve: d.Reserve,
 		}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()
+		} else if d.Lacks > 0 || d.Usable < d.Total/5 {
+			dir.LogBytes = new(int64)
+			for _, l := range withLogs()[i].Logs {
+				*dir.LogBytes += l.Size
+			}
 		}
 		out.Dirs = append(out.Dirs, dir)
 	}

@@ -49,7 +49,11 @@ func certificates(rule func(c private.Certificate, now time.Time) (Finding, bool
 	return func(s *Snapshot) (out []Finding) {
 		for _, m := range s.Members() {
 			for _, c := range m.Node.Certificates {
-				if f, applies := rule(c, s.Taken); applies {
+				now := s.Taken
+				if c.Expired && !now.After(c.Expires) { // the broker's clock counts too, and Reasons has no other
+					now = c.Expires.Add(time.Second)
+				}
+				if f, applies := rule(c, now); applies {
 					f.Subject, f.Evidence = BrokerSubject(m.ID), "the certificate of "+c.Listener+" "+f.Evidence
 					out = append(out, f)
 				}
@@ -74,7 +78,9 @@ func endOfChain(severity Severity, ofLeaf, dueCA, fix string) Finding {
 }
 
 func certificateExpired(c private.Certificate, now time.Time) (Finding, bool) {
-	return endOfChain(Critical, validity(c.Expires, now), c.DueCA, renewIt), now.After(c.Expires)
+	f := endOfChain(Critical, validity(c.Expires, now), c.DueCA, renewIt)
+	f.unhealthy = c.Expired
+	return f, now.After(c.Expires)
 }
 
 func certificateExpiring(c private.Certificate, now time.Time) (Finding, bool) {
@@ -87,12 +93,15 @@ func certificateInvalid(c private.Certificate, now time.Time) (Finding, bool) {
 }
 
 func renewalRejected(c private.Certificate, now time.Time) (Finding, bool) {
+	fix := "correct the files or put the old ones back before the broker restarts, since a start would use them: "
+	if now.After(c.Expires) {
+		fix = "correct the files: "
+	}
 	return Finding{
 		Severity: Warning,
 		Evidence: validity(c.Expires, now) + ", and stays in use because the new files are rejected: " +
 			cmp.Or(c.Rejection, "the broker logs why"),
-		Fix: "correct the files or put the old ones back before the broker restarts, since a start would use them: " +
-			renewalSteps,
+		Fix: fix + renewalSteps,
 	}, c.Rejected
 }
 

@@ -14,10 +14,9 @@ import (
 // The limits for the used share of a log directory. From diskWatched on, a directory is also
 // reported if it grows fast.
 const (
-	diskWatched   = diskWarning / 2
-	diskWarning   = 0.85
-	diskUnhealthy = 0.90
-	diskCritical  = 0.95
+	diskWatched  = diskWarning / 2
+	diskWarning  = 0.85
+	diskCritical = 0.95
 )
 
 // WriteFailures are the findings about log directories, replicas and metadata logs that refuse
@@ -62,7 +61,7 @@ func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 				}
 				if kind == private.DirFull {
 					f.needsRoom = []int32{m.ID}
-					f = withRoomAdvice(s, f, m.ID, d.Path)
+					f = blameOtherFiles(withRoomAdvice(s, f, m.ID, d.Path), m.Node.Dirs, d.Path)
 				}
 				out = append(out, f)
 			}
@@ -155,13 +154,13 @@ func diskPause(s *Snapshot) time.Duration {
 	return 0
 }
 
+// disksFilling only warns. However full a disk is, the cluster is healthy until it refuses writes.
 func disksFilling(s *Snapshot) (out []Finding) {
 	disks, others := s.fileSystems()
 	for _, d := range disks {
 		f := Finding{
 			Severity: Warning, Subject: BrokerSubject(d.Broker) + " " + d.Path,
-			Evidence:  fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
-			unhealthy: d.Used() > diskUnhealthy,
+			Evidence: fmt.Sprintf("%.0f%% of %s used", 100*d.Used(), humanize.Size(d.Total)),
 		}
 		if s.isFull(d) {
 			f.needsRoom = []int32{d.Broker}
@@ -177,10 +176,37 @@ func disksFilling(s *Snapshot) (out []Finding) {
 			f.Severity = Critical
 		}
 		if d.Used() > diskWarning || soon && d.Used() > diskWatched {
-			out = append(out, withRoomAdvice(s, f, d.Broker, d.Path))
+			out = append(out, blameOtherFiles(withRoomAdvice(s, f, d.Broker, d.Path), s.Nodes[d.Broker].Dirs, d.Path))
 		}
 	}
 	return out
+}
+
+// blameOtherFiles corrects the fix for a disk of whose used space the broker's logs take less than
+// a tenth, as on a laptop. Advice that is known to free enough stays in front.
+func blameOtherFiles(f Finding, dirs []private.Directory, path string) Finding {
+	disks := private.Disks(dirs)
+	i := slices.IndexFunc(disks, func(d private.Disk) bool { return slices.Contains(d.Paths, path) })
+	if i < 0 {
+		return f
+	}
+	var logs, reserve int64
+	for _, d := range dirs {
+		if !slices.Contains(disks[i].Paths, d.Path) {
+			continue
+		}
+		if d.LogBytes == nil {
+			return f
+		}
+		logs, reserve = logs+*d.LogBytes+d.StrayBytes, d.Reserve
+	}
+	if logs >= (disks[i].Total-disks[i].Usable)/10 {
+		return f
+	}
+	f.Fix = strings.TrimSuffix(f.Fix, freeSpaceFix) + fmt.Sprintf("add space, or remove the other files that fill this "+
+		"disk: the broker's logs take only %s. %s are free, and producers are refused below %s, which the broker "+
+		"setting karst.disk.reserve can lower", humanize.Size(logs), humanize.Size(disks[i].Usable), humanize.Size(reserve))
+	return f
 }
 
 // growth returns by how many bytes a disk's use has grown in a span of time. It takes the broker's

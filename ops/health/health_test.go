@@ -142,6 +142,7 @@ var faults = []example{
 		}
 	}},
 	{"certificate-expired", "critical broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Expires = time.Time{} })},
+	{"certificate-expired", "expired at", true, onBroker2(func(n *private.Node) { n.Certificates[0].Expired = true })},
 	{"certificate-invalid", "fails verification: why", false, onBroker2(func(n *private.Node) { n.Certificates[0].Fault = "why" })},
 	{"certificate-issuer-unknown", "info broker 2", false, onBroker2(func(n *private.Node) { n.Certificates[0].Doubt = "why" })},
 	{"certificate-weak", "warning broker 2", false, onBroker2(func(n *private.Node) {
@@ -166,15 +167,21 @@ var faults = []example{
 	{"listener-unusable", "::", false, advertising("::")},
 	{"listener-unusable", "COMMAND", false, advertising("_{HOSTNAME_COMMAND}")},
 	{"disk-filling", "warning broker 2 /d: 87%", false, usable(13 * gib)},
-	{"disk-filling", "warning broker 2 /d: 92%", true, usable(8 * gib)},
-	{"disk-filling", "critical broker 2 /d", true, usable(4 * gib)},
+	{"disk-filling", "warning broker 2 /d: 92%", false, usable(8 * gib)},
+	{"disk-filling", "critical broker 2 /d", false, usable(4 * gib)},
 	{"disk-filling", "critical broker 7 /k", false, func(s *Snapshot) { s.Disks = []Disk{{7, "/k", 100, 1}} }},
+	{"disk-filling", "; add space, or remove the other files", false, onBroker2(func(n *private.Node) {
+		n.Dirs[0].Usable, n.Dirs[0].LogBytes = 8*gib, new(int64(gib))
+	})},
+	{"disk-filling", "; add space, or lower retention.ms", false, onBroker2(func(n *private.Node) {
+		n.Dirs[0].Usable, n.Dirs[0].LogBytes = 8*gib, new(int64(50*gib))
+	})},
 	{"sync-overdue", "info broker 2 /d: the disk is behind the writes", false, syncsLate(18, 299, false)},
 	{"sync-overdue", "nothing; it ends soon after the copy", false, syncsLate(81, 50, true)},
 	{"sync-overdue", "warning broker 2 /d: the disk has not kept up for 5m", false, syncsLate(2, 300, false)},
 	{"sync-overdue", "give the disk more throughput", false, syncsLate(20, 300, true)},
 	{"disk-size-unknown", "info broker 2 /d", false, onBroker2(func(n *private.Node) { n.Dirs[0].Total = 0 })},
-	{"disk-filling", "/a: 97% of 100 GiB used; the same goes for /b;", true, onBroker2(func(n *private.Node) {
+	{"disk-filling", "/a: 97% of 100 GiB used; the same goes for /b;", false, onBroker2(func(n *private.Node) {
 		n.Dirs = append(n.Dirs, private.Directory{Path: "/a", Total: 100 * gib, Usable: 3 * gib},
 			private.Directory{Path: "/b", Total: 100 * gib, Usable: 3 * gib})
 	})},

@@ -185,6 +185,9 @@ type Certificate struct {
 	Doubt     string `json:"doubt,omitempty"`      // why clients may refuse it
 	NewIssuer bool   `json:"new_issuer,omitempty"` // the doubt has come with a recent renewal
 	Weak      bool   `json:"weak,omitempty"`       // the doubt is about a key or a signature
+
+	// Expired says that Expires has passed by the broker's clock. Releases up to level 6 do not send it.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // ClusterListener is the Listener of the cluster port's certificate.
@@ -221,6 +224,8 @@ type Directory struct {
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
+	// LogBytes is the size of its logs. It is nil if the disk has much room, and from earlier releases.
+	LogBytes *int64 `json:"log_bytes,omitempty"`
 	// Lacks are the bytes that must be freed before producers can write again.
 	Lacks int64 `json:"lacks_bytes,omitempty"`
 	// Reserve are the bytes that producers must leave free. Earlier releases send none.

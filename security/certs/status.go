@@ -14,6 +14,7 @@ type Status struct {
 	Fault, Doubt      string    // see Verdict
 	NewIssuer         bool      // the doubt has come with a recent renewal
 	Weak              bool      // see Verdict
+	Expired           bool      // Expires has passed
 }
 
 // Status describes the watched certificates.
@@ -27,6 +28,7 @@ func (w *Watcher) Status() (all []Status) {
 			Expiring: j.Chain.due(now) != nil, DueCA: j.Chain.dueAuthority(now),
 			Rejected: s.failure != "", Rejection: s.failure, CRLProblem: s.crlProblem,
 			Fault: textOf(j.Fault), Doubt: j.doubt(), NewIssuer: j.former != nil, Weak: j.Weak,
+			Expired: now.After(j.Chain.end()),
 		})
 	}
 	return all

@@ -53,11 +53,14 @@ func TestCertificatesAreRenewed(t *testing.T) {
 	connect(removed.Issue("Ann's job"))
 	s.FollowAdviceBy("certificate-client-expiring", func(f proc.Finding) {
 		s.demandText(f.Subject, "CN=app")
-		s.AwaitHealth()
+		if out, _, status := s.Kctl("cluster", "health"); status != 10 {
+			t.Errorf("with an expired certificate, the health check exits with %d: %s", status, out)
+		}
 		s.must(app.Close())
 		connect(ca.Issue("app", years))
 		// The finding stays for some seconds, which these use.
 		s.FollowAdviceBy("certificate-expired", replacing("of B", expired, ca.Issue("k").Store()))
+		s.AwaitHealth()
 		s.FollowAdviceBy("certificate-invalid", replacing("serverAuth", invalid, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-weak", replacing("digitalSignature", weak, ca.Issue("k").Store()))
 		s.FollowAdviceBy("certificate-issuer-unknown",

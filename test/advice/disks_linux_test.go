@@ -38,6 +38,22 @@ func (s site) fill() {
 	}
 }
 
+// A disk that other files fill, as on a laptop, is unhealthy only while it refuses producers.
+func TestOtherFilesFillTheDisk(t *testing.T) {
+	testkit.SlowParallel(t)
+	dir := diskOf(t, "64m")
+	s := startSite(t, 1, "log.dirs="+dir)
+	s.MustShell("head -c 58M /dev/zero >" + filepath.Dir(dir) + "/film")
+	s.demandText(s.AwaitFinding("disk-filling").Fix, "other files")
+	s.AwaitHealth()
+	s.kctl("config set broker default karst.disk.reserve=8000000")
+	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
+		s.demandText(f.Fix, "karst.disk.reserve")
+		s.kctl("config set broker default karst.disk.reserve=1000000")
+	})
+	s.AwaitHealth()
+}
+
 func TestSpaceIsFreed(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startSite(t, 1, smallDisk(t), "log.segment.delete.delay.ms=100")

@@ -2,14 +2,10 @@ package proc
 
 import (
 	"bytes"
-	"os"
 	"os/exec"
 	"strconv"
 	"strings"
 	"testing"
-
-	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/internal/vfs"
 )
 
 // Cluster is several brokers that belong together.
@@ -121,15 +117,5 @@ func (c *Cluster) AwaitHealth() {
 			running++
 		}
 	}
-	wait := []string{"cluster", "health", "--wait", "--brokers", strconv.Itoa(running), "--timeout"}
-	if total, free, _ := vfs.OS().Space(os.TempDir()); free >= total/8 { // zeros after an error
-		c.MustKctl(append(wait, "60s")...)
-		return
-	}
-	// No broker on a disk that is 90 % full is healthy, and this machine's may be.
-	testkit.Eventually(c.t, "all is well, except for this machine's disk", func() bool {
-		reasons, _, status := c.Kctl(append(wait, "1s")...)
-		c.t.Log(reasons)
-		return status == 0 || reasons != "" && strings.Count(reasons, "\n") == strings.Count(reasons, " disk-filling ")
-	})
+	c.MustKctl("cluster", "health", "--wait", "--brokers", strconv.Itoa(running), "--timeout", "60s")
 }
