@@ -38,3 +38,13 @@ func TestDoctorTellsWhatItCannotCheckForProduction(t *testing.T) {
 	ann.says("doctor --production --only two-replicas", exit.Unhealthy, "not-checked +1 partition")
 	ann.says("doctor --production --only security-unknown", exit.Unhealthy, "security-unknown")
 }
+
+func TestDoctorChecksTheHostWithoutALogin(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	stranger, unwritable := s.as("nobody", "wrong"), s.file("no directory")
+	stranger.says("doctor --production --data "+unwritable, exit.Unhealthy, "slow-sync", "not-checked +the cluster")
+	stranger.says("doctor --only host --data "+unwritable, exit.Unhealthy, "slow-sync", "!not-checked +the cluster")
+	stranger.says("doctor --only swap --data "+unwritable, exit.OK)
+	stranger.says("doctor --only swap,leaderless --data "+unwritable, exit.Unhealthy, "not-checked +the cluster")
+	stranger.says("doctor", exit.Denied)
+}

@@ -133,7 +133,8 @@ func Command(s *ui.Session) *cli.Command {
 		Usage: "find out what is wrong with a cluster or a host, and what to do",
 		Description: cmdline.Describe("Exits with 10 when something is critical, or a warning that is not accepted "+
 			"(`kctl notify accept`). With --data it also looks at this machine, as "+
-			"the host of a broker. Most findings about security are only info, unless you give --security. "+
+			"the host of a broker. That needs no login: a cluster that cannot be asked is then reported as not checked, "+
+			"unless you give --only host. Most findings about security are only info, unless you give --security. "+
 			"The table folds equal findings into one; -o wide and the other formats list each.\n\n"+
 			"--production goes through the checklist for production, and names the items that it cannot check. "+
 			"Findings about security then count too, and so does a check that could not run.\n\n"+
@@ -146,7 +147,7 @@ func Command(s *ui.Session) *cli.Command {
 			"kctl doctor --only leaderless,under-min-isr"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "data", Usage: "also check this machine, with the data directory `DIR`"},
-			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas"},
+			&cli.StringSliceFlag{Name: "only", Usage: "just these `FINDINGS`, separated by commas; host stands for those of --data"},
 			&cli.BoolFlag{Name: "security", Usage: "just the findings about security, and exit with 10 for any of them"},
 			&cli.BoolFlag{Name: "production", Usage: "also check whether the cluster is ready for production"},
 			&cli.BoolFlag{Name: "bundle", Usage: "write an archive for a bug report (default FILE: karst-bundle-TIME.tar.gz)"},
@@ -223,8 +224,19 @@ func (k checks) and(more checks) checks {
 	return checks{slices.Concat(k.cluster, more.cluster), slices.Concat(k.local, more.local)}
 }
 
+// ofHost returns those of the checks that need no cluster.
+func (k checks) ofHost() checks {
+	return checks{local: slices.DeleteFunc(slices.Clone(k.local), func(c localCheck) bool { return !c.host })}
+}
+
 func chooseChecks(c *cli.Context) (checks, error) {
 	only := strings.FieldsFunc(strings.Join(c.StringSlice("only"), ","), func(r rune) bool { return r == ',' })
+	if slices.Contains(only, "host") {
+		only = slices.DeleteFunc(only, func(id string) bool { return id == "host" })
+		for _, k := range usualChecks().ofHost().local {
+			only = append(only, k.id)
+		}
+	}
 	slices.Sort(only)
 	only = slices.Compact(only)
 	wanted := func(id string) bool {
@@ -274,7 +286,15 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 			})
 		})
 	}
-	ofCluster := found
+	found = k.addLocal(here, found)
+	snapshot.MarkAccepted(found)
+	health.Sort(found)
+	return snapshot, found, nil
+}
+
+// addLocal adds the findings of the local checks to those of the cluster.
+func (k checks) addLocal(here *machine, ofCluster []health.Finding) []health.Finding {
+	found := ofCluster
 	for _, check := range k.local {
 		for _, f := range check.run(here) {
 			f.ID = cmp.Or(f.ID, check.id) // a gap has its own
@@ -284,9 +304,25 @@ func (k checks) run(ctx context.Context, l *admin.Client, dir string) (*health.S
 			}
 		}
 	}
-	snapshot.MarkAccepted(found)
+	return found
+}
+
+// runWithoutCluster checks only this machine, after an error has kept doctor from the cluster. The
+// broker's system user has no login. If no check of the host is chosen, it returns the error.
+func (k checks) runWithoutCluster(s *ui.Session, c *cli.Context, cause error) ([]health.Finding, error) {
+	host := k.ofHost()
+	if status, _ := exit.Classify(cause); host.count() == 0 || status != exit.Timeout && status != exit.Denied {
+		return nil, cause
+	}
+	found := host.addLocal(&machine{dir: c.String("data")}, nil)
+	if host.count() < k.count() {
+		gap := health.Gap{What: "the cluster", Why: exit.Text(cause)}.Finding()
+		gap.Fix = "give the address and a login of a running broker; or check the cluster from your own machine, " +
+			"and add --only host here"
+		found = append(found, gap)
+	}
 	health.Sort(found)
-	return snapshot, found, nil
+	return found, host.conclude(c.Context, s, c, found)
 }
 
 // runFolded is runDoctor for people.
@@ -308,14 +344,19 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	}
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithOwnVerdict)
 	if err != nil {
-		return nil, err
+		return chosen.runWithoutCluster(s, c, err)
 	}
 	defer closeClient()
 	snapshot, found, err := chosen.run(ctx, l, c.String("data"))
 	if err != nil {
-		return nil, err
+		return chosen.runWithoutCluster(s, c, err)
 	}
 	l.SayStore(snapshot)
+	return found, chosen.conclude(ctx, s, c, found)
+}
+
+// conclude says the verdict, or returns it if it is a failure.
+func (k checks) conclude(ctx context.Context, s *ui.Session, c *cli.Context, found []health.Finding) error {
 	bad := 0
 	for _, f := range found {
 		if !f.Accepted && fails(c, f) {
@@ -324,23 +365,23 @@ func runDoctor(s *ui.Session, c *cli.Context) ([]health.Finding, error) {
 	}
 	switch {
 	case bad > 0:
-		text := humanize.Count(chosen.count(), "check") + ", " + humanize.Count(bad, "finding")
-		return found, &exit.Error{Status: exit.Unhealthy, Text: text, Advice: "see FIX of each"}
+		text := humanize.Count(k.count(), "check") + ", " + humanize.Count(bad, "finding")
+		return &exit.Error{Status: exit.Unhealthy, Text: text, Advice: "see FIX of each"}
 	case ctx.Err() != nil:
-		return found, &exit.Error{
+		return &exit.Error{
 			Status: exit.Timeout, Text: "not all checks could be completed", Err: ctx.Err(), Advice: "give a longer --timeout",
 		}
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Loss }):
 		s.Say("%s: the cluster works, but a group without members has lost records",
-			humanize.Count(chosen.count(), "check"))
+			humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, isUnchecked):
-		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(chosen.count(), "check"))
+		s.Say("%s, no fault found, but not everything could be checked", humanize.Count(k.count(), "check"))
 	case slices.ContainsFunc(found, func(f health.Finding) bool { return f.Weakness && !f.Accepted }):
-		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(chosen.count(), "check"))
+		s.Say("%s: the cluster works, but `kctl doctor --security` fails", humanize.Count(k.count(), "check"))
 	default:
-		s.Say("%s, nothing to do", humanize.Count(chosen.count(), "check"))
+		s.Say("%s, nothing to do", humanize.Count(k.count(), "check"))
 	}
-	return found, nil
+	return nil
 }
 
 // fails reports whether a finding makes doctor exit with 10. A user who may see nothing must not

@@ -16,7 +16,7 @@ func uncheckableItems(x *machine) (out []health.Finding) {
 		"size disks, memory and network with the formulas in docs/production.md")
 	if x.dir == "" {
 		add("hosts", "the file systems, sync times and limits on open files of other machines",
-			"run `kctl doctor --production --data DIR` on each broker's machine, as the broker's user")
+			"run `kctl doctor --only host --data DIR` on each broker's machine, as the broker's user")
 	}
 	add("limits", "how much each client needs", "set max.connections, and give clients quotas")
 	add("durability", "the settings of producers, or what a power cut may cost you",
