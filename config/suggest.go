@@ -19,7 +19,8 @@ func Suggest(s Scope, name string) string {
 			continue
 		}
 		d := spelling.Distance(want, normalizeName(o.Name), bestDistance)
-		if s == ScopeBroker && "log."+want == o.Name || want == strings.TrimPrefix(o.Name, "karst.") {
+		if s == ScopeBroker && "log."+want == o.Name || want == strings.TrimPrefix(o.Name, "karst.") ||
+			want+".ms" == o.Name {
 			d = 0
 		}
 		if d < bestDistance {

@@ -103,6 +103,7 @@ func TestSuggest(t *testing.T) {
 		scope      Scope
 		name, want string
 	}{
+		{ScopeTopic, "retention", "retention.ms"},
 		{ScopeTopic, "retention.m", "retention.ms"},
 		{ScopeTopic, "retentoin.ms", "retention.ms"},
 		{ScopeTopic, "retention_ms", "retention.ms"},

@@ -134,6 +134,10 @@ func produce(s *ui.Session, c *cli.Context) error {
 	if p.Format == "schema" {
 		return output.PrintSchema(p, producedColumns())
 	}
+	if c.NArg() > 1 {
+		return exit.Usagef("too many arguments: produce takes one topic, and reads the records from the standard " +
+			"input, as in `echo hello | kctl produce TOPIC`")
+	}
 	if err := cmdline.NeedArgs(c, 1, 1, "topic"); err != nil {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -72,6 +73,7 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 		topics = append(topics, t)
 	}
 	var rows []change
+	settings := map[string]string{} // the same for all new topics
 	status, err := l.Run(c, l.TopicCreation(topics, func(t ops.TopicOutcome) error {
 		switch {
 		case errors.Is(t.Err, kerr.TopicAlreadyExists) && c.Bool("if-not-exists"): // it need not be what was asked for
@@ -82,9 +84,19 @@ func topicCreate(s *ui.Session, c *cli.Context) ([]change, error) {
 			return exit.About("topic "+t.Topic, configHint(t.Err, template.Configs))
 		default:
 			rows = append(rows, change{topic: t.Topic, action: "create", details: createDetails(t.Created, template)})
+			for _, setting := range t.Created.Configs {
+				settings[setting.Name] = output.OrEmpty(setting.Value)
+			}
 		}
 		return nil
 	}))
+	if text := retentionText(settings); text != "" && !c.IsSet("output") {
+		subject := "the topic "
+		if len(topics) > 1 {
+			subject = "each new topic "
+		}
+		s.LastWord = strings.TrimSpace(subject + text + "\n" + s.LastWord)
+	}
 	return withStatus(rows, status), err
 }
 

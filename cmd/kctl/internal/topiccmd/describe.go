@@ -31,6 +31,7 @@ type topicDetail struct {
 	mirror     *mirrorops.Copy
 	archive    *private.ArchivedTopic
 	writers    ops.Writers
+	retention  string // see retentionText
 }
 
 type partitionDetail struct {
@@ -168,7 +169,11 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 			d.partitions = append(d.partitions, facts.detailOf(*t.Topic, p))
 		}
 		d.archive = archiveOf(ctx, l, *t.Topic, d.configs)
-		d.configs = ops.ChangedOnly(d.configs)
+		settings := map[string]string{}
+		for _, r := range d.configs {
+			settings[r.Key] = output.OrEmpty(r.Value)
+		}
+		d.retention, d.configs = retentionText(settings), ops.ChangedOnly(d.configs)
 		out = append(out, d)
 	}
 	return out, nil
@@ -261,6 +266,9 @@ func (d topicDetail) summary() []string {
 	}
 	if d.underReplicated > 0 {
 		parts = append(parts, fmt.Sprintf("%d under-replicated", d.underReplicated))
+	}
+	if d.retention != "" {
+		parts = append(parts, d.retention)
 	}
 	return parts
 }
