@@ -284,9 +284,13 @@ func (v *visit) hasNoTopics() bool {
 func howToConnect(v *visit) {
 	protocol, addresses := findListener(v, "")
 	first, _, _ := strings.Cut(addresses, ",")
+	target := humanize.ShellWord(first)
+	if protocol == "PLAINTEXT" {
+		target += " --profile -" // a selected profile would add its TLS and login
+	}
 	shell := v.Code("Produce and consume", strings.ReplaceAll("kctl topic create hello -b ADDR\n"+
 		"echo 'first record' | kctl produce hello -b ADDR\n"+
-		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", humanize.ShellWord(first)))
+		"kctl consume hello --start start --num 1 -b ADDR", "ADDR", target))
 	shell.Half, shell.Help = true, "In a shell. The record then shows under Topics."
 	client := v.Code("Connect a client", "bootstrap.servers="+addresses+"\nsecurity.protocol="+protocol)
 	client.Half, client.Help = true, "Every Kafka client works as it is."

@@ -22,6 +22,7 @@ func TestTutorial(t *testing.T) {
 	shows := map[string]string{"": "broker 2", "topic/messages?name=payments": "paid", "doctor": "broker-down"}
 
 	script := fmt.Sprintf("exec 2>&1; cd %s; PATH=%s:$PATH\n", t.TempDir(), bin) +
+		"export KCTL_CONFIG=$PWD/profiles; kctl profile add production -b 127.0.0.1:1 -X security.protocol=SSL\n" +
 		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
 	var expected []string
 	steps := regexp.MustCompile(codeBlock.String() + `|<(http://[^/]+/)(.*?)>`)

@@ -43,11 +43,11 @@ fell() {
 
 all=$host:$(client 1),$host:$(client 2),$host:$(client 3)
 deadline=$(($(date +%s) + ${PATIENCE:-60}))
-until "$kctl" cluster health --wait --brokers 3 --timeout 2s -b "$all" >/dev/null 2>&1; do
+until "$kctl" cluster health --wait --brokers 3 --timeout 2s -b "$all" --profile - >/dev/null 2>&1; do
 	! fell || exit 1
 	if [ "$(date +%s)" -ge $deadline ]; then
 		echo "the cluster did not form; the brokers' logs are $dir/*.log" >&2
-		"$kctl" cluster health -b "$all" >&2 || true
+		"$kctl" cluster health -b "$all" --profile - >&2 || true
 		exit 1
 	fi
 done
@@ -58,13 +58,13 @@ three brokers run: $all
   logs      $dir/1.log $dir/2.log $dir/3.log
 
 try, in another terminal:
-  $kctl cluster status -b $all
-  $kctl topic create t -p 6 -b $all
-  seq -f %g:paid 1000 | $kctl produce t --parse '%k:%v\\n' -b $all
-  $kctl consume t -s start --exit -o value -b $all | wc -l
+  $kctl cluster status -b $all --profile -
+  $kctl topic create t -p 6 -b $all --profile -
+  seq -f %g:paid 1000 | $kctl produce t --parse '%k:%v\\n' -b $all --profile -
+  $kctl consume t -s start --exit -o value -b $all --profile - | wc -l
   kill -9 $pid2   # broker 2: the others take over, and nothing is lost
-  $kctl consume t -s start --exit -o value -b $all | wc -l
-  $kctl cluster status -b $all
+  $kctl consume t -s start --exit -o value -b $all --profile - | wc -l
+  $kctl cluster status -b $all --profile -
 
 Ctrl-C stops them; the data stays in $dir.
 END

@@ -15,6 +15,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/security/certs/certstest"
 )
 
 // toolAt returns a function that runs a tool and holds its exit status and output against the given ones.
@@ -51,7 +52,12 @@ func TestHealthCheckNeedsOnlyTheBootstrapAddress(t *testing.T) {
 	}()
 	b := karsttest.Start(t, karsttest.Setting("advertised.listeners", "PLAINTEXT://"+dead.Addr().String()))
 	toolAt(t, "kafka-broker-api-versions", b.Bootstrap())("", 0, `\(id: 1 .* -> ERROR: `)
-	toolAt(t, "kafka-broker-api-versions", []string{dead.Addr().String()})("", 1, "cannot reach")
+	brief := "--command-config " + certstest.File(t, "default.api.timeout.ms=500")
+	toolAt(t, "kafka-broker-api-versions", []string{dead.Addr().String()})(brief, 1, "(?s)trying for.*cannot reach")
+	_, stderr, _ := execute(t, "", "topic", "list", "-b", dead.Addr().String())
+	if strings.Contains(stderr, "trying for") || !strings.Contains(stderr, "kctl cluster health --wait") {
+		t.Errorf("kctl's own commands must fail at once, and say how to wait: %s", stderr)
+	}
 }
 
 func TestQuorumAliasShowsEveryBroker(t *testing.T) {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"os/signal"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -166,6 +167,34 @@ func TestStartIsAnnouncedToMachines(t *testing.T) {
 		}
 	}
 	demandText(t, b.Log(), "ready in", humanize.ShellWord(proc.Binary(t))+" produce greetings")
+}
+
+func TestPrintedCommandsIgnoreTheSelectedProfile(t *testing.T) {
+	t.Parallel()
+	b, dir := proc.New(t, proc.Options{Flags: []string{"--log-format", "text"}}), t.TempDir()
+	b.Start()
+	b.Await("the banner", b.Served)
+	write(t, dir, "profiles", []byte(`{current: production, profiles: {production: {bootstrap: ["`+
+		proc.FreeAddrs(t)[0]+`"], properties: {security.protocol: SSL}}}}`))
+	_, next, _ := strings.Cut(b.Log(), "next:\n")
+	shell := exec.Command("sh", "-ec", strings.Join(strings.Split(next, "\n")[:2], "\n"))
+	shell.Env = []string{"KCTL_CONFIG=" + filepath.Join(dir, "profiles")}
+	if out, err := shell.CombinedOutput(); err != nil || !strings.Contains(string(out), "hello") {
+		t.Errorf("%v: %s", err, out)
+	}
+}
+
+func TestClosedTerminalStopsTheBrokerCleanly(t *testing.T) {
+	hangups := make(chan os.Signal, 1)
+	signal.Notify(hangups, syscall.SIGHUP) // so the broker does not inherit it as ignored if the tests run under nohup
+	defer signal.Stop(hangups)
+	b := proc.New(t, proc.Options{})
+	b.Start()
+	b.Signal(syscall.SIGHUP)
+	if status := b.Status(); status != 0 {
+		t.Errorf("status %d", status)
+	}
+	demandText(t, b.Log(), `"stopped"`)
 }
 
 // The steps of Kafka's quick start. TMPDIR confines kafka-server-stop to this test's broker.

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"io"
 	"maps"
 	"math"
 	"slices"
@@ -17,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
@@ -42,7 +44,8 @@ func Flags() []cli.Flag {
 			Usage: "`FILE` of client properties, as Kafka's own tools take it (default: KCTL_COMMAND_CONFIG)",
 		},
 		&cli.StringFlag{
-			Name: "profile", Category: where, Usage: "the cluster that kctl profile calls `NAME` (default: KCTL_PROFILE, else the current one)",
+			Name: "profile", Category: where,
+			Usage: "the cluster that kctl profile calls `NAME`; - for no profile (default: KCTL_PROFILE, else the current one)",
 		},
 		&cli.StringFlag{Name: "timeout", Category: where, Usage: "`DURATION` to wait for brokers, and for a change to be visible (default: 30s)"},
 	}
@@ -55,6 +58,7 @@ type Client struct {
 	Props   *Properties
 	opts    []kgo.Opt
 	dialer  *dialer
+	profile string       // whose cluster this is; empty: none
 	split   health.Split // of the seeds, when the client was opened
 	// warnIfStale is called by Close. It is nil if the command needs no such warning.
 	warnIfStale func()
@@ -70,6 +74,7 @@ type connectOptions struct {
 	noPing     bool
 	noBrokers  bool
 	ownVerdict bool
+	writes     bool
 }
 
 // With adds options of franz-go to this client, but not to those derived from it.
@@ -87,6 +92,10 @@ func WithoutBrokers(o *connectOptions) { o.noPing, o.noBrokers = true, true }
 // cluster has no controller. It is for commands that report these problems in their own result.
 func WithOwnVerdict(o *connectOptions) { o.ownVerdict = true }
 
+// Writing is the Option for commands that write records or offsets. At a terminal they name their
+// profile first, as all commands that make a change do.
+func Writing(o *connectOptions) { o.writes = true }
+
 // Connect opens a client from the command's connection flags and checks that a broker answers.
 //
 // Every command connects here, so this is where all of them get two warnings. Seeds of different
@@ -103,6 +112,9 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 		return nil, err
 	}
 	if !o.noBrokers {
+		if s.ErrTTY && l.profile != "" && (o.writes || cmdline.KindOf(c.Command).IsChange()) {
+			s.Say("using profile %s (%s)", l.profile, strings.Join(l.Seeds, ","))
+		}
 		l.warnOfIdleSecurity(c.StringSlice("property"))
 		o.extra = append(o.extra, kgo.SeedBrokers(l.chooseSeeds(c.Context, o)...))
 	}
@@ -112,9 +124,7 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 	l.Admin = kadm.NewClient(l.Kafka)
 	l.Admin.SetTimeoutMillis(int32(l.Timeout.Milliseconds()))
 	if !o.noPing {
-		ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
-		defer cancel()
-		if err := l.Kafka.Ping(ctx); err != nil {
+		if err := l.ping(c); err != nil {
 			l.Close()
 			return nil, l.unreachableError(c.Context, err)
 		}
@@ -128,6 +138,36 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 		})
 	}
 	return l, nil
+}
+
+// ping checks that a broker answers. Kafka's tools wait for one that is starting until their timeout,
+// as the originals do, because compose files start them together with the brokers.
+func (l *Client) ping(c *cli.Context) error {
+	waits := func(err error) bool {
+		starting := isRefused(err) || isClosed(err) || errors.Is(err, context.DeadlineExceeded)
+		if !starting || exit.IsDenied(err) || !strings.HasPrefix(c.Command.Name, "kafka-") {
+			return false
+		}
+		l.Session.WarnOnce("no broker answers at %s yet; trying for %s", strings.Join(l.Seeds, ","), l.Timeout)
+		return true
+	}
+	return ops.Retry{Retriable: waits, Pause: 250 * time.Millisecond, Timeout: l.Timeout}.Do(c.Context, func() error {
+		ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
+		defer cancel()
+		return l.Kafka.Ping(ctx)
+	})
+}
+
+func isRefused(err error) bool {
+	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
+	return errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows)
+}
+
+// isClosed reports whether the peer has closed the connection. A port that Docker publishes does
+// that until the broker listens.
+func isClosed(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE) ||
+		errors.As(err, new(*kgo.ErrFirstReadEOF))
 }
 
 // chooseSeeds returns the seeds to use, in the order in which they were given.
@@ -216,6 +256,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 		return nil, err
 	}
 	l.Seeds, l.Where, l.Props.found = target.Seeds, target.String(), target.steeredBy
+	l.profile = target.Profile.Name
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(l.Seeds...),
 		kgo.MaxVersions(nil), // the newest that both sides know, also of keys that are not Kafka's
@@ -266,16 +307,18 @@ func (l *Client) unreachableError(parent context.Context, err error) error {
 		return err
 	}
 	advice := cmp.Or(l.SecurityAdvice(err), "check the port, security.protocol and the firewall")
-	const refusedOnWindows = syscall.Errno(10061) // WSAECONNREFUSED
-	if errors.Is(err, syscall.ECONNREFUSED) || errors.Is(err, refusedOnWindows) {
-		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another"
+	const ifStarting = "the broker may still be starting, which `kctl cluster health --wait` waits for"
+	if isRefused(err) {
+		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another. Or " + ifStarting
+	} else if isClosed(err) {
+		advice = ifStarting + ". Otherwise " + advice
 	}
 	return &exit.Error{Status: exit.Timeout, Text: "cannot reach " + strings.Join(l.Seeds, ", "), Err: err, Advice: advice}
 }
 
 // LoadProperties merges client properties. Later sources win: the profile, --command-config, KCTL_* variables, -X.
 func LoadProperties(s *ui.Session, c *cli.Context) (*Properties, error) {
-	profile, err := FindProfile(s, cmp.Or(c.String("profile"), s.Getenv("KCTL_PROFILE")))
+	profile, err := selectProfile(s, c.String("profile"), nil)
 	if err != nil {
 		return nil, err
 	}

@@ -104,6 +104,18 @@ func (p *Profiles) Write() error {
 	return vfs.WriteUserFile(p.Path, b, 0o600, 0o700)
 }
 
+// NoProfile is the value of --profile and KCTL_PROFILE that turns the current profile off.
+const NoProfile = "-"
+
+// selectProfile returns the profile for a value of --profile, which may be empty.
+func selectProfile(s *ui.Session, flag string, edited *Profiles) (Profile, error) {
+	name := cmp.Or(flag, s.Getenv("KCTL_PROFILE"))
+	if name == NoProfile {
+		return Profile{}, nil
+	}
+	return findProfile(s, name, edited)
+}
+
 // FindProfile finds a profile by name, first in the project's file and then in the user's. The
 // empty name stands for the current profile.
 func FindProfile(s *ui.Session, name string) (Profile, error) { return findProfile(s, name, nil) }

@@ -47,7 +47,7 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 	switch given := c.StringSlice("bootstrap-server"); {
 	case len(given) > 0:
 		chosen = source{name: "--bootstrap-server", seeds: strings.Join(given, ",")}
-	case c.String("profile") != "":
+	case c.String("profile") != "" && c.String("profile") != NoProfile:
 		chosen = source{name: profile.name, seeds: strings.Join(p.profile.Bootstrap, ",")}
 	case other >= 0:
 		chosen = others[other]
@@ -80,7 +80,7 @@ func ChooseTarget(s *ui.Session, c *cli.Context, p *Properties) (Target, error) 
 // if any. If edited is not nil, it stands for the file of its path.
 func CurrentProfile(s *ui.Session, edited *Profiles) Profile {
 	noFlags := cli.NewContext(nil, flag.NewFlagSet("", flag.ContinueOnError), nil)
-	profile, err := findProfile(s, s.Getenv("KCTL_PROFILE"), edited)
+	profile, err := selectProfile(s, "", edited)
 	var p *Properties
 	if err == nil {
 		p, err = mergeProperties(s, noFlags, profile)

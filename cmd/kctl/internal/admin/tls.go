@@ -6,13 +6,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"io"
 	"net"
 	"slices"
 	"strings"
 	"syscall"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/textfile"
@@ -125,8 +122,7 @@ func (l *Client) SecurityAdvice(err error) string {
 		return "the broker needs a valid certificate; also check this machine's clock"
 	case op != nil && op.Op == "remote error": // a TLS alert
 		return "the broker refused the TLS handshake; it may need a client certificate that it trusts: -X ssl.keystore.location=FILE"
-	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE),
-		errors.As(err, new(*kgo.ErrFirstReadEOF)):
+	case isClosed(err):
 		used := l.Props.protocol()
 		if strings.EqualFold(used, l.Props.profile.Properties["security.protocol"]) {
 			used += " from the profile"

@@ -273,7 +273,7 @@ func sendContext(parent context.Context, q load, timeout time.Duration) (context
 
 // benchTopic ensures that the topic exists. remove deletes a topic made by --create and closes the client.
 func benchTopic(s *ui.Session, c *cli.Context) (l *admin.Client, remove func(), err error) {
-	if l, err = admin.Connect(s, c); err != nil {
+	if l, err = admin.Connect(s, c, admin.Writing); err != nil {
 		return nil, nil, err
 	}
 	topic := c.Args().First()

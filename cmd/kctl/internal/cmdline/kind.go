@@ -34,6 +34,9 @@ const (
 // program's own data, so the kind is kept in one that only cli's own help would read.
 func KindOf(c *cli.Command) Kind { return Kind(c.UsageText) }
 
+// IsChange reports whether k is one of the three kinds of change.
+func (k Kind) IsChange() bool { return k == Changes || k == Asks || k == Plans }
+
 // Command declares c to be of this kind, and returns it. A flag that c already has keeps its text.
 func (k Kind) Command(c *cli.Command) *cli.Command {
 	c.UsageText = string(k)

@@ -88,7 +88,7 @@ func work(s *ui.Session, c *cli.Context) error {
 	case err != nil:
 		return exit.Usagef("%s", err)
 	}
-	l, ctx, closeClient, err := admin.Open(s, c)
+	l, ctx, closeClient, err := admin.Open(s, c, admin.Writing)
 	if err != nil {
 		return err
 	}

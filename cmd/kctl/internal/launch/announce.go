@@ -47,8 +47,9 @@ func newBanner(n *node.Node, c *config.Broker, version, program string) banner {
 		if told.Addr() != bound.String() {
 			line += " advertised as " + told.Addr()
 		}
-		if b.clients = append(b.clients, line); len(b.clients) == 1 && told.Addr() != "127.0.0.1:9092" {
-			bootstrap = " -b " + humanize.ShellWord(told.Addr())
+		b.clients = append(b.clients, line)
+		if len(b.clients) == 1 { // the reader's shell may have a profile or a variable for another cluster
+			bootstrap = " -b " + humanize.ShellWord(told.Addr()) + " --profile -"
 		}
 		if _, secured := c.Logins[told.Name]; secured && len(b.clients) == 1 {
 			bootstrap += " --command-config client.properties"

@@ -9,6 +9,8 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"os/signal"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -67,6 +69,8 @@ func SayWarnings(s *ui.Session, warnings []settings.Warning) {
 
 // RunBroker serves until ctx ends. With asKafka it also announces its start in the words of Kafka's log.
 func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKafka bool) error {
+	ctx, stop := untilHangup(ctx)
+	defer stop()
 	log, level := newLogger(s, loaded)
 	loaded.LogWarnings(log)
 	if loaded.Broker.Cluster.Enabled {
@@ -103,6 +107,7 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 		return explainStartError(err, loaded)
 	case <-n.Ready():
 	}
+	hideFromGit(loaded.Broker.Data)
 	releasing, stopReleasing := context.WithCancel(ctx)
 	defer stopReleasing()
 	go releaseAfterGrowth(releasing, releaseAfter, releaseMemory)
@@ -137,6 +142,33 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	}
 	log.Info("stopped")
 	return nil
+}
+
+// untilHangup returns a context that also ends when the terminal is closed, except under nohup.
+// Further hangups do nothing, since the shell and the kernel each send one.
+func untilHangup(ctx context.Context) (_ context.Context, stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	hangup := make(chan os.Signal, 1)
+	if !signal.Ignored(syscall.SIGHUP) {
+		signal.Notify(hangup, syscall.SIGHUP)
+	}
+	go func() {
+		select {
+		case <-hangup:
+			signal.Ignore(syscall.SIGPIPE) // a reader of the log, such as tee, has ended too
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() { cancel(); signal.Stop(hangup) }
+}
+
+// hideFromGit keeps the default data directory, which often lies in a project, out of `git add .`.
+func hideFromGit(data string) {
+	file := filepath.Join(data, ".gitignore")
+	if _, err := os.Lstat(file); err != nil && filepath.Clean(data) == "karst-data" {
+		_ = os.WriteFile(file, []byte("*\n"), 0o640) // the broker does not need it
+	}
 }
 
 func explainStartError(err error, loaded *settings.Loaded) error {

@@ -154,6 +154,9 @@ func editProfiles(s *ui.Session, c *cli.Context, edit func(p *admin.Profiles, na
 
 func profileAdd(s *ui.Session, c *cli.Context) ([]profileRow, error) {
 	return editProfiles(s, c, func(p *admin.Profiles, name string) error {
+		if name == admin.NoProfile {
+			return exit.Usagef("the name %s stands for no profile; choose another", name)
+		}
 		added := admin.Profile{Properties: map[string]string{}}
 		for _, b := range c.StringSlice("bootstrap-server") {
 			added.Bootstrap = append(added.Bootstrap, strings.Split(b, ",")...)

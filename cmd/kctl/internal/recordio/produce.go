@@ -52,7 +52,7 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
 	p.batchBytes.Store(1 << 20)
 	byTopic := kgo.ProducerBatchMaxBytesFn(func(string) int32 { return p.batchBytes.Load() })
-	if p.Client, err = admin.Connect(s, c, admin.With(p.opts...), admin.With(byTopic)); err != nil {
+	if p.Client, err = admin.Connect(s, c, admin.Writing, admin.With(p.opts...), admin.With(byTopic)); err != nil {
 		return nil, err
 	}
 	p.Resume()

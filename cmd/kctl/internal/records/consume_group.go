@@ -34,7 +34,7 @@ func (q *consumeOptions) checkGroup(c *cli.Context) error {
 }
 
 func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
-	l, err := admin.Connect(s, c)
+	l, err := admin.Connect(s, c, admin.Writing)
 	if err != nil {
 		return err
 	}

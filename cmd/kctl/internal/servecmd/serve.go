@@ -74,8 +74,8 @@ func Command(s *ui.Session) *cli.Command {
 		Name:  "serve",
 		Usage: "run a broker",
 		Description: cmdline.Describe("Without flags: data in ./karst-data, clients on 127.0.0.1:9092, health and metrics on 127.0.0.1:9644. "+
-			"SIGTERM stops it cleanly; kill -9 loses nothing that was acknowledged. Settings come from flags, --set, KARST_* and "+
-			"KAFKA_* variables and "+
+			"SIGTERM and SIGHUP stop it cleanly; kill -9 loses nothing that was acknowledged. "+
+			"Settings come from flags, --set, KARST_* and KAFKA_* variables and "+
 			"--config, in this order. A first broker with --bootstrap and others with --join, or all of them with --bootstrap-expect N and "+
 			"--join, are a cluster.",
 			"kctl serve",
