@@ -49,7 +49,7 @@ WORKDIR /home/appuser
 VOLUME /data
 EXPOSE 9092
 STOPSIGNAL SIGTERM
-HEALTHCHECK --interval=2s --start-period=30s CMD ["/kctl", "check", "health"]
+HEALTHCHECK --interval=2s --start-period=30s CMD ["/usr/bin/karst-health"]
 ENTRYPOINT ["/usr/bin/karst-entrypoint"]
 CMD ["serve"]
 

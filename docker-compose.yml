@@ -1,8 +1,8 @@
 # Three brokers for development, without logins. Only this machine can reach them.
-#   console            http://localhost:9644
+#   console            http://localhost:9644 (k1), 9645 (k2), 9646 (k3)
 #   clients            localhost:9092,localhost:9093,localhost:9094
-#   schema registry    http://localhost:8081
-#   records over HTTP  http://localhost:8082/v1/topics
+#   schema registry    http://localhost:8081,http://localhost:18081,http://localhost:28081
+#   records over HTTP  http://localhost:8082/v1/topics (k1), 18082 (k2), 28082 (k3)
 #   other containers   k1:19092,k2:19092,k3:19092; 8081 and 8082 on each
 # Any one broker may go: `docker compose kill k2`, then `docker compose exec k1 /kctl cluster status`.
 # The first `docker compose up` builds the image, which takes some minutes; `--build` builds it again.
@@ -46,7 +46,7 @@ services:
     <<: *broker
     hostname: k2
     command: ["serve", "--data", "/data", "--id", "2"]
-    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644"]
+    ports: ["127.0.0.1:9093:9092", "127.0.0.1:9645:9644", "127.0.0.1:18081:8081", "127.0.0.1:18082:8082"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k2:9093"
@@ -56,7 +56,7 @@ services:
     <<: *broker
     hostname: k3
     command: ["serve", "--data", "/data", "--id", "3"]
-    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644"]
+    ports: ["127.0.0.1:9094:9092", "127.0.0.1:9646:9644", "127.0.0.1:28081:8081", "127.0.0.1:28082:8082"]
     environment:
       <<: *common
       KARST_CLUSTER_ADVERTISE: "k3:9093"
