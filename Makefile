@@ -22,7 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
-.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest
+.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest
 
 all: build
 
@@ -96,9 +96,9 @@ staticcheck:
 errcheck:
 	$(TOOL) errcheck -ignoregenerated -exclude internal/tools/errcheck.txt -tags ostest,consoleload,zones,virtualclock ./...
 vet-packaging:
-	go vet -C packaging -tags kubernetes .
+	go vet -C packaging -tags kubernetes,docker .
 staticcheck-packaging:
-	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && $$staticcheck -tags kubernetes .
+	staticcheck=$$($(TOOL) -n staticcheck) && cd packaging && $$staticcheck -tags kubernetes,docker .
 deadcode:
 	@out=$$($(TOOL) deadcode -test -tags compare,zones,virtualclock -filter '^github.com/karstlog/karst' ./...) && test -z "$$out" || { echo "$$out"; exit 1; }
 actionlint:
@@ -258,6 +258,9 @@ systemdtest: build ## the package on machines with systemd; as root on Debian
 
 kubernetestest: build ## the chart on a Kubernetes of one node; as root on Debian
 	@scripts/kubernetes.sh
+
+dockertest: build ## the compose file, the images and Testcontainers on a Docker engine; as root on Debian
+	@scripts/docker.sh
 
 generate: ## protobuf code; needs protoc on PATH
 	go generate ./...

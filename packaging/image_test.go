@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 )
 
@@ -50,20 +49,6 @@ func (p *project) keepsData(outside string) {
 	p.host.reads(outside, "outside", "inside")
 }
 
-func TestImagesWithoutSettings(t *testing.T) {
-	t.Parallel()
-	for image, uid := range map[string]string{plainImage: "65532", compatImage: "1001"} {
-		t.Run(uid, func(t *testing.T) {
-			p, c := single(t, service{Image: image, Ports: []string{"9092:9092", "9644:9644"}, Volumes: []string{"data:/data"}})
-			p.serves("localhost:9092", c.Hostname+":19092")
-			c.runsAs(uid)
-			p.host.sh("curl -fs localhost:9644/readyz")
-			contains(t, run(t, c.exec(append(c.config.Entrypoint, "version")...)...), " 1.2.3\n")
-			p.keepsData("localhost:9092")
-		})
-	}
-}
-
 func (c *container) runsAs(uid string) {
 	c.t.Helper()
 	contains(c.t, read(c.t, fmt.Sprintf("/proc/%d/status", c.programs()[0])), "Uid:"+strings.Repeat("\t"+uid, 4))
@@ -89,65 +74,6 @@ func TestVolumesOfTheReleasedImage(t *testing.T) {
 			c.waitHealthy()
 			p.host.reads("localhost:9092", "old")
 		})
-	}
-}
-
-func TestProjectComposeFile(t *testing.T) {
-	t.Parallel()
-	const outside = "localhost:9092,localhost:9093,localhost:9094"
-	p := newProject(t, readCompose(t, "../docker-compose.yml")).up()
-	p.serves(outside, "k1:19092,k2:19092,k3:19092")
-	p.consoleWorks("localhost:9644")
-	eventually(t, func() error {
-		const urls = "localhost:8081/subjects localhost:8082/v1/topics/orders/records"
-		out, err := try(p.host.shell("curl -fsS --noproxy '*' " + urls)...)
-		if err == nil && !strings.Contains(out, "inside") {
-			err = fmt.Errorf("the HTTP API shows no records:\n%s", out)
-		}
-		return err
-	})
-	p.keepsData(outside)
-	run(t, p.containers["k1"].exec("/kctl", "cluster", "health", "--wait", "--timeout", patience.String())...)
-	p.containers["k2"].signalAll(syscall.SIGKILL)
-	p.host.sees("localhost:9092", "localhost:9094")
-	p.host.produce("localhost:9092", "without-k2")
-	p.client.reads("k3:19092", "outside", "inside", "without-k2")
-	run(t, p.containers["k1"].exec("/kctl", "cluster", "status")...)
-}
-
-// consoleWorks reads the records that serves wrote, and finds the form for a new topic, as a
-// browser on the host would.
-func (p *project) consoleWorks(addr string) {
-	p.t.Helper()
-	curl := "curl -fsS --noproxy '*' "
-	eventually(p.t, func() error {
-		out, err := try(p.host.shell(curl + "'" + addr + "/topic/messages?name=orders&format=json'")...)
-		if err == nil && !strings.Contains(out, "inside") {
-			err = fmt.Errorf("the console shows no records:\n%s", out)
-		}
-		return err
-	})
-	contains(p.t, p.host.sh(curl+addr+"/topics"), "Create topic")
-}
-
-// The rig starts containers from images that exist. What Compose does before that is checked here.
-func TestComposeBuildsOnceAndStaysLocal(t *testing.T) {
-	builds := 0
-	for name, s := range readCompose(t, "../docker-compose.yml") {
-		if s.Build.Context != "" {
-			builds++
-		}
-		if s.Image != plainImage || s.PullPolicy != "never" {
-			t.Errorf("%s has the image %s and the pull policy %q", name, s.Image, s.PullPolicy)
-		}
-		for _, ports := range s.Ports {
-			if !strings.HasPrefix(ports, "127.0.0.1:") {
-				t.Errorf("%s publishes %s to other machines", name, ports)
-			}
-		}
-	}
-	if builds != 1 {
-		t.Errorf("%d services build the image", builds)
 	}
 }
 
@@ -245,6 +171,7 @@ func TestHealthChecks(t *testing.T) {
 	withInputs(t, "healthchecks.sh", func(t *testing.T, path string) {
 		_, c := single(t, service{Image: compatImage, User: "1000650000:0"}) // any uid in group 0, as on OpenShift
 		c.waitHealthy()
+		contains(t, run(t, c.exec("kctl", "version")...), " 1.2.3\n")
 		run(t, c.exec("sh", "-exc", read(t, path))...)
 	})
 }

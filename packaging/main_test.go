@@ -1,5 +1,6 @@
 // Package packaging tests the images, the chart, the packages and the README as their users meet them. The tests need
-// root, buildah and the programs that scripts/packaging.sh installs; they need no Docker engine and no registry.
+// root, buildah and the programs that scripts/packaging.sh installs; they need no registry. Only TestDocker needs a Docker
+// engine, which scripts/docker.sh starts.
 package packaging
 
 import (

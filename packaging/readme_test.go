@@ -127,7 +127,7 @@ func TestReadme(t *testing.T) {
 				c.interrupt(broker)
 			case command == "make test": // `.ci/long laptop` runs it
 				c.typed(command + " --dry-run")
-			case command == "docker compose up": // TestProjectComposeFile runs it
+			case command == "docker compose up": // TestDocker runs it
 				contains(t, read(t, c.dir+"/docker-compose.yml"), "9644:9644")
 			default:
 				said.WriteString(c.typed(line) + "\n")
