@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/karstlog/karst/archive/backup"
 	"github.com/karstlog/karst/broker"
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/controller"
@@ -147,6 +148,8 @@ func (n *Node) serveBrokers(parts *stages) error {
 	apis = append(apis, peerapi.TableAPI(n.set, tables), n.mirrors.API(), n.mirrors.extras.API(), n.restores.API())
 	if n.archive.store != nil {
 		apis = append(apis, n.archive.backups.API())
+	} else {
+		apis = append(apis, backup.APIWithoutStore())
 	}
 	apis = append(apis, peers.APIs()...)
 	apis = append(apis, n.notify.PeerAPI(), n.events.PeerAPI(), n.agreement.PeerAPI())

@@ -179,6 +179,14 @@ func (s *Service) API() protocol.API {
 	})
 }
 
+// APIWithoutStore takes the place of API on a broker that has no object store. Without a handler,
+// that broker would close the connection, and the backup could not say why it is partial.
+func APIWithoutStore() protocol.API {
+	return wire.CutStep.Route(func(c *protocol.Call, _ *wire.PbCutStep) {
+		wire.CutStep.Reply(c, &wire.PbCutAnswer{Failure: "it has no object store (karst.store)"})
+	})
+}
+
 // sendStep sends one step of a backup to a broker, which may be this one.
 func (s *Service) sendStep(ctx context.Context, to metadata.BrokerID, q *wire.PbCutStep,
 ) (a *wire.PbCutAnswer, err error) {

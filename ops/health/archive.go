@@ -74,12 +74,16 @@ func (a Archive) Findings(now time.Time) []Finding {
 
 func storeMissing(s *Snapshot) (out []Finding) {
 	store := s.Archive.Store()
+	fix := "give it the other brokers' karst.store.* settings and AWS_* variables"
+	if slices.ContainsFunc(s.Archive, func(r private.Archive) bool { return len(r.Keys) > 0 }) {
+		fix += ", and a copy of their karst.store.key"
+	}
 	for _, r := range s.Archive {
 		if r.Store == "" && store != "" {
 			out = append(out, Finding{
 				Severity: Critical, Subject: BrokerSubject(r.Broker),
 				Evidence: "has no object store, so it neither uploads nor reads archived records",
-				Fix:      "start it with --store " + humanize.ShellWord(store),
+				Fix:      fix + "; then start it with --store " + humanize.ShellWord(store),
 			})
 		}
 	}

@@ -113,7 +113,15 @@ func TestBrokersAgreeAboutTheirStore(t *testing.T) {
 	s.Broker(1).AddSettings(append(storeSettings(store), "karst.backup=true")...)
 	s.Start()
 	s.FollowAdviceBy("store-missing", func(f proc.Finding) {
-		words := s.MustShell(`printf '%s\n' ` + strings.TrimPrefix(f.Fix, "start it with "))
+		s.kctl("topic create lone --assignments 0:2")
+		testkit.AwaitCostly(t, func() error {
+			out, said, _ := s.Kctl("backup", "create")
+			return testkit.Unless(strings.Contains(out+said, "backup: it has no object store"), "%s%s", out, said)
+		})
+		s.kctl("topic delete lone --yes")
+		s.demandText(f.Fix, "karst.store.* settings")
+		_, flags, _ := strings.Cut(f.Fix, "start it with ")
+		words := s.MustShell(`printf '%s\n' ` + flags)
 		s.Broker(2).SetFlags(append(strings.Split(strings.TrimSpace(words), "\n"), "--join", s.Seeds())...)
 		s.restart(2)
 	})

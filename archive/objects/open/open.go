@@ -24,7 +24,7 @@ func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 		return nil, err
 	}
 	if o.Keys, err = readKeys(c.Key); err != nil {
-		return nil, fmt.Errorf("karst.store.key: %w; make a key with: openssl rand -base64 32", err)
+		return nil, fmt.Errorf("karst.store.key: %w; %s", err, adviceForKey(err))
 	}
 	o.Timeout = c.Timeout
 	if at.Bucket == "" {
@@ -73,6 +73,14 @@ func readKeys(value string) (objects.Keys, error) {
 		return nil, readErr
 	}
 	return objects.ParseKeys(string(text))
+}
+
+// adviceForKey puts the existing key first, because a new one cannot read what is stored.
+func adviceForKey(err error) string {
+	if errors.Is(err, fs.ErrPermission) {
+		return "keep this key, and let the user of this process read its file, for example with chown"
+	}
+	return "use the key that the cluster has; only if it never had one, make one with: openssl rand -base64 32"
 }
 
 func readText(file string) ([]byte, error) {

@@ -1,0 +1,21 @@
+package open
+
+import (
+	"fmt"
+	"io/fs"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/config"
+)
+
+func TestAdviceKeepsTheClustersKey(t *testing.T) {
+	_, err := Store(config.Store{URL: "file:///store", Key: t.TempDir() + "/missing"}, objects.Options{})
+	if !strings.Contains(fmt.Sprint(err), "use the key that the cluster has") {
+		t.Errorf("a missing file: %v", err)
+	}
+	if advice := adviceForKey(fs.ErrPermission); strings.Contains(advice, "openssl") || !strings.Contains(advice, "chown") {
+		t.Errorf("another user's file: %s", advice)
+	}
+}
