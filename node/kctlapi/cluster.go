@@ -186,6 +186,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	out.WaitingLeaders, out.Unrestored = countUnserved(h.o.ID, replica.AwaitingArchive(h.o.Set), h.o.Quorum.Image())
 	out.HasMemoryLimit = new(h.o.Config.Process.MemoryLimit > 0 || memory.RuntimeLimit() > 0)
 	out.Notify = &private.Notify{Webhook: h.o.Config.Notify.URL != "", Heartbeat: h.o.Config.Notify.HeartbeatURL != ""}
+	out.Notify.NoMetrics = h.o.Config.HTTPAddr == ""
 	layers := h.o.Cluster.View().Layers()
 	accepted, _ := layers.BrokerValue(config.AcceptedFindings) // the option exists
 	out.Accepted, out.CrashesAgoMs = health.Digests(config.SplitList(accepted.Text)), h.o.Crashes()

@@ -41,8 +41,17 @@ func notifyDiffers(s *Snapshot) (out []Finding) {
 	return out
 }
 
-// noNotifications is only Info, because Prometheus may do the same job.
+// noNotifications is only Info, because Prometheus may do the same job. It warns if there is
+// nothing to scrape either.
 func noNotifications(s *Snapshot) (out []Finding) {
+	mayAlert := func(m Member) bool { n := m.Node.Notify; return n == nil || n.Webhook || !n.NoMetrics }
+	if members := s.Members(); len(members) > 0 && !slices.ContainsFunc(members, mayAlert) {
+		return []Finding{{
+			Severity: Warning, Subject: config.NotifyURL,
+			Evidence: "it is not set, and no broker has an HTTP port for Prometheus, so nobody is told of trouble",
+			Fix:      "set it or karst.http.addr on every broker; docs/monitoring.md has the steps",
+		}}
+	}
 	for _, address := range []struct{ setting, effect string }{
 		{config.NotifyURL, "the cluster tells nobody of its findings"},
 		{config.HeartbeatURL, "no outside service gets a sign of life from the cluster"},

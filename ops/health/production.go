@@ -36,7 +36,7 @@ func smallCluster(s *Snapshot) []Finding {
 		Severity: Warning, Subject: theCluster,
 		Evidence: "it has " + humanize.Count(len(s.Brokers), "broker") + "; it takes three to survive the loss of one",
 		Fix: "add " + humanize.Count(safeCopies-len(s.Brokers), "broker") +
-			" with --join; docs/operations.md has the steps",
+			" with --join; docs/cluster.md has the steps",
 	}}
 }
 
@@ -53,7 +53,8 @@ func rackMissing(s *Snapshot) []Finding {
 	return []Finding{{
 		Severity: Warning, Subject: BrokerList(ids),
 		Evidence: "broker.rack is not set, so all replicas of a partition may be in one rack or zone",
-		Fix:      "set broker.rack to the broker's rack or zone, and restart one broker at a time",
+		Fix: "set broker.rack to the broker's rack or zone, and restart one broker at a time; if you have only " +
+			"one, accept the risk with `kctl notify accept rack-missing`",
 	}}
 }
 

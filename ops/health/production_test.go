@@ -49,6 +49,15 @@ func TestChecklistForProduction(t *testing.T) {
 			onBroker2(func(n *private.Node) { n.Notify = &private.Notify{Heartbeat: true} }),
 			[]string{"no-notifications karst.notify.url"},
 		},
+		"neither a webhook nor metrics": {
+			func(s *Snapshot) {
+				for id, n := range s.Nodes {
+					n.Notify = &private.Notify{NoMetrics: true}
+					s.Nodes[id] = n
+				}
+			},
+			[]string{"no-notifications nobody is told"},
+		},
 		"an earlier release": {
 			onBroker2(func(n *private.Node) { n.HasMemoryLimit = nil }), []string{"not-checked limit of broker 2"},
 		},

@@ -102,7 +102,8 @@ func (c Cluster) adviceForVoters() string {
 	switch {
 	case !controller.OutlivesRack(c.wantedVoters(anyBroker)):
 		return "no choice of voters outlives a rack until the brokers are in at least three racks: add a broker " +
-			"with --join and its broker.rack for each rack that is missing" + byItself
+			"with --join and its broker.rack for each rack that is missing" + byItself +
+			"; if you have no third rack or zone, accept the risk with `kctl notify accept rack-holds-quorum`"
 	case !c.votersFollowRacks():
 		return fmt.Sprintf("upgrade all brokers, so that the cluster reaches level %d", metadata.ZonesLevel) + byItself
 	case c.votersAreSpreading():

@@ -22,4 +22,6 @@ type NotifyTested struct {
 type Notify struct {
 	Webhook   bool `json:"webhook"`
 	Heartbeat bool `json:"heartbeat"`
+	// NoMetrics says that the broker has no HTTP port to scrape. Releases up to 0.6.0 never say so.
+	NoMetrics bool `json:"no_metrics,omitempty"`
 }

@@ -92,6 +92,15 @@ func TestClusterIsMadeReadyForProduction(t *testing.T) {
 	s.awaitRecords("-a.b", "a")
 }
 
+func TestTeamInOneZoneAcceptsThat(t *testing.T) {
+	testkit.SlowParallel(t)
+	for id, settings := range map[string][]string{"rack-holds-quorum": {"broker.rack=a"}, "rack-missing": nil} {
+		s := startSite(t, 3, settings...)
+		s.RunAdvice(s.AwaitFinding(id), "notify accept")
+		s.await("doctor --production --only "+id, "accepted")
+	}
+}
+
 func TestClusterIsMadeToSurviveARack(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 3)
