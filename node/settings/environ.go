@@ -170,6 +170,16 @@ func variable(name, value string, readFile func(string) ([]byte, error)) (s sett
 	return setting{name: spellAsOption(rest, apacheSpelling), value: value, source: name}, false, nil
 }
 
+// OptionOfVariable returns the option that an environment variable sets, or "" if there is none.
+// ofFile says that the variable names a file with the value.
+func OptionOfVariable(name string) (option string, ofFile bool) {
+	s, known, _ := variable(name, "-", func(string) ([]byte, error) { return nil, nil }) // only reading fails
+	if !known || isReservedVariable(name) {
+		return "", false
+	}
+	return s.name, s.ofFile
+}
+
 func looksLikePath(value string) bool {
 	return strings.HasPrefix(strings.TrimLeft(value, ".~"), "/") && !strings.ContainsAny(value, "+=\n")
 }

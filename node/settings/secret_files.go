@@ -25,5 +25,26 @@ func (l *loader) secretFiles() (files []string) {
 			files = append(files, l.o.File)
 		}
 	}
+	if l.o.hasSecretFrom(unitVariables) {
+		files = append(files, unitVariables)
+	}
 	return slices.Compact(slices.Sorted(slices.Values(files)))
+}
+
+// unitVariables is the file from which the package's systemd unit takes the broker's variables.
+const unitVariables = "/etc/default/karst"
+
+// hasSecretFrom reports whether a file has the name and value of one of the secret variables.
+func (o Options) hasSecretFrom(file string) bool {
+	return slices.ContainsFunc(o.Environ, func(entry string) bool {
+		name, value, _ := strings.Cut(entry, "=")
+		option, ofFile := OptionOfVariable(name)
+		known, _ := config.Lookup(config.ScopeBroker, option)
+		isPath := ofFile || option == "karst.store.key" && looksLikePath(value)
+		if value == "" || isPath || !known.Sensitive && name != "AWS_SECRET_ACCESS_KEY" {
+			return false
+		}
+		text, _ := o.ReadFile(file) // if the broker cannot read it, not every user can
+		return strings.Contains(string(text), name) && strings.Contains(string(text), value)
+	})
 }

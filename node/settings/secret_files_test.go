@@ -22,3 +22,20 @@ func TestFilesWithSecretsAreListed(t *testing.T) {
 		}
 	}
 }
+
+func TestVariablesOfTheUnitAreListedIfTheyHoldASecret(t *testing.T) {
+	for variable, want := range map[string]bool{
+		"AWS_SECRET_ACCESS_KEY=abc": true, "KARST_NOTIFY_URL=https://chat.invalid/abc": true,
+		"AWS_REGION=abc": false, "KARST_STORE_KEY=/etc/karst/store.key": false,
+	} {
+		loaded, err := Load(Options{
+			Environ: []string{variable}, ReadFile: func(string) ([]byte, error) { return []byte(variable), nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if slices.Contains(loaded.Broker.SecretFiles, unitVariables) != want {
+			t.Errorf("%s: %q", variable, loaded.Broker.SecretFiles)
+		}
+	}
+}
