@@ -125,7 +125,8 @@ func testDeb(t *testing.T, deb string) {
 	hasLicenses(t, root+"/usr/share/doc/karst", root+"/usr/bin/kctl")
 	hasManual(t, root+"/usr/share/doc/karst")
 	contains(t, read(t, root+"/DEBIAN/conffiles"), "/etc/karst/server.properties")
-	contains(t, run(t, "dpkg-deb", "--contents", deb), "/man1/kctl.1.gz", "/bash-completion/completions/kctl")
+	contains(t, run(t, "dpkg-deb", "--contents", deb), "/man1/kctl.1.gz", "/bash-completion/completions/kctl",
+		"/usr/sbin/karst-configure")
 	if said := run(t, "sh", "-c", `systemd-analyze verify --recursive-errors=no --root "$0" karst.service 2>&1`, root); said != "" {
 		t.Error(said)
 	}

@@ -1,7 +1,7 @@
 #!/bin/bash
-# Follows "A cluster from packages" of docs/install.md on Debian machines that boot systemd in
+# Follows docs/cluster.md on Debian machines that boot systemd in
 # namespaces. Needs root on Debian, and installs what is missing.
-#   scripts/systemd.sh [regexp of subtests]
+#   scripts/systemd.sh [regexp of tests]
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
@@ -25,4 +25,4 @@ trap 'rm -rf "$dist"' EXIT
 arch=$(go env GOARCH)
 make --no-print-directory dist VERSION=v0.7.0 PLATFORMS="linux/$arch" DIST="$dist"
 KCTL=$PWD/bin/kctl SYSTEMD_ROOT=$debian SYSTEMD_PACKAGE=$dist/karst_0.7.0_$arch.deb KARST_NO_SKIP=1 \
-  go test -count=1 -v -vet=off -timeout 30m -tags ostest -run "^TestPackagePageWithUpgrade$/${1:-}" ./test/process
+  go test -count=1 -v -vet=off -timeout 30m -tags ostest -run "${1:-^TestClusterPage}" ./test/process

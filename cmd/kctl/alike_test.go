@@ -257,6 +257,7 @@ var fileUses = []use{
 	{line: "cluster certs k1 --client app --dir $DIR/certs", anyName: creates, sees: "clients/app.pem"},
 	{line: "cluster rotate ca add --force --dir $DIR/certs", anyName: "its arguments are keywords"},
 	{line: "user create admin --data $DIR/new --generate --password-file $DIR/admin.pw", sees: "admin.pw"},
+	{line: "cluster setup k1=a --settings $DIR/cluster.properties --dir $DIR/cluster", anyName: creates, sees: "k1/store.key"},
 	{line: "storage verify $DIR/data", missing: missing("$DIR/nope")},
 	{line: "storage repair $DIR/data", missing: missing("$DIR/nope"), before: damageLog},
 	{line: "storage import $KAFKA --data $DIR/imported", missing: missing("$DIR/nope"), sees: "/imported/"},

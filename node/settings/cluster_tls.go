@@ -13,7 +13,9 @@ import (
 // else may connect.
 func (l *loader) secureCluster(b *config.Broker) {
 	l.guardClusterPort(b)
-	l.chooseAddresses(b)
+	if l.o.ForMachine == "" {
+		l.chooseAddresses(b)
+	}
 }
 
 // guardClusterPort decides what to do if clients must log in but the cluster port has no

@@ -47,6 +47,15 @@ func LocalHost() *Host {
 	}
 }
 
+// otherHost returns an empty machine, of which only the name is known.
+func otherHost(name string) *Host {
+	h := LocalHost()
+	h.name, h.files = name, vfs.NewMem(0)
+	h.addrs = func() []netip.Addr { return nil }
+	h.lookup = func(string) []netip.Addr { return nil }
+	return h
+}
+
 // cachedLookup wraps a DNS lookup with a cache, because a name that does not resolve can take
 // seconds.
 func cachedLookup(lookup func(string) []netip.Addr) func(string) []netip.Addr {

@@ -45,6 +45,9 @@ type Options struct {
 	// ForLater says that the settings are only checked and no broker starts now. A port that is in
 	// use is then no problem, because the broker with these settings may be the one that uses it.
 	ForLater bool
+	// ForMachine names another machine for which the settings are checked. The data, certificates and
+	// network of this one then play no part, and no name is resolved.
+	ForMachine string
 
 	host *Host // nil: this machine
 }
@@ -117,6 +120,9 @@ func Load(o Options) (*Loaded, error) {
 		o.ReadFile = os.ReadFile
 	}
 	in := &input{o: o, host: cmp.Or(o.host, LocalHost())}
+	if o.ForMachine != "" {
+		in.host = otherHost(o.ForMachine)
+	}
 	if o.ForLater {
 		in.host.inUse = func(string) bool { return false }
 	}

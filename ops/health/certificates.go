@@ -36,7 +36,7 @@ func CertificateState(c private.Certificate, now time.Time) string {
 
 const (
 	renewalSteps = "docs/credentials.md#renew-certificates"
-	renewIt      = "get a new one from its CA, or run `kctl cluster certs` again with the same arguments and in the " +
+	renewIt      = "get a new one from its CA, or repeat your `kctl cluster setup` or `kctl cluster certs` in the " +
 		"same directory; then replace the broker's files, which needs no restart: " + renewalSteps
 	repairHandshakes = "give each broker a valid karst.cluster.tls.cert with its whole chain, from a CA that all " +
 		"have in karst.cluster.tls.ca, and check their clocks; no restart is needed: " + renewalSteps

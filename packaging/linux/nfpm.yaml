@@ -10,6 +10,7 @@ license: Apache-2.0
 umask: 0o022
 contents:
   - {src: kctl, dst: /usr/bin/kctl}
+  - {src: karst-configure, dst: /usr/sbin/karst-configure, file_info: {mode: 0o755}}
   - {src: server.properties, dst: /etc/karst/server.properties, type: config|noreplace}
   - {src: karst.service, dst: /usr/lib/systemd/system/karst.service}
   - {src: man/*, dst: /usr/share/man/man1/}
@@ -26,4 +27,4 @@ scripts:
   preremove: preremove
 overrides:
   deb: {depends: [passwd]}
-  rpm: {depends: [/usr/sbin/useradd]}
+  rpm: {depends: [/usr/sbin/useradd, /usr/bin/setpriv, bash, diffutils, tar]}

@@ -75,10 +75,22 @@ func clusterCertsCommand(s *ui.Session) *cli.Command {
 				Name: "install-dir", Usage: "`DIRECTORY` to which a broker's files are copied; default: the same path",
 			},
 			&cli.StringSliceFlag{Name: "client", Usage: "issue a client certificate for User:CN=`NAME`; repeatable"},
-			&cli.StringFlag{Name: "valid", Value: "730d", Usage: "`DURATION` for which the certificates are valid"},
+			validFlag(),
 		}, output.Flags()),
 		Action: output.Listing(s, cols, issueCerts),
 	})
+}
+
+func validFlag() cli.Flag {
+	return &cli.StringFlag{Name: "valid", Value: "730d", Usage: "`DURATION` for which the certificates are valid"}
+}
+
+func parseLifetime(c *cli.Context) (time.Duration, error) {
+	lifetime, err := units.ParseDuration(c.String("valid"))
+	if err == nil && lifetime < time.Minute {
+		err = exit.Usagef("--valid must be at least a minute; days are written as in 365d")
+	}
+	return lifetime, err
 }
 
 func checkCertNames(brokers, clients []string) error {
@@ -101,10 +113,7 @@ func checkCertNames(brokers, clients []string) error {
 }
 
 func issueCerts(s *ui.Session, c *cli.Context) (rows []issuedRow, err error) {
-	lifetime, err := units.ParseDuration(c.String("valid"))
-	if err == nil && lifetime < time.Minute {
-		err = exit.Usagef("--valid must be at least a minute; days are written as in 365d")
-	}
+	lifetime, err := parseLifetime(c)
 	if err = cmp.Or(err, checkCertNames(c.Args().Slice(), c.StringSlice("client"))); err != nil {
 		return nil, err
 	}
@@ -210,7 +219,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	if is.cluster, err = openAuthority(filepath.Join(dir, "cluster-ca"), "Karst cluster CA", now); err != nil {
 		return is, err
 	}
-	if _, err := readOrCreateFile(filepath.Join(dir, gossipKey), newGossipKey()); err != nil {
+	if _, err := readOrCreateFile(filepath.Join(dir, gossipKey), newSharedKey()); err != nil {
 		return is, err
 	}
 	for name, file := range map[string]*[]byte{clusterCAKey: &is.trusted, gossipKey: &is.gossipKeys} {
@@ -225,7 +234,7 @@ func openIssuer(dir string, now time.Time) (is issuer, err error) {
 	return is, vfs.WriteUserFile(filepath.Join(dir, "cluster-ca.pem"), is.trusted, 0o644, 0o755)
 }
 
-func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime time.Duration) error {
+func (is issuer) writeBroker(dir, install string, hosts []string, lifetime time.Duration) error {
 	in := func(name string) string { return filepath.Join(dir, name) }
 	if err := cmp.Or(
 		is.clients.issue(in("listener.pem"), hosts[0], hosts, lifetime, x509.ExtKeyUsageServerAuth),
@@ -235,7 +244,7 @@ func (is issuer) writeBroker(dir, installDir string, hosts []string, lifetime ti
 	}
 	for name, data := range map[string][]byte{
 		"ca.pem": is.clients.certificate(), "cluster-ca.pem": is.trusted, gossipKey: is.gossipKeys,
-		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(installDir)))),
+		"server.properties": []byte(strings.ReplaceAll(brokerSettings, "DIR", filepath.ToSlash(filepath.Clean(install)))),
 	} {
 		if _, err := readOrCreateFile(in(name), data); err != nil {
 			return err

@@ -33,6 +33,7 @@ func Command(s *ui.Session) *cli.Command {
 			clusterDecommissionCommand(s),
 			clusterRemoveCommand(s),
 			clusterRecoverCommand(s),
+			clusterSetupCommand(s),
 			clusterCertsCommand(s),
 			clusterRotateCommand(s),
 		},

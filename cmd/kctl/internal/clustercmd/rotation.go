@@ -81,7 +81,7 @@ func (s secret) performNextStep(now time.Time) (err error) {
 	case "drop":
 		return os.Remove(s.path + ".old")
 	}
-	fresh := newGossipKey()
+	fresh := newSharedKey()
 	if s.isCA() {
 		if fresh, err = newAuthority("Karst cluster CA "+now.UTC().Format(time.RFC3339), now); err != nil {
 			return err
@@ -90,7 +90,8 @@ func (s secret) performNextStep(now time.Time) (err error) {
 	return vfs.WriteUserFile(s.path+".next", fresh, 0o600, 0o755)
 }
 
-func newGossipKey() []byte {
+// newSharedKey returns the file of a gossip key or a store key.
+func newSharedKey() []byte {
 	key := make([]byte, 32)
 	_, _ = rand.Read(key) // it never fails
 	return []byte(base64.StdEncoding.EncodeToString(key) + "\n")

@@ -1,0 +1,201 @@
+package clustercmd
+
+import (
+	"context"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/admin"
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+)
+
+// setup is one run of `kctl cluster setup`. It extends the directory of `kctl cluster certs`, whose
+// top holds what must last: the secrets and the inventory. Each run derives the hosts' directories
+// from those and from the shared settings, so the brokers cannot come to differ, and a run that has
+// failed halfway can be repeated. No machine is contacted; what only a machine knows is checked
+// there, by the package's script karst-configure.
+type setup struct {
+	s        *ui.Session
+	dir      string // absolute
+	lifetime time.Duration
+
+	inventory
+	origin   origin
+	brokers  []*hostPlan
+	password string          // of the first admin; empty if it is kept elsewhere
+	profiles *admin.Profiles // nil: the user's file stays as it is
+}
+
+// origin says what a run has found in its directory.
+type origin int
+
+const (
+	newCluster     origin = iota // nothing that a broker can have got
+	adoptedCluster               // the authorities of `kctl cluster certs`
+	knownCluster                 // an inventory with hosts
+)
+
+// safeBrokers is how many brokers and zones it takes to lose one and go on.
+const safeBrokers = 3
+
+func clusterSetupCommand(s *ui.Session) *cli.Command {
+	cols := []output.Column[*hostPlan]{
+		{Key: "host", Doc: "the broker's first host name", Value: func(b *hostPlan) any { return b.name() }},
+		{Key: "id", Doc: "the broker id", Value: func(b *hostPlan) any { return b.ID }},
+		{Key: "zone", Doc: "its broker.rack", Value: func(b *hostPlan) any { return output.TextOrNull(b.Zone) }},
+		{Key: "path", Doc: "the directory to copy to the host", Value: func(b *hostPlan) any { return b.dir }},
+		{Key: "status", Doc: "done; planned with --dry-run", Value: func(b *hostPlan) any { return b.status }},
+	}
+	return cmdline.Changes.Command(&cli.Command{
+		Name: "setup", Usage: "write all files of a cluster for production", ArgsUsage: "[HOST[,NAME...]=ZONE...]",
+		Description: cmdline.Describe("Makes certificates, keys, the user admin, a profile, and a directory for each "+
+			"host with all that its broker needs. It contacts no machine. Later runs remember the hosts and their "+
+			"broker ids, add those that you name, read the settings again and renew the brokers' certificates. They "+
+			"keep the authorities, the shared keys and the password. docs/cluster.md has the steps.",
+			"kctl cluster setup k1=zone-a k2=zone-b k3=zone-c --dir production",
+			"kctl cluster setup k4,k4.example.com=zone-a --dir production",
+			"kctl cluster setup --remove k4 --dir production"),
+		Flags: cmdline.FlagSet([]cli.Flag{
+			&cli.StringFlag{Name: "settings", Value: "cluster.properties", Usage: "`FILE` with the settings of all brokers"},
+			&cli.StringFlag{Name: "dir", Value: "certs", Usage: "`DIRECTORY` of the cluster's secrets and of the hosts' files"},
+			&cli.StringFlag{Name: "name", Usage: "`NAME` of the profile (default: as before, else production)"},
+			&cli.StringSliceFlag{Name: "remove", Usage: "delete the files of a decommissioned `HOST`; repeatable"},
+			validFlag(),
+		}, output.Flags()),
+		Action: output.Listing(s, cols, setUpCluster),
+	})
+}
+
+func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
+	u := &setup{s: s}
+	if err := u.plan(c); err != nil {
+		return nil, err
+	}
+	u.warnOfLayout()
+	write := func(context.Context) error { return u.write() }
+	status, err := cmdline.RunChange(s, c, ops.Client{Where: u.dir}, ops.Change{Apply: write})
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range u.brokers {
+		b.status = status
+	}
+	if status == ops.Done {
+		u.sayNextSteps(c.String("dir"))
+	}
+	return u.brokers, nil
+}
+
+// plan reads and checks everything, and writes nothing.
+func (u *setup) plan(c *cli.Context) (err error) {
+	if u.lifetime, err = parseLifetime(c); err != nil {
+		return err
+	}
+	if u.dir, err = filepath.Abs(c.String("dir")); err != nil {
+		return err
+	}
+	if err := u.readInventory(); err != nil {
+		return err
+	}
+	if err := u.checkSecrets(); err != nil {
+		return err
+	}
+	if err := u.changeHosts(c.Args().Slice(), c.StringSlice("remove")); err != nil {
+		return err
+	}
+	if err := u.planBrokers(c.String("settings")); err != nil {
+		return err
+	}
+	if c.IsSet("name") {
+		u.Profile = c.String("name")
+	}
+	return u.planProfile()
+}
+
+// planProfile adds the profile, or renews its addresses. It never makes it the current one, which
+// would send the commands of every shell to this cluster.
+func (u *setup) planProfile() error {
+	file, err := admin.UserProfiles(u.s)
+	if err != nil {
+		return err
+	}
+	all, err := admin.ReadProfiles(file)
+	if err != nil {
+		return err
+	}
+	p, taken := all.Profiles[u.Profile]
+	switch {
+	case taken && u.origin == newCluster:
+		return refusal("the profile "+u.Profile+" exists, but "+u.dir+" has no cluster",
+			"give --dir the directory of that cluster's first set-up; for a new cluster, choose another --name, "+
+				humanize.Command("or run `kctl profile delete %s`", u.Profile))
+	case taken && p.Properties["ssl.ca.location"] != u.path("ca.pem"):
+		u.s.Warn("the profile %s does not use %s, so it stays as it is; --name makes another", u.Profile, u.path("ca.pem"))
+		return nil
+	case !taken && u.password == "":
+		u.s.Warn("no profile is made, because %s is missing", u.path(adminPassword))
+		return nil
+	case !taken:
+		p.Properties = map[string]string{
+			"security.protocol": "SASL_SSL", "ssl.ca.location": u.path("ca.pem"), "sasl.mechanism": "SCRAM-SHA-512",
+			"sasl.username": adminUser, "sasl.password": "@" + u.path(adminPassword),
+		}
+	}
+	p.Bootstrap = nil
+	for _, b := range u.brokers {
+		p.Bootstrap = append(p.Bootstrap, b.addr)
+	}
+	all.Profiles[u.Profile], u.profiles = p, all
+	return nil
+}
+
+func (u *setup) warnOfLayout() {
+	var zones []string
+	for _, b := range u.brokers {
+		zones = append(zones, b.Zone)
+	}
+	slices.Sort(zones)
+	switch {
+	case len(u.brokers) < safeBrokers:
+		u.s.Warn("the cluster has %s; it takes three to survive the loss of one", humanize.Count(len(u.brokers), "host"))
+	case zones[0] == "":
+		u.s.Warn("some hosts have no zone; give each as HOST=ZONE, even if all have the same")
+	case u.origin != knownCluster && len(slices.Compact(zones)) < safeBrokers:
+		u.s.Warn("it takes three zones to survive the loss of one; once the cluster runs, you can accept that with " +
+			"`kctl notify accept rack-holds-quorum`")
+	}
+}
+
+func (u *setup) sayNextSteps(dir string) {
+	if u.origin != knownCluster {
+		u.s.Say("keep %s secret and back it up: without its %s, no backup can be restored", u.dir, storeKey)
+	}
+	if u.origin == newCluster {
+		u.s.Say("this is a new cluster; select it in a shell with `export KCTL_PROFILE=%s`", humanize.ShellWord(u.Profile))
+	}
+	var changed []string
+	for _, b := range u.brokers {
+		changed = append(changed, b.changed...)
+	}
+	slices.Sort(changed)
+	if len(changed) > 0 {
+		u.s.Say("changed for the brokers' next start: %s", strings.Join(slices.Compact(changed), ", "))
+	}
+	u.s.Say("each host takes its files with `tar -C %s/HOST -c . | ssh HOST sudo karst-configure`",
+		humanize.ShellWord(dir))
+}
+
+func (u *setup) path(names ...string) string { return filepath.Join(u.dir, filepath.Join(names...)) }
+
+func refusal(text, advice string) error {
+	return &exit.Error{Status: exit.Precondition, Text: text, Advice: advice}
+}

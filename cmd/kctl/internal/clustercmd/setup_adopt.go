@@ -1,0 +1,103 @@
+package clustercmd
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/node/settings"
+)
+
+// A broker that was configured by hand is adopted from the file HOST.adopt, into which the operator
+// has fetched its server.properties, followed by its variables. That gives its id and zone, and
+// proves that the shared settings lose nothing with which it runs.
+const (
+	adoptSuffix   = ".adopt"
+	adoptionSteps = "follow docs/cluster.md#adopt-a-cluster, or give a new cluster another --dir"
+	// anyValue stands for a value that is in a file on the broker's machine.
+	anyValue = "..."
+)
+
+// foreignVariables are the variables of other libraries for which a broker has a setting.
+var foreignVariables = map[string]string{
+	"AWS_ACCESS_KEY_ID": "karst.store.access.key", "AWS_SECRET_ACCESS_KEY": "karst.store.secret.key",
+	"AWS_ENDPOINT_URL": "karst.store.endpoint", "AWS_ENDPOINT_URL_S3": "karst.store.endpoint",
+	"AWS_REGION": "karst.store.region", "AWS_DEFAULT_REGION": "karst.store.region",
+	"GOMEMLIMIT": "karst.memory.limit",
+}
+
+func (u *setup) adopt(name string) error {
+	file := u.path(name + adoptSuffix)
+	if !exists(file) {
+		return refusal(name+" has certificates, but its settings are not in "+file,
+			"if its broker is retired, move "+u.path(name)+" away; otherwise "+adoptionSteps)
+	}
+	old, err := u.readSettings(file)
+	if err = cmp.Or(err, checkHostNames(name)); err != nil {
+		return err
+	}
+	id, err := strconv.Atoi(cmp.Or(old["node.id"], old["broker.id"]))
+	if err != nil || id < 0 || slices.ContainsFunc(u.Hosts, func(h *host) bool { return h.ID == id }) {
+		return refusal(file+" has no node.id of its own",
+			"check that it has the settings of "+name+", and add the id that `kctl cluster members` shows")
+	}
+	if old["karst.store"]+old["karst.store.key"] != "" && !exists(u.path(storeKey)) {
+		return refusal(name+" has an object store, but "+u.path(storeKey)+" is missing",
+			"copy the brokers' karst.store.key there; only if they have none, make one with: openssl rand -base64 32")
+	}
+	u.Hosts = append(u.Hosts, &host{Names: []string{name}, ID: id, Zone: old["broker.rack"], adopted: old})
+	return nil
+}
+
+// readSettings returns the broker settings that a file's properties and variables give.
+func (u *setup) readSettings(file string) (map[string]string, error) {
+	text, err := u.s.ReadText(file)
+	if err != nil {
+		return nil, err
+	}
+	lines, err := parseSettings(file, string(text))
+	found := map[string]string{}
+	for _, p := range lines {
+		value := strings.TrimSpace(p.Value)
+		option, ofFile := settings.OptionOfVariable(p.Name)
+		switch foreign := foreignVariables[p.Name]; {
+		case ofFile:
+			found[option] = anyValue
+		case option != "":
+			found[option] = cmp.Or(strings.Trim(value, `"'`), found[option])
+		case foreign != "":
+			found[foreign] = cmp.Or(found[foreign], strings.Trim(value, `"'`))
+		default:
+			found[p.Name] = value
+		}
+	}
+	maps.DeleteFunc(found, func(name, _ string) bool {
+		_, known := config.Lookup(config.ScopeBroker, name)
+		return !known
+	})
+	return found, err
+}
+
+// checkNothingLost fails if the settings that an adopted host gets lack one that it has.
+func (u *setup) checkNothingLost(h *host, gets map[string]string, sharedFile string) error {
+	var lost []string
+	for _, name := range slices.Sorted(maps.Keys(h.adopted)) {
+		value := h.adopted[name]
+		if isSetBySetup(name) || value == gets[name] || value == anyValue && gets[name] != "" {
+			continue
+		}
+		if o, _ := config.Lookup(config.ScopeBroker, name); o.Hides(value) {
+			value = anyValue
+		}
+		lost = append(lost, name+"="+value)
+	}
+	if len(lost) == 0 {
+		return nil
+	}
+	return refusal(fmt.Sprintf("%s runs with settings that %s lacks: %s", h.name(), sharedFile, strings.Join(lost, ", ")),
+		"add them there; to give one up, delete its lines from "+u.path(h.name()+adoptSuffix))
+}

@@ -1,0 +1,173 @@
+package clustercmd
+
+import (
+	"cmp"
+	"crypto/tls"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/security/certs"
+)
+
+// inventory is what the runs of `kctl cluster setup` remember.
+type inventory struct {
+	Profile string  `json:"profile"`
+	Hosts   []*host `json:"hosts"`
+}
+
+type host struct {
+	Names   []string `json:"names"` // its certificates cover all, and it advertises the first
+	ID      int      `json:"id"`
+	Zone    string   `json:"zone,omitempty"`
+	Removed bool     `json:"removed,omitempty"` // it stays listed, so that no other host gets its id
+
+	adopted map[string]string // the settings with which it runs, if this run adopts it
+}
+
+func (h *host) name() string { return h.Names[0] }
+
+// addNames drops none, because a broker refuses a renewal that lacks a name of its certificate.
+func (h *host) addNames(names []string) {
+	for _, name := range names {
+		if !h.hasName(name) {
+			h.Names = append(h.Names, name)
+		}
+	}
+}
+
+func (h *host) hasName(name string) bool {
+	return slices.ContainsFunc(h.Names, func(own string) bool { return strings.EqualFold(own, name) })
+}
+
+func (v inventory) find(name string) *host {
+	for _, h := range v.Hosts {
+		if strings.EqualFold(h.name(), name) {
+			return h
+		}
+	}
+	return nil
+}
+
+func (v inventory) members() []*host {
+	return slices.DeleteFunc(slices.Clone(v.Hosts), func(h *host) bool { return h.Removed })
+}
+
+func (u *setup) readInventory() error {
+	u.Profile = "production"
+	text, err := os.ReadFile(u.path(inventoryFile))
+	if errors.Is(err, fs.ErrNotExist) {
+		if exists(u.path("ca.key")) || exists(u.path(clusterCAKey)) || len(u.strangers()) > 0 {
+			u.origin = adoptedCluster
+		}
+		return nil
+	}
+	if err == nil {
+		err = json.Unmarshal(text, &u.inventory)
+	}
+	for _, h := range u.Hosts {
+		u.origin = knownCluster
+		if h == nil || checkHostNames(strings.Join(h.Names, ",")) != nil {
+			err = errors.New("a host has no valid name")
+		}
+	}
+	return exit.About(u.path(inventoryFile), err)
+}
+
+// strangers returns the hosts that have certificates or fetched settings in the directory, but are
+// not in the inventory. They may be running, with ids that only their settings tell.
+func (u *setup) strangers() (names []string) {
+	issued, _ := fs.Glob(os.DirFS(u.dir), "*/cluster.pem") // the patterns are valid
+	fetched, _ := fs.Glob(os.DirFS(u.dir), "*"+adoptSuffix)
+	for _, file := range issued {
+		names = append(names, path.Dir(file))
+	}
+	for _, file := range fetched {
+		names = append(names, strings.TrimSuffix(file, adoptSuffix))
+	}
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return u.find(name) != nil })
+}
+
+// changeHosts applies the command line to the inventory. Hosts that it does not name stay.
+func (u *setup) changeHosts(args, remove []string) error {
+	for _, name := range u.strangers() {
+		if err := u.adopt(name); err != nil {
+			return err
+		}
+	}
+	if u.origin == adoptedCluster && len(u.Hosts) == 0 {
+		return refusal(u.dir+" has the authorities of a cluster, but not its brokers' settings", adoptionSteps)
+	}
+	named := map[*host]bool{}
+	for _, name := range remove {
+		h := u.find(name)
+		if h == nil {
+			return &exit.Error{Status: exit.NotFound, Text: u.dir + " has no host " + name}
+		}
+		h.Removed, named[h] = true, true
+	}
+	for _, arg := range args {
+		h, err := u.addHost(arg)
+		if err != nil {
+			return err
+		}
+		if named[h] {
+			return exit.Usagef("%s is given twice", h.name())
+		}
+		named[h] = true
+	}
+	if len(u.members()) == 0 {
+		return exit.Usagef("%s would have no hosts; give each as HOST=ZONE, or give --dir the directory of the first run",
+			u.dir)
+	}
+	for _, h := range u.members() {
+		store := u.path(h.name(), "listener.pem")
+		if pair, err := tls.LoadX509KeyPair(store, store); err == nil { // else it is new, or is mended now
+			h.addNames(certs.Hosts(pair.Leaf))
+		}
+	}
+	return nil
+}
+
+var zonePattern = pattern.Lazy(`^[\w/][\w./:-]*$`)
+
+func (u *setup) addHost(arg string) (*host, error) {
+	list, zone, hasZone := strings.Cut(arg, "=")
+	if err := checkHostNames(list); err != nil {
+		return nil, err
+	}
+	if hasZone && !zonePattern().MatchString(zone) {
+		return nil, exit.Usagef("%q: write HOST=ZONE, with letters, digits and . _ - in the zone, "+
+			"and a space before the next host", arg)
+	}
+	names := strings.Split(list, ",")
+	h := u.find(names[0])
+	if h == nil {
+		h = &host{ID: 1}
+		for _, other := range u.Hosts {
+			if !other.Removed && other.hasName(names[0]) {
+				return nil, exit.Usagef("%s is another name of the host %s", names[0], other.name())
+			}
+			h.ID = max(h.ID, other.ID+1)
+		}
+		u.Hosts = append(u.Hosts, h)
+	}
+	h.addNames(names)
+	h.Zone, h.Removed = cmp.Or(zone, h.Zone), false
+	return h, nil
+}
+
+// checkHostNames checks the names of one host. The first also names its directory.
+func checkHostNames(list string) error {
+	if first, _, _ := strings.Cut(list, ","); strings.HasPrefix(first, "*") || isOwnFile(first) {
+		return exit.Usagef("%q cannot be the first name of a host", first)
+	}
+	return checkCertNames([]string{list}, nil)
+}

@@ -1,0 +1,224 @@
+package clustercmd
+
+import (
+	"maps"
+	"net"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/providers"
+	"github.com/karstlog/karst/node/settings"
+)
+
+const (
+	// installDir is where karst-configure puts a host's files.
+	installDir = "/etc/karst/certs"
+	// hostPlaceholder stands for each host's first name in the shared settings.
+	hostPlaceholder = "{host}"
+	settingsHeading = "# Written by `kctl cluster setup`. Change the shared settings instead: " +
+		"the next copy replaces this file.\n"
+)
+
+// hostPlan is the plan of one host's directory.
+type hostPlan struct {
+	*host
+	dir, status string
+	addr        string            // where the profile connects
+	files       map[string][]byte // server.properties, and the operator's files that it names
+	changed     []string          // the settings that differ from those before this run
+}
+
+// isSetBySetup reports whether a setting follows from the hosts or the secrets, so that the shared
+// settings must not have it.
+func isSetBySetup(name string) bool {
+	return slices.Contains([]string{
+		"node.id", "broker.id", "broker.rack", "karst.store.key", "karst.admin.user", "karst.admin.password",
+		"karst.gossip.addr",
+	}, name) || isAboutForming(name)
+}
+
+// isAboutForming reports whether a setting tells a starting broker how to find its cluster.
+func isAboutForming(name string) bool {
+	return name == "karst.join" || strings.HasPrefix(name, "karst.bootstrap")
+}
+
+func parseSettings(file, text string) ([]properties.Property, error) {
+	lines, err := properties.Parse(text)
+	if err != nil {
+		return nil, ui.BadInput(file, err)
+	}
+	return lines, nil
+}
+
+func (u *setup) planBrokers(file string) error {
+	if file != "-" && !exists(file) {
+		return exit.Usagef("%s is missing; put the settings that all brokers share there, such as karst.store and "+
+			"karst.notify.url, or name their file with --settings", file)
+	}
+	shared, err := u.s.ReadText(file)
+	if err != nil {
+		return err
+	}
+	for _, h := range u.members() {
+		b, err := u.planBroker(h, file, strings.ReplaceAll(string(shared), hostPlaceholder, h.name()))
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(u.brokers, func(other *hostPlan) bool { return other.addr == b.addr }) {
+			return exit.Usagef("%s makes several brokers advertise %s; write %s for the host", file, b.addr, hostPlaceholder)
+		}
+		u.brokers = append(u.brokers, b)
+	}
+	return nil
+}
+
+func (u *setup) planBroker(h *host, file, text string) (*hostPlan, error) {
+	lines, err := parseSettings(file, text)
+	if err != nil {
+		return nil, err
+	}
+	values, written := map[string]string{}, map[string]string{}
+	for _, p := range lines {
+		if isSetBySetup(p.Name) {
+			return nil, exit.Usagef("%s:%d: remove %s, which follows from the hosts and from the files in %s",
+				file, p.Line, p.Name, u.dir)
+		}
+		values[p.Name], written[p.Name] = strings.TrimSpace(p.Value), p.Written
+	}
+	sets := standIns(values)
+	for name, value := range u.defaults(h, values) {
+		if own, given := values[name]; !given {
+			values[name], written[name], sets = value, value, append(sets, name+"="+value)
+		} else if own == "" {
+			return nil, exit.Usagef("%s: %s is empty; give it a value, or remove its line", file, name)
+		}
+	}
+	out := []byte(settingsHeading)
+	for _, name := range slices.Sorted(maps.Keys(written)) {
+		out = append(out, name+"="+written[name]+"\n"...)
+	}
+	b := &hostPlan{host: h, dir: u.path(h.name()), files: map[string][]byte{settingsFile: out}}
+	if err := u.checkNothingLost(h, values, file); err != nil {
+		return nil, err
+	}
+	if b.addr, err = u.validate(h, file, text, sets); err != nil {
+		return nil, err
+	}
+	b.changed = u.changedSettings(h, values)
+	return b, b.addNamedFiles(values, filepath.Dir(file))
+}
+
+// defaults returns the settings that a host gets unless the shared ones have them.
+//
+// Every host expects all hosts, not only those of the first run. So a cluster is founded only if
+// all of them are empty, and a replaced machine waits for the others however long they are away.
+func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
+	var join []string
+	for _, m := range u.members() {
+		join = append(join, net.JoinHostPort(m.name(), strconv.Itoa(config.DefaultGossipPort)))
+	}
+	d := map[string]string{
+		"node.id": strconv.Itoa(h.ID), "karst.data": "/var/lib/karst", "karst.memory.limit": "1GiB",
+		"karst.join": strings.Join(join, ","), "karst.bootstrap.expect": strconv.Itoa(len(join)),
+		"listeners":       "SASL_SSL://" + net.JoinHostPort(h.name(), "9092"),
+		"karst.http.addr": "https://" + net.JoinHostPort(h.name(), "9644"),
+		"karst.store.key": path.Join(installDir, storeKey),
+	}
+	secure, _ := properties.Parse(strings.ReplaceAll(brokerSettings, "DIR", installDir)) // the text is valid
+	for _, p := range secure {
+		d[p.Name] = p.Value
+	}
+	if h.Zone != "" {
+		d["broker.rack"] = h.Zone
+	}
+	if shared["karst.store"] != "" {
+		d["karst.backup"] = "true"
+	}
+	if len(join) >= safeBrokers {
+		d["min.insync.replicas"] = "2"
+	}
+	// On Debian a machine's name means loopback, which a broker widens only if it joins others.
+	if len(join) == 1 && shared["listeners"] == "" && net.ParseIP(h.name()) == nil && !settings.IsLoopback(h.name()) {
+		d["advertised.listeners"], d["listeners"], d["karst.http.addr"] = d["listeners"], "SASL_SSL://:9092", "https://:9644"
+		d["karst.cluster.advertise"] = net.JoinHostPort(h.name(), strconv.Itoa(config.DefaultClusterPort))
+	}
+	return d
+}
+
+// standIns returns NAME=VALUE for each secret that a config provider reads on the broker's machine,
+// so that the other settings can be checked here. The value passes as a password and as a URL.
+func standIns(shared map[string]string) (sets []string) {
+	for name, value := range shared {
+		o, _ := config.Lookup(config.ScopeBroker, name)
+		if o.Sensitive && shared[providers.Setting] != "" && strings.HasPrefix(value, "${") {
+			sets = append(sets, name+"=https://secret.of.a.config.provider.invalid")
+		}
+	}
+	return sets
+}
+
+// validate checks the shared text and further settings as the host's first start will. It returns
+// the address at which the first admin can log in.
+func (u *setup) validate(h *host, file, text string, sets []string) (addr string, err error) {
+	loaded, err := settings.Load(settings.Options{
+		File: file, Sets: sets, Strict: true, ForLater: true, ForMachine: h.name(),
+		ReadFile: func(name string) ([]byte, error) {
+			if name == file {
+				return []byte(text), nil
+			}
+			return os.ReadFile(name)
+		},
+	})
+	if err != nil {
+		return "", &exit.Error{
+			Status: exit.Usage, Text: err.Error(), Advice: "`kctl config explain KEY` says what a setting accepts",
+		}
+	}
+	for _, w := range loaded.Warnings {
+		u.s.WarnOnce("%s", w)
+	}
+	if loaded.Broker.Store.URL == "" {
+		u.s.WarnOnce("%s has no karst.store, so the cluster makes no backups", file)
+	}
+	for _, l := range loaded.Broker.Advertised {
+		if login := loaded.Broker.Logins[l.Name]; login.SASL != nil && login.TLS != nil {
+			return l.Addr(), nil
+		}
+	}
+	return "", exit.Usagef("%s: listeners needs one with SASL_SSL, on which the user admin logs in", file)
+}
+
+// changedSettings names the settings for which a running broker needs a restart.
+func (u *setup) changedSettings(h *host, values map[string]string) []string {
+	before := h.adopted
+	if before == nil {
+		before, _ = u.readSettings(u.path(h.name(), settingsFile)) // a new host has none
+	}
+	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(values))
+	return slices.DeleteFunc(names, func(name string) bool {
+		return len(before) == 0 || before[name] == values[name] || isAboutForming(name)
+	})
+}
+
+// addNamedFiles reads from dir the operator's files that settings expect in installDir, such as the
+// authority of the object store.
+func (b *hostPlan) addNamedFiles(values map[string]string, dir string) (err error) {
+	for setting, value := range values {
+		name := path.Base(value)
+		if path.Dir(value) != installDir || isOwnFile(name) {
+			continue
+		}
+		if b.files[name], err = os.ReadFile(filepath.Join(dir, name)); err != nil {
+			return exit.Usagef("%s needs %s beside the shared settings, to copy it to the hosts: %s", setting, name, err)
+		}
+	}
+	return nil
+}
