@@ -21,7 +21,7 @@ func TestTheTableOfLimitsHasTheCodesNumbers(t *testing.T) {
 		}
 		return string(text)
 	}
-	_, table, _ := strings.Cut(read("../../docs/production.md"), "\n## Limits\n")
+	table := read("../../docs/limits.md")
 	values := declaredValues(t)
 	for line := range strings.Lines(read("testdata/limits.tsv")) {
 		what, names, _ := strings.Cut(line, "\t")
