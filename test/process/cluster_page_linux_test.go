@@ -263,7 +263,8 @@ func (p *packageSite) demandReplicasOn(id int) {
 // replaceDisk kills k2's broker, and starts it on a data directory as mkfs makes one.
 func (p *packageSite) replaceDisk() {
 	p.sh(`ssh k2 'sudo systemctl kill -s KILL karst && sudo systemctl stop karst &&
-			sudo rm -r /var/lib/karst && sudo mkdir -p /var/lib/karst/lost+found'`)
+			sudo find /var/lib/karst -mindepth 1 -delete && sudo chown root: /var/lib/karst &&
+			sudo mkdir /var/lib/karst/lost+found'`)
 	p.load.Progress(20)
 	p.sh("ssh k2 sudo systemctl start karst; kctl cluster health --wait")
 	p.demandReplicasOn(2)

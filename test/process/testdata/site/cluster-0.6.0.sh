@@ -6,6 +6,7 @@ install_package() {
     sudo apt-get install -y -o Dpkg::Options::=--force-confold ./package.deb' <$PACKAGE
 }
 for k in k1 k2 k3; do install_package $k; done
+for k in k1 k2 k3; do ssh $k sudo install -d -o karst -m 750 /var/lib/karst; done # a mounted disk
 secure() {
   kctl cluster certs $1 --install-dir /etc/karst/certs &&
     tar -C certs/$1 -c . |
@@ -17,7 +18,7 @@ ssh k1 sudo -u karst kctl user create admin --admin --data /var/lib/karst \
   --password-file - <admin.pw
 (umask 077; head -c 32 /dev/urandom | base64 >store.key)
 for k in k1 k2 k3; do
-  ssh $k 'sudo -u karst sh -c "umask 077; cat >/etc/karst/store.key"' <store.key
+  ssh $k 'sudo sh -c "umask 077; cat >/etc/karst/store.key; chown karst /etc/karst/store.key"' <store.key
   printf '%s\n' karst.store=s3://acme/karst karst.store.key=/etc/karst/store.key karst.backup=true \
     log.retention.hours=999 | ssh $k sudo tee -a /etc/karst/server.properties
   printf '%s\n' AWS_ENDPOINT_URL=$RECEIVER AWS_ACCESS_KEY_ID=KEY AWS_SECRET_ACCESS_KEY=SECRET \
