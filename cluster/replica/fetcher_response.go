@@ -83,7 +83,8 @@ func (s *session) handlePartition(res *protocol.FollowedPartition) {
 // carryOut takes the follower's action on a response. It leaves slow work to other goroutines.
 func (s *session) carryOut(d *followedPartition, action partition.Action, res *protocol.FollowedPartition) {
 	d.change(func(f *partition.Follower) { action = f.Take(action) })
-	switch f := s.f; action.Kind {
+	f := s.f
+	switch action.Kind {
 	case partition.SetAside:
 		f.all.queueSetAside(d, action.Keep)
 		f.askAgain(d)

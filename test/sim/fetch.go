@@ -177,7 +177,8 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 	if v.Wait {
 		a.Failure = partition.Elsewhere
 	}
-	if a.Refill = v.Refill; v.Refill || v.Wait {
+	a.Refill = v.Refill
+	if v.Refill || v.Wait {
 		q.refuse(a)
 		return
 	}
