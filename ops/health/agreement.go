@@ -101,6 +101,7 @@ func settingsChanging(s *Snapshot) (out []Finding) {
 		if s.ageOf(d) < rollingChange {
 			f := Finding{Severity: Warning, Subject: d.Names[0], Setting: true}
 			f.Evidence, f.Fix = describeDifference(d)
+			f.Fix = "if you are changing it broker by broker, restart the others with it too. Otherwise " + f.Fix
 			out = append(out, f)
 		}
 	}

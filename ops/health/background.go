@@ -59,7 +59,7 @@ func ruleOf(part failing.Part) partRule {
 	case failing.GroupWrites: // a client or an operator's limit causes it, so the cluster stays healthy
 		r := warns("a group cannot rebalance or commit, because the change is too large to be stored")
 		r.fix = "raise max.message.bytes of that topic, and its segment.bytes if that is smaller, or divide the " +
-			"group; docs/production.md#limits has the sizes"
+			"group; docs/limits.md has the sizes"
 		return r
 	case failing.DeadLetters:
 		return warns("dead letters of share groups are not written, and their records stay in flight")

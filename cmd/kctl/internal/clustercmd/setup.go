@@ -31,6 +31,7 @@ type setup struct {
 	inventory
 	origin   origin
 	brokers  []*hostPlan
+	losses   []string        // what the brokers would give up with the new settings
 	password string          // of the first admin; empty if it is kept elsewhere
 	profiles *admin.Profiles // nil: the user's file stays as it is
 }
@@ -55,7 +56,7 @@ func clusterSetupCommand(s *ui.Session) *cli.Command {
 		{Key: "path", Doc: "the directory to copy to the host", Value: func(b *hostPlan) any { return b.dir }},
 		{Key: "status", Doc: "done; planned with --dry-run", Value: func(b *hostPlan) any { return b.status }},
 	}
-	return cmdline.Changes.Command(&cli.Command{
+	return cmdline.Asks.Command(&cli.Command{
 		Name: "setup", Usage: "write all files of a cluster for production", ArgsUsage: "[HOST[,NAME...]=ZONE...]",
 		Description: cmdline.Describe("Makes certificates, keys, the user admin, a profile, and a directory for each "+
 			"host with all that its broker needs. It contacts no machine. Later runs remember the hosts and their "+
@@ -82,7 +83,9 @@ func setUpCluster(s *ui.Session, c *cli.Context) ([]*hostPlan, error) {
 	}
 	u.warnOfLayout()
 	write := func(context.Context) error { return u.write() }
-	status, err := cmdline.RunChange(s, c, ops.Client{Where: u.dir}, ops.Change{Apply: write})
+	slices.Sort(u.losses)
+	change := ops.Change{Apply: write, Losses: ops.Loses(slices.Compact(u.losses)...), Word: u.Profile}
+	status, err := cmdline.RunChange(s, c, ops.Client{Where: u.dir}, change)
 	if err != nil {
 		return nil, err
 	}

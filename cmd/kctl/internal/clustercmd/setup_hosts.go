@@ -111,6 +111,7 @@ func (u *setup) changeHosts(args, remove []string) error {
 		if h == nil {
 			return &exit.Error{Status: exit.NotFound, Text: u.dir + " has no host " + name}
 		}
+		u.s.Say("%s gets no more files; that does not decommission its broker %d", h.name(), h.ID)
 		h.Removed, named[h] = true, true
 	}
 	for _, arg := range args {

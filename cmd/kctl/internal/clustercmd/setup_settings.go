@@ -60,8 +60,8 @@ func parseSettings(file, text string) ([]properties.Property, error) {
 
 func (u *setup) planBrokers(file string) error {
 	if file != "-" && !exists(file) {
-		return exit.Usagef("%s is missing; put the settings that all brokers share there, such as karst.store and "+
-			"karst.notify.url, or name their file with --settings", file)
+		return exit.Usagef("%s is missing; go to the directory of the first set-up, or for a new cluster write the "+
+			"settings that all brokers share into that file, such as karst.store and karst.notify.url", file)
 	}
 	shared, err := u.s.ReadText(file)
 	if err != nil {
@@ -185,6 +185,9 @@ func (u *setup) validate(h *host, file, text string, sets []string) (addr string
 	for _, w := range loaded.Warnings {
 		u.s.WarnOnce("%s", w)
 	}
+	if limit := loaded.Broker.Process.MemoryLimit; limit > 0 && limit < 1<<20 {
+		return "", exit.Usagef("%s: karst.memory.limit is %d bytes; add a unit, as in 2GiB", file, limit)
+	}
 	if loaded.Broker.Store.URL == "" {
 		u.s.WarnOnce("%s has no karst.store, so the cluster makes no backups", file)
 	}
@@ -196,11 +199,18 @@ func (u *setup) validate(h *host, file, text string, sets []string) (addr string
 	return "", exit.Usagef("%s: listeners needs one with SASL_SSL, on which the user admin logs in", file)
 }
 
-// changedSettings names the settings for which a running broker needs a restart.
+// changedSettings names the settings for which a running broker needs a restart. It notes as losses
+// the changes after which the cluster would stay healthy, but without its backups or alerts.
 func (u *setup) changedSettings(h *host, values map[string]string) []string {
 	before := h.adopted
 	if before == nil {
 		before, _ = u.readSettings(u.path(h.name(), settingsFile)) // a new host has none
+	}
+	if old := before["karst.store"]; old != "" && old != values["karst.store"] {
+		u.losses = append(u.losses, "karst.store changes or goes, so the brokers lose their backups and tiered records")
+	}
+	if before["karst.notify.url"] != "" && values["karst.notify.url"] == "" {
+		u.losses = append(u.losses, "karst.notify.url goes, so the brokers send no more alerts")
 	}
 	names := slices.AppendSeq(slices.Collect(maps.Keys(before)), maps.Keys(values))
 	return slices.DeleteFunc(names, func(name string) bool {

@@ -129,6 +129,17 @@ func TestHostsKeepTheirIDsAndFoundAClusterOnlyTogether(t *testing.T) {
 	d.has("certs/k3/server.properties", "node.id=3\n", "broker.rack=c\n", "expect=4\n")
 }
 
+func TestSetupAsksBeforeItEndsBackupsOrAlerts(t *testing.T) {
+	d := newDesk(t)
+	d.run(threeHosts)
+	for _, slip := range []string{"num.partitions=3", someShared + "karst.store=s3://acme/karts", "karst.store=s3://acme/karst"} {
+		d.write("cluster.properties", slip)
+		d.refuses("setup", "--yes")
+	}
+	d.run("setup --yes")
+	d.has("certs/k1/server.properties", "!karst.notify.url")
+}
+
 func TestSetupChecksAllBeforeItWrites(t *testing.T) {
 	d := newDesk(t)
 	for args, reason := range map[string]string{
@@ -142,7 +153,7 @@ func TestSetupChecksAllBeforeItWrites(t *testing.T) {
 		"karst.stor=x": "did you mean", "num.partitions=many": "cluster.properties:3", "node.id=1": "remove node.id",
 		"karst.bootstrap=true": "remove", "karst.admin.password=hunter2": "remove", "authorizer.class.name=": "is empty",
 		"listeners=SASL_SSL://k1:9092": "{host}", "listeners=PLAINTEXT://{host}:9092": "SASL_SSL",
-		"karst.store.ca=/etc/karst/certs/s3.pem": "beside",
+		"karst.store.ca=/etc/karst/certs/s3.pem": "beside", "karst.memory.limit=2": "add a unit",
 	} {
 		d.write("cluster.properties", someShared+line)
 		d.refuses(threeHosts, reason)
