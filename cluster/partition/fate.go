@@ -75,7 +75,9 @@ func FateOf(s Stray) (fate Fate, reason string) {
 	deleted := m == nil && s.TopicDeleted && (s.Recent || replaced)
 	switch {
 	case s.HasKeepFile:
-		return Kept, "it holds karst.keep"
+		return Kept, "it holds karst.keep, and may be the last copy of its records"
+	case replaced && s.isOutOfSync() && m.Leader == metadata.NoBroker:
+		return Pending, "its replica has no leader to copy from, so it may be the last copy of its records"
 	case replaced && (s.ImageIndex < s.ReplacedAt || s.isOutOfSync()):
 		return Pending, "it is the old log of a replica that is being copied again"
 	case deleted && s.InGrace:

@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -40,5 +41,13 @@ func TestFateOfAStray(t *testing.T) {
 				t.Errorf("%s, replaced at %d: %d because %s, want %d", name, s.ReplacedAt, got, reason, want)
 			}
 		}
+	}
+}
+
+func TestReplacedLogWithoutALeaderIsCalledALastCopy(t *testing.T) {
+	m := &metadata.Partition{Leader: metadata.NoBroker, Replicas: []metadata.BrokerID{1, 2}}
+	fate, reason := FateOf(Stray{Broker: 1, Partition: m, ReplacedAt: 7, ImageIndex: 7})
+	if fate != Pending || !strings.Contains(reason, "last copy") {
+		t.Errorf("%d because %s", fate, reason)
 	}
 }

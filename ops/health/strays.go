@@ -25,13 +25,14 @@ func strayLogs(s *Snapshot) (out []Finding) {
 			}
 		}
 		for _, strays := range a.Strays {
-			out = append(out, strayFinding(a.Broker, severity, strays))
+			out = append(out, strayFinding(a, severity, strays))
 		}
 	}
 	return out
 }
 
-func strayFinding(broker int32, severity Severity, strays private.Strays) Finding {
+func strayFinding(a private.Logs, severity Severity, strays private.Strays) Finding {
+	prune := pruneCommand(a, strays)
 	left := time.Duration(strays.ExpiresInMs) * time.Millisecond
 	otherwise := "otherwise that happens in " + humanize.Duration(left)
 	if strays.Replaced { // that needs nobody, and the advice for a full disk names them
@@ -43,36 +44,52 @@ func strayFinding(broker int32, severity Severity, strays private.Strays) Findin
 		strays.Reason += "; the first is " + strays.Path
 	}
 	return Finding{
-		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, broker), Topic: strays.Topic,
+		Severity: severity, Subject: fmt.Sprintf("%s on broker %d", strays.Topic, a.Broker), Topic: strays.Topic,
 		Evidence: fmt.Sprintf("%s in %s set aside (partition %s): %s", humanize.Size(strays.Bytes),
 			humanize.Count(len(strays.Partitions), "log"), firstTenIDs(strays.Partitions), strays.Reason),
-		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s", pruneCommand(broker, strays), otherwise),
+		Fix: fmt.Sprintf("if the records are not needed, %s deletes them; %s", prune, otherwise),
 	}
 }
 
-func pruneCommand(broker int32, strays private.Strays) string {
-	flag := ""
+// pruneCommand deletes these strays of a broker and no others. If their topic has more, which may be
+// last copies, it names the directories.
+func pruneCommand(a private.Logs, strays private.Strays) string {
+	names, flag := []string{strays.Topic}, ""
 	if strays.Kept {
 		flag = " --kept"
 	}
-	return humanize.Command(fmt.Sprintf("`kctl broker prune %d %%s%s`", broker, flag), strays.Topic)
+	if len(strays.Paths) > 0 && slices.ContainsFunc(a.Strays, func(other private.Strays) bool {
+		return other.Topic == strays.Topic && other.Reason != strays.Reason && (strays.Kept || !other.Kept)
+	}) {
+		names = nil
+		for _, path := range strays.Paths {
+			names = append(names, filepath.Base(path))
+		}
+	}
+	var words string
+	for _, name := range names {
+		words += " " + humanize.ShellWord(name)
+	}
+	if strings.HasPrefix(strays.Topic, "-") {
+		return fmt.Sprintf("`kctl broker prune %d%s --%s`", a.Broker, flag, words)
+	}
+	return fmt.Sprintf("`kctl broker prune %d%s%s`", a.Broker, words, flag)
 }
 
 // pruning begins the advice for a crowded disk with its largest stray logs, or returns "".
 func (s *Snapshot) pruning(d Crowded) (advice string, topics []string) {
-	var here []private.Strays
-	for _, a := range s.Logs {
-		for _, strays := range a.Strays {
-			if a.Broker == d.Broker && slices.ContainsFunc(strays.Paths, d.holds) {
-				here = append(here, strays)
-			}
-		}
+	at := slices.IndexFunc(s.Logs, func(a private.Logs) bool { return a.Broker == d.Broker })
+	if at < 0 {
+		return "", nil
 	}
+	here := slices.DeleteFunc(slices.Clone(s.Logs[at].Strays), func(strays private.Strays) bool {
+		return !slices.ContainsFunc(strays.Paths, d.holds)
+	})
 	slices.SortStableFunc(here, func(a, b private.Strays) int { return cmp.Compare(b.Bytes, a.Bytes) })
 	var freed int64
 	for _, strays := range here[:min(len(here), namedLosses)] {
 		advice += fmt.Sprintf("%s frees %s that is set aside, if those records are not needed (%s)",
-			pruneCommand(d.Broker, strays), humanize.Size(strays.Bytes), strays.Reason)
+			pruneCommand(s.Logs[at], strays), humanize.Size(strays.Bytes), strays.Reason)
 		topics = append(topics, strays.Topic)
 		if freed += strays.Bytes; freed > d.needs() {
 			return advice + ". Or ", topics

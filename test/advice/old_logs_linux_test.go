@@ -39,19 +39,27 @@ func (s site) missTombstone(keys int) {
 
 func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 	testkit.SlowParallel(t)
-	s := startOnSmallDisks(t, 3, "log.cleaner.backoff.ms=50", "log.segment.delete.delay.ms=0")
+	dir, s := diskOf(t, "32m"), newSite(t, 3, "log.cleaner.backoff.ms=50", "log.segment.delete.delay.ms=0")
+	s.Broker(1).AddSettings(smallDisk(t))
+	s.Broker(2).AddSettings("log.dirs=" + dir)
+	s.Broker(3).AddSettings(smallDisk(t))
+	s.Start()
+	s.AwaitHealth()
 	s.kctl("topic create t -p 1 -r 3 -c segment.bytes=1048576")
 	s.pour(14)
 	s.missTombstone(220)
+	lastCopy := filepath.Join(dir, "table-0.0123456789abcdef0123456789abcdef-stray")
+	s.MustShell(fmt.Sprintf("mkdir '%s' && touch '%[1]s/karst.keep'", lastCopy))
 	s.Broker(2).Start()
 	s.FollowAdviceBy("disk-filling", func(f proc.Finding) {
 		before, _, _ := strings.Cut(f.Fix, "retention.")
-		s.demandText(before, "`kctl broker prune 2 table --kept` frees")
+		s.demandText(before, "`kctl broker prune 2 table")
 		s.demandText(s.kctl("doctor --only stray-logs -o json"), "being copied again")
 		s.demandText(s.kctl("broker prune 2 --yes -o go={{.status}}"), "kept")
 		s.RunAdvice(f, "prune")
 	})
 	s.AwaitHealth()
+	s.demandText(s.kctl("broker prune 2 --yes -o go={{.path}}"), lastCopy)
 }
 
 func TestOldLogThatIsTheLastCopyStaysAlsoWithTheLastRelease(t *testing.T) {

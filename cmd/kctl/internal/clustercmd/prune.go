@@ -3,6 +3,7 @@ package clustercmd
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -46,7 +47,8 @@ func brokerPruneCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "ID [TOPIC...]",
 		Description: cmdline.Describe("A broker sets aside the logs that are no longer assigned to it. "+
 			"It keeps them for a week unless it can prove that they are not needed. "+
-			"Such a log may be the last copy of its records, so this asks first. It never touches a replica.",
+			"Such a log may be the last copy of its records, so this asks first. It never touches a replica. "+
+			"In place of a topic, the name of a -stray directory selects one log.",
 			"kctl broker prune 2 --dry-run",
 			"kctl broker prune 2 orders"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -119,14 +121,14 @@ func requestPrune(ctx context.Context, b *kgo.Broker, id int32, q private.PruneR
 	return a.Strays, exit.About(fmt.Sprint("broker ", id), brokerops.Refusal(err, a.Failure))
 }
 
-// choosePruned selects the stray logs of the given topics, or of all topics if none is given.
+// choosePruned selects the stray logs of the given topics or directories, or all if none is given.
 // It returns the rows to print, the request, and the losses that the user must confirm.
 func choosePruned(all []private.Stray, topics []string, kept bool,
 ) (rows []prunedLog, q private.PruneRequest, losses []string) {
 	q.Kept = kept
 	for _, stray := range all {
 		switch {
-		case len(topics) > 0 && !slices.Contains(topics, stray.Topic):
+		case len(topics) > 0 && !slices.Contains(topics, stray.Topic) && !slices.Contains(topics, filepath.Base(stray.Path)):
 		case stray.Kept && !kept:
 			rows = append(rows, prunedLog{stray, "kept"})
 		default:
