@@ -74,7 +74,7 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 			continue
 		}
 		if places := s.straysOf(topic, l.Partition, "broker %d has %s"); len(places) > 0 && len(fixes) < namedLosses {
-			addFix("save the records from a log that was set aside before it expires, if it has them (" +
+			addFix("save the records from a log that was set aside, if it has them (" +
 				strings.Join(places, ", and ") + "); docs/operations.md shows how")
 		}
 		for _, c := range s.otherCopies(topic, l.Copies, l.From, l.To) {

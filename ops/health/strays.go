@@ -18,9 +18,14 @@ const strayWarning = 0.05
 
 func strayLogs(s *Snapshot) (out []Finding) {
 	for _, a := range s.Logs {
-		severity := Info
+		severity, replaced := Info, int64(0)
+		for _, strays := range a.Strays {
+			if strays.Replaced { // they go by themselves, so they make no warning of the others
+				replaced += strays.Bytes
+			}
+		}
 		for _, d := range s.Nodes[a.Broker].Dirs {
-			if d.Total > 0 && float64(d.StrayBytes) >= strayWarning*float64(d.Total) {
+			if d.Total > 0 && float64(d.StrayBytes-replaced) >= strayWarning*float64(d.Total) {
 				severity = Warning
 			}
 		}
