@@ -59,7 +59,7 @@ func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-fillin
 // before any record that is still served.
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	f.Fix = freeSpaceFix
-	var disk Crowded // of unknown content unless it is found
+	disk := Crowded{Broker: broker, Disk: private.Disk{Paths: []string{path}}} // of unknown content unless it is found
 	for _, d := range s.Crowded {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
 			disk = d

@@ -51,7 +51,7 @@ func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 	lastCopy := filepath.Join(dir, "table-0.0123456789abcdef0123456789abcdef-stray")
 	s.MustShell(fmt.Sprintf("mkdir '%s' && touch '%[1]s/karst.keep'", lastCopy))
 	s.Broker(2).Start()
-	s.FollowAdviceBy("disk-filling", func(f proc.Finding) {
+	s.FollowAdviceBy("dir-full", func(f proc.Finding) {
 		before, _, _ := strings.Cut(f.Fix, "retention.")
 		s.demandText(before, "`kctl broker prune 2 table")
 		s.demandText(s.kctl("doctor --only stray-logs -o json"), "being copied again")
