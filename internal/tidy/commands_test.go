@@ -127,6 +127,6 @@ var notNames = map[string][]string{
 	"ops/health/min_isr.go":          {"list"},
 	"ops/health/mirror_acls.go":      {"resource", "strings.ToLower(b.Operation)", "strings.ToLower(b.Permission)"},
 	"ops/health/security.go":         {"allHosts"},
-	"ops/health/strays.go":           {"flag"},
+	"ops/health/strays.go":           {"flag", "words"},
 	"ops/health/transactions.go":     {"where"},
 }
