@@ -70,7 +70,7 @@ var oddities = map[string]func(*generator) string{
 	"takes the rates of throttles": func(g *generator) string {
 		return g.set("leader.replication.throttled.rate", "5")
 	},
-	"may lose a protection": func(g *generator) string {
+	"can use the less safe value": func(g *generator) string {
 		if g.IntN(2) == 0 {
 			return g.variable("ssl.principal.mapping.rules", `RULE:^CN=(.*)\.shop$/$1/`)
 		}
