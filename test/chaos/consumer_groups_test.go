@@ -41,7 +41,10 @@ type fleetPartition struct {
 	revoked   bool
 }
 
-type fleetMember struct{ stop func() }
+type fleetMember struct {
+	stop func()
+	gone bool // it polls no more; guarded by fleet.mu
+}
 
 func newFleet(t *testing.T, members int, consumerProtocol bool) *fleet {
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0",
@@ -74,6 +77,9 @@ func (f *fleet) join(consumerProtocol bool) {
 		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
+			if m.gone {
+				return
+			}
 			for _, i := range partitions[topic] {
 				if p := &f.partitions[i]; p.owner == nil || p.owner == m {
 					p.owner, p.revoked = to, p.revoked || to == nil
@@ -96,6 +102,7 @@ func (f *fleet) join(consumerProtocol bool) {
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer cl.CloseAllowingRebalance()
+		defer f.release(m)
 		for ctx.Err() == nil {
 			f.process(m, cl, cl.PollFetches(ctx).Records())
 			cl.AllowRebalance()
@@ -106,6 +113,19 @@ func (f *fleet) join(consumerProtocol bool) {
 		wg.Wait()
 	}
 	f.members = append(f.members, m)
+}
+
+// release takes the partitions from a member that has stopped polling. A client that is closed
+// during a rebalance may not report them all as revoked.
+func (f *fleet) release(m *fleetMember) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	m.gone = true
+	for i := range f.partitions {
+		if p := &f.partitions[i]; p.owner == m {
+			p.owner, p.revoked = nil, true
+		}
+	}
 }
 
 func (f *fleet) leave() {
