@@ -3,10 +3,12 @@ import os
 import sys
 import threading
 import time
+from concurrent import futures
 
-from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
 
+calls = futures.ThreadPoolExecutor(64)
 producers = []  # closing one that hangs would hang too
 
 
@@ -45,17 +47,17 @@ def consume(group, member):
             continue
         producer.begin_transaction()
         try:
-            producer.send_offsets_to_transaction(list(positions.values()), consumer.consumer_group_metadata(), 10)
+            calls.submit(producer.send_offsets_to_transaction, list(positions.values()),
+                         consumer.consumer_group_metadata()).result(10)
             time.sleep(0.2)
             producer.commit_transaction()
+        except futures.TimeoutError:
+            # librdkafka waits without end for a coordinator that has left the metadata (its issue 5511).
+            producer = new_producer(member)
         except KafkaException as e:
             if e.args[0].fatal():
                 raise
-            # librdkafka keeps waiting for a coordinator that has left the metadata (its issue 5511).
-            if e.args[0].code() == KafkaError._TIMED_OUT:
-                producer = new_producer(member)
-            else:
-                producer.abort_transaction()
+            producer.abort_transaction()
             time.sleep(0.2)
 
 
@@ -68,3 +70,4 @@ threading.excepthook = fail
 for name in sys.argv[2:]:
     for number in "12":
         threading.Thread(target=consume, args=(name, f"{name}-{number}")).start()
+threading.Event().wait()  # the pool takes no calls once the main thread has ended
