@@ -70,6 +70,10 @@ func Stalled(p *private.GroupProgress, t *private.TopicProgress) bool {
 		return false
 	}
 	patience := PatienceMs(a.Habit)
+	// The partition may have been added, which clients notice only after metadata.max.age.ms.
+	if w := t.Waiting; p.Members > 0 && w.Partition > 0 && w.Offset == 0 {
+		patience = max(patience, firstPatience.Milliseconds())
+	}
 	return p.AtMs-since >= max(patience, muchLonger*a.PauseMs) || hadTurn && p.AtMs-max(since, a.BackMs) >= patience
 }
 

@@ -195,6 +195,9 @@ func warningIf(yes bool) Severity {
 // isBehind, it does not rely on timestamps alone.
 func (t topicProgress) isOverdue() bool {
 	patience := max(lag.PatienceMs(t.activity.Habit), t.SpanMs)
+	if !t.stalled && !t.occupied { // the rule for a stall has excused the present wait
+		patience += t.now.Sub(t.since).Milliseconds()
+	}
 	return t.TimeLagMs >= patience ||
 		t.Arrived > 0 && float64(t.Lag-t.Uncommitted)/float64(t.Arrived)*float64(t.SpanMs) >= float64(patience)
 }

@@ -301,3 +301,29 @@ func TestOnlyAGroupWithoutLagIsUpToDate(t *testing.T) {
 		}
 	}
 }
+
+func TestUsualWaitsAreNoWarning(t *testing.T) {
+	const m = time.Minute
+	sink := private.Habit{WaitMs: (30 * m).Milliseconds(), Rounds: 2}
+	for name, c := range map[string]struct {
+		habit        private.Habit
+		offset       int64
+		waited, lags time.Duration
+		warns        bool
+	}{
+		"an added partition":        {busy, 0, 5 * m, 5 * m, false},
+		"that nobody ever reads":    {busy, 0, 11 * m, 11 * m, true},
+		"an old partition":          {busy, 7, 5 * m, 5 * m, true},
+		"a sink before its commit":  {sink, 7, 50 * m, 65 * m, false},
+		"that was behind after one": {sink, 7, 20 * m, 90 * m, true},
+	} {
+		p := private.GroupProgress{AtMs: ago(0), Members: 1, Activity: private.Activity{Habit: c.habit}}
+		p.Topics = []private.TopicProgress{{
+			Subscribed: true, Lag: 100, TimeLagMs: c.lags.Milliseconds(), SpanMs: 60_000, Read: 75, Arrived: 100,
+			Waiting: private.Standing{Partitions: 1, Partition: 3, Offset: c.offset, SinceMs: ago(c.waited)},
+		}}
+		if first := Explain(p)[0]; (first.Severity == Warning) != c.warns {
+			t.Errorf("%s: %+v", name, first)
+		}
+	}
+}

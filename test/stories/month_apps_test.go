@@ -35,7 +35,11 @@ func (m *month) orders() {
 	m.stock.create("orders", 2, deleting)
 	m.write("orders")
 	m.every(time.Hour, 4*time.Hour, func() { m.write("orders") })
-	m.every(8*day, 14*day, func() { m.addPartition("orders"); m.write("orders") })
+	m.every(8*day, 14*day, func() {
+		m.addPartition("orders")
+		m.write("orders")
+		time.Sleep(metadataAge + joinTime) // with leaps, the consumers would take ten hours to notice
+	})
 }
 
 // service has two instances that commit by themselves. Each deployment replaces the older one.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/node/notify/ledger"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/rig"
 	"github.com/karstlog/karst/test/internal/workload"
@@ -110,8 +111,10 @@ func (m *month) pauses(group string) (committed func()) {
 	committed = func() {
 		pause := m.Wall().Sub(cmp.Or(fromWall, m.Wall()))
 		if pause > 2*longest {
+			noticed := m.Wall().Add(day) // a later finding is about the next pause
+			is := func(f ledger.Finding) bool { return f.Group == group && f.Since.Before(noticed) }
 			m.incidents = append(m.incidents,
-				&incident{name: "a long pause of " + group, is: ofGroup(group), from: from, to: time.Now()})
+				&incident{name: "a long pause of " + group, is: is, from: from, to: time.Now()})
 		}
 		from, fromWall, longest = time.Now(), m.Wall(), max(longest, pause)
 	}
