@@ -49,6 +49,12 @@ func (a *attendance) commit(nowMs int64) {
 	a.Joined = false
 }
 
+// move notes a commit that changes an offset. It has not ended a wait that is older than the last one.
+func (a *attendance) move(nowMs int64) {
+	a.Habit.WaitMs = max(a.Habit.WaitMs, min(a.Habit.OpenMs, nowMs-a.MovedMs))
+	a.MovedMs = nowMs
+}
+
 func (a *attendance) extend(nowMs int64) {
 	a.RanMs, a.LastMs = max(0, a.RanMs+nowMs-a.LastMs), nowMs
 	if a.RanMs >= min(pausesPerRun*a.PauseMs, longestJob.Milliseconds()) {

@@ -170,7 +170,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		return f, nil
 	}
 	if slices.ContainsFunc(offsets, g.moves) {
-		g.active.MovedMs = s.now.Wall
+		g.active.move(s.now.Wall)
 	}
 	if offsets[0].Copied { // the consumers are in another cluster
 		g.active = attendance{}

@@ -53,6 +53,10 @@ func TestAGroupIsStalledWhenItsRecordsWaitMuchLongerThanUsual(t *testing.T) {
 			"c----c----c-n--c----c--------",
 			"                            !",
 		},
+		"a longer wait counts across a restart": {
+			"c----c----c-----nc----------c",
+			"                             ",
+		},
 		"a quiet night is no habit": {
 			"cccqqqqqqqqqqqqc---",
 			"                  !",

@@ -106,17 +106,24 @@ func (r *Round) Observe(p *private.GroupProgress, moved bool) private.Habit {
 	r.beganMs = min(cmp.Or(r.beganMs, p.AtMs), p.AtMs)
 	for i := range p.Topics {
 		t := &p.Topics[i]
-		since = min(since, max(WaitingSinceMs(p, t), p.AtMs-t.WatchedMs))
+		// An unusual wait from before this coordinator may have been an outage of the cluster.
+		since = min(since, max(WaitingSinceMs(p, t), p.AtMs-max(t.WatchedMs, muchLonger*a.Habit.WaitMs)))
 	}
 	if p.Members > 0 || !a.Joined { // else it is a pause
 		r.longestMs = max(r.longestMs, p.AtMs-max(since, a.BackMs))
 	}
 	r.moved = r.moved || moved && a.Consumed()
+	rare := r.longestMs >= leastPatience.Milliseconds()
+	if rare {
+		a.Habit.OpenMs = r.longestMs
+	}
 	if !r.moved || since <= r.beganMs || p.AtMs-r.beganMs < shortestRound.Milliseconds() {
 		return a.Habit
 	}
 	faded := a.Habit.WaitMs * 3 / 4
-	if r.longestMs >= leastPatience.Milliseconds() { // the waits of a group that commits rarely vary widely
+	if rare && muchLonger*r.longestMs >= a.Habit.WaitMs { // the waits of a group that commits rarely vary widely
+		faded = a.Habit.WaitMs
+	} else if rare {
 		faded = a.Habit.WaitMs * 15 / 16
 	}
 	h := private.Habit{WaitMs: max(r.longestMs, faded), Rounds: min(a.Habit.Rounds+1, knownAfter)}

@@ -50,6 +50,9 @@ type Activity struct {
 type Habit struct {
 	WaitMs int64 `json:"wait_ms,omitempty"`
 	Rounds int8  `json:"rounds,omitempty"` // from which it was learned; see lag.Round
+	// OpenMs is a long wait of the present round. The commit that ends it takes it into WaitMs, because
+	// the next chance to store it may be days away.
+	OpenMs int64 `json:"-"`
 }
 
 // SeveralReturns is the number of returns from which a group is no experiment.
