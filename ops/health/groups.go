@@ -195,8 +195,9 @@ func warningIf(yes bool) Severity {
 // isBehind, it does not rely on timestamps alone.
 func (t topicProgress) isOverdue() bool {
 	patience := max(lag.PatienceMs(t.activity.Habit), t.SpanMs)
-	if !t.stalled && !t.occupied { // the rule for a stall has excused the present wait
-		patience += t.now.Sub(t.since).Milliseconds()
+	// A long wait for a commit does not count here if the rule for a stall excuses it.
+	if wait := t.now.Sub(t.since); wait >= 3*behindFrom && !t.stalled && !t.occupied {
+		patience += wait.Milliseconds()
 	}
 	return t.TimeLagMs >= patience ||
 		t.Arrived > 0 && float64(t.Lag-t.Uncommitted)/float64(t.Arrived)*float64(t.SpanMs) >= float64(patience)
