@@ -12,18 +12,10 @@ import (
 // the console in between. A text block is part of what the block before it prints.
 func TestTutorial(t *testing.T) {
 	t.Parallel()
-	bin := t.TempDir()
-	if other := os.Getenv("TUTORIAL_KCTL"); other != "" { // such as an emulated one
-		check(t, os.Symlink(other, bin+"/kctl"))
-	} else {
-		run(t, "go", "build", "-C", "..", "-o", bin, "./cmd/kctl")
-	}
 	const endOfBlock = "-- end of block --\n"
 	shows := map[string]string{"": "broker 2", "topic/messages?name=payments": "paid", "doctor": "broker-down"}
 
-	script := fmt.Sprintf("exec 2>&1; cd %s; PATH=%s:$PATH\n", t.TempDir(), bin) +
-		"export KCTL_CONFIG=$PWD/profiles; kctl profile add production -b 127.0.0.1:1 -X security.protocol=SSL\n" +
-		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
+	script := readersShell(t)
 	var expected []string
 	steps := regexp.MustCompile(codeBlock.String() + `|<(http://[^/]+/)(.*?)>`)
 	// TestClientsPage in test/interop runs the programs.
@@ -62,6 +54,41 @@ func TestTutorial(t *testing.T) {
 	if left := host.pids(); len(left) > 0 {
 		t.Errorf("processes %v are left", left)
 	}
+}
+
+// TestConcepts types the shell blocks of docs/concepts.md into one shell.
+func TestConcepts(t *testing.T) {
+	t.Parallel()
+	script := readersShell(t)
+	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../docs/concepts.md"), -1) {
+		if block[1] == "sh" {
+			script += block[2] + "\n"
+		}
+	}
+	p := background(t, "the concepts", newNetwork(t).host.shell(script)...)
+	if p.wait() != 0 || strings.Contains(p.output(), "FAILED") {
+		t.Error("a command has failed")
+	}
+	for _, pictured := range []string{"2 closed", "partition 0: bob:rice", "orders 2 3 4 1 ...", "2 ada:Oslo"} {
+		if !linesPattern(pictured).MatchString(p.output()) {
+			t.Errorf("no command prints %q", pictured)
+		}
+	}
+}
+
+// readersShell begins a script for a reader who has selected the profile of another cluster. Each
+// command that fails prints a line with FAILED.
+func readersShell(t *testing.T) string {
+	t.Helper()
+	bin := t.TempDir()
+	if other := os.Getenv("TUTORIAL_KCTL"); other != "" { // such as an emulated one
+		check(t, os.Symlink(other, bin+"/kctl"))
+	} else {
+		run(t, "go", "build", "-C", "..", "-o", bin, "./cmd/kctl")
+	}
+	return fmt.Sprintf("exec 2>&1; cd %s; PATH=%s:$PATH\n", t.TempDir(), bin) +
+		"export KCTL_CONFIG=$PWD/profiles; kctl profile add production -b 127.0.0.1:1 -X security.protocol=SSL\n" +
+		`set +e; trap 'echo "FAILED with $?: $BASH_COMMAND"' ERR` + "\n"
 }
 
 // linesPattern matches whole lines that follow each other. Spaces may vary, and "..." is any text.
