@@ -60,8 +60,8 @@ func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, w
 		Apply: func(ctx context.Context) error { return c.writeAll(ctx, p.writes) },
 		Confirm: func(ctx context.Context) error {
 			left, err := c.compareWith(ctx, source, warn)
-			if err == nil && len(left.writes) > 0 {
-				err = &fault.Error{Text: "it differs in " + left.writes[0].what, Advice: copyAgain}
+			if err == nil {
+				err = confirmCopy(left.writes, warn)
 			}
 			return fault.About("the copy was written, but is not confirmed", err)
 		},
@@ -69,6 +69,18 @@ func (c *Client) Copy(ctx context.Context, from Source, timeout time.Duration, w
 }
 
 const copyAgain = "run the command again; it writes only what is missing"
+
+// confirmCopy judges the writes that are still needed after a copy.
+func confirmCopy(left []write, warn func(string)) error {
+	if differences := withoutGaps(left); len(differences) > 0 {
+		return &fault.Error{Text: "it differs in " + differences[0].what, Advice: copyAgain}
+	}
+	if len(left) > 0 {
+		warn("a broker's release leaves no gap above the source's ids, so both registries may give out the same " +
+			"one; before you register a schema here, finish the upgrade and run the command again")
+	}
+	return nil
+}
 
 // within returns a client whose calls each have a time limit.
 func (c *Client) within(timeout time.Duration) *Client {
@@ -96,6 +108,9 @@ func (c *Client) compareWith(ctx context.Context, source *contents, warn func(st
 		}
 	}
 	p := planCopy(ctx, source, here)
+	if topic.Exists && !topic.Owned { // it gives out no id, and the end of a mirror leaves the gap
+		p.writes = withoutGaps(p.writes)
+	}
 	if len(p.clashes) == 0 {
 		return p, nil
 	}
@@ -117,7 +132,7 @@ func (c *Client) checkWrites(ctx context.Context, writes []write) error {
 		return err
 	}
 	var subjects []string
-	for _, w := range writes {
+	for _, w := range withoutGaps(writes) { // a gap is left in any mode
 		subjects = append(subjects, w.subject)
 	}
 	subjects = sortedSet(subjects)

@@ -20,6 +20,7 @@ type write struct {
 	subject string // or context
 	what    string
 	send    func(context.Context, *Client) error
+	onlyGap bool // see addGaps
 }
 
 // copyPlan has the writes that give a registry the contents of another.
@@ -34,14 +35,22 @@ type copyPlan struct {
 }
 
 func planCopy(ctx context.Context, source, here *contents) *copyPlan {
+	trial := newScratch(here.versions)
 	p := &copyPlan{
 		Copied: Copied{Subjects: len(source.subjects), Versions: len(source.versions)},
-		source: source, here: here, trial: Over(newScratch(here.versions).send), notes: map[string][]string{},
+		source: source, here: here, trial: Over(trial.send), notes: map[string][]string{},
 	}
+	maps.Copy(p.notes, source.notes)
 	order := importOrder(source.versions)
 	for _, v := range order {
 		p.addVersion(ctx, v)
+		_, _, err := trial.view.State.Parse(v.Subject, v.Version)
+		if Code(err) == state.CodeInvalidSchema {
+			p.note("Karst serves schemas that it cannot parse, but finds them only by their exact text, and checks "+
+				"no record or new version against them", err.Error())
+		}
 	}
+	p.addGaps(ctx)
 	for _, v := range slices.Backward(order) { // a version cannot be deleted before its referrers
 		p.addDeletion(ctx, v)
 	}
@@ -107,10 +116,12 @@ func (p *copyPlan) add(ctx context.Context, count *int, w write) {
 
 func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
 	at := placeOf(v)
-	w := write{v.Subject, at.String(), func(ctx context.Context, c *Client) error { return c.importVersion(ctx, v) }}
+	w := p.importOf(v)
 	switch old, exists := p.here.versions[at]; {
 	case v.ID < 1 || v.Version < 1: // the registry would choose a number itself
 		p.clashes = append(p.clashes, fmt.Sprintf("%s has the id %d, but ids and versions begin at 1", at, v.ID))
+	case !exists && v.Deleted && p.leavesBehind(ctx, v):
+		return
 	case !exists:
 		p.add(ctx, &p.Added, w)
 	case old.Deleted && !v.Deleted:
@@ -129,11 +140,30 @@ func (p *copyPlan) addVersion(ctx context.Context, v state.Version) {
 	}
 }
 
-func (c *Client) importVersion(ctx context.Context, v state.Version) error {
-	body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
-	uri := subjectPath(v.Subject) + "/versions" + flag("import", true)
-	_, err := call[json.RawMessage](ctx, c, http.MethodPost, uri, body)
-	return err
+// leavesBehind names a soft-deleted version that cannot be imported, and reports that. It is still a
+// clash if the id is taken here, since its records would then be decoded by another schema.
+func (p *copyPlan) leavesBehind(ctx context.Context, v state.Version) bool {
+	err := p.importOf(v).send(ctx, p.trial)
+	if err == nil || Code(err) == state.CodeNotPermitted {
+		return false
+	}
+	for at, own := range p.here.versions {
+		if own.ID == v.ID && ContextOf(at.subject) == ContextOf(v.Subject) && p.source.versions[at].ID != v.ID {
+			p.clashes = append(p.clashes, fmt.Sprintf("%s has the id %d, which %s has here", placeOf(v), v.ID, at))
+		}
+	}
+	p.note("soft-deleted versions that cannot be imported"+stayBehind, fmt.Sprintf("%s (%v)", placeOf(v), err))
+	return true
+}
+
+func (p *copyPlan) importOf(v state.Version) write {
+	uri := fmt.Sprintf("%s/versions?import=true&sourceMaxId=%d",
+		subjectPath(v.Subject), p.source.highest[ContextOf(v.Subject)])
+	return write{subject: v.Subject, what: placeOf(v).String(), send: func(ctx context.Context, c *Client) error {
+		body := state.JSON(state.Version{ID: v.ID, Version: v.Version, Schema: v.Schema, Deleted: v.Deleted})
+		_, err := call[json.RawMessage](ctx, c, http.MethodPost, uri, body)
+		return err
+	}}
 }
 
 func (p *copyPlan) addDeletion(ctx context.Context, v state.Version) {
@@ -142,10 +172,11 @@ func (p *copyPlan) addDeletion(ctx context.Context, v state.Version) {
 		return
 	}
 	p.replaced = append(p.replaced, at.String()+" is soft-deleted, as at the source")
-	p.add(ctx, &p.Deleted, write{v.Subject, "deleting " + at.String(), func(ctx context.Context, c *Client) error {
+	send := func(ctx context.Context, c *Client) error {
 		_, err := c.Delete(ctx, v.Subject, v.Version, false)
 		return err
-	}})
+	}
+	p.add(ctx, &p.Deleted, write{subject: v.Subject, what: "deleting " + at.String(), send: send})
 }
 
 func (p *copyPlan) addSettings(ctx context.Context, name string) {
@@ -179,10 +210,11 @@ func (p *copyPlan) addSettings(ctx context.Context, name string) {
 		}
 	}
 	if len(update) > 0 {
-		p.add(ctx, &p.Settings, write{name, "the settings of " + label, func(ctx context.Context, c *Client) error {
+		send := func(ctx context.Context, c *Client) error {
 			_, err := call[json.RawMessage](ctx, c, http.MethodPut, settingPath("/config", name), state.JSON(update))
 			return err
-		}})
+		}
+		p.add(ctx, &p.Settings, write{subject: name, what: "the settings of " + label, send: send})
 	}
 }
 

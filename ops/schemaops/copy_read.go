@@ -43,8 +43,12 @@ type contents struct {
 	// settings has each subject's own settings. For a context it has those in force, because
 	// registries differ in what a context inherits. The default context is "".
 	settings map[string]state.Config
-	global   state.Config // the own settings of globalContext
+	global   state.Config        // the own settings of globalContext
+	highest  map[string]int32    // see readHighestIDs
+	notes    map[string][]string // what is listed and cannot be read, as in copyPlan
 }
+
+const stayBehind = " stay behind, so their records may not be decodable here"
 
 // globalContext has the settings that all contexts inherit.
 const globalContext = ":.__GLOBAL:"
@@ -72,7 +76,7 @@ func isContext(name string) bool { return name == Beside(name, "") }
 // readContents reads a registry subject by subject, since not all have a complete list of schemas.
 // It also reads the settings of the subjects in more, which need not have a version.
 func (c *Client) readContents(ctx context.Context, more []string) (*contents, error) {
-	subjects, err := c.allSubjects(ctx)
+	subjects, err := c.allSubjects(ctx, true)
 	if err != nil {
 		return nil, err
 	}
@@ -85,35 +89,60 @@ func (c *Client) readContents(ctx context.Context, more []string) (*contents, er
 	if err != nil && Code(err) == 0 { // registries without that context refuse its name in many ways
 		return nil, err
 	}
-	found := &contents{subjects, map[place]state.Version{}, map[string]state.Config{}, global}
-	var mu sync.Mutex
-	var size int
-	keep := func(bytes int, add func()) error {
-		mu.Lock()
-		defer mu.Unlock()
-		size += bytes
-		if size > maxCopyBytes {
-			return errTooLarge
-		}
-		add()
-		return nil
+	r := &reading{Client: c}
+	r.liveSubjects = sync.OnceValues(func() ([]string, error) { return c.allSubjects(ctx, false) })
+	r.found = &contents{
+		subjects: subjects, global: global,
+		versions: map[place]state.Version{}, settings: map[string]state.Config{}, notes: map[string][]string{},
 	}
-	return found, tasks.UntilError(readers, len(names), func(i int) error {
-		name, read := names[i], c.readVersions
-		settings, err := c.readSettings(ctx, name)
-		if err == nil {
-			err = keep(len(state.JSON(settings)), func() { found.settings[name] = settings })
-		}
-		if _, listed := slices.BinarySearch(subjects, name); err != nil || !listed {
-			return err
-		}
-		if settings.Alias != nil {
-			read = c.readBehindAlias
-		}
-		return read(ctx, name, func(v state.Version) error {
-			return keep(len(state.JSON(v))+entryOverhead, func() { found.versions[placeOf(v)] = v })
-		})
-	})
+	if err := tasks.UntilError(readers, len(names), func(i int) error { return r.readName(ctx, names[i]) }); err != nil {
+		return nil, err
+	}
+	r.found.highest, err = c.readHighestIDs(ctx, r.found.versions)
+	return r.found, err
+}
+
+// reading collects a registry's contents from several goroutines.
+type reading struct {
+	*Client
+	liveSubjects func() ([]string, error)
+
+	mu    sync.Mutex // guards size, and the maps of found
+	size  int
+	found *contents
+}
+
+func (r *reading) readName(ctx context.Context, name string) error {
+	settings, err := r.readSettings(ctx, name)
+	if err == nil {
+		err = r.keep(len(state.JSON(settings)), func() { r.found.settings[name] = settings })
+	}
+	if _, listed := slices.BinarySearch(r.found.subjects, name); err != nil || !listed {
+		return err
+	}
+	if settings.Alias != nil {
+		return r.readBehindAlias(ctx, name, r.keepVersion)
+	}
+	return r.readVersions(ctx, name)
+}
+
+func (r *reading) keep(bytes int, add func()) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.size += bytes
+	if r.size > maxCopyBytes {
+		return errTooLarge
+	}
+	add()
+	return nil
+}
+
+func (r *reading) keepVersion(v state.Version) error {
+	return r.keep(len(state.JSON(v))+entryOverhead, func() { r.found.versions[placeOf(v)] = v })
+}
+
+func (r *reading) note(warning, name string) error {
+	return r.keep(len(name)+entryOverhead, func() { r.found.notes[warning] = append(r.found.notes[warning], name) })
 }
 
 func sortedSet[T cmp.Ordered](list []T) []T {
@@ -122,8 +151,8 @@ func sortedSet[T cmp.Ordered](list []T) []T {
 
 // allSubjects asks in two ways: some registries list other contexts only for the prefix
 // state.AllContexts, and those without contexts take that prefix literally.
-func (c *Client) allSubjects(ctx context.Context) ([]string, error) {
-	const uri = "/subjects?deleted=true"
+func (c *Client) allSubjects(ctx context.Context, deleted bool) ([]string, error) {
+	uri := "/subjects" + flag("deleted", deleted)
 	plain, err := allPages[string](ctx, c, uri)
 	if err != nil {
 		return nil, err
@@ -168,8 +197,23 @@ func allPages[T any](ctx context.Context, c *Client, uri string) (all []T, _ err
 	}
 }
 
+// readSettings takes a subject's level only if it is in force. Apicurio answers NONE for a subject
+// that inherits its level.
 func (c *Client) readSettings(ctx context.Context, name string) (state.Config, error) {
-	uri := settingPath("/config", name) + flag("defaultToGlobal", isContext(name) && name != globalContext)
+	inherited := isContext(name) && name != globalContext
+	settings, err := c.askSettings(ctx, name, inherited)
+	if err != nil || inherited || settings.Level == "" {
+		return settings, err
+	}
+	inForce, err := c.askSettings(ctx, name, true)
+	if inForce.Level != "" && inForce.Level != settings.Level {
+		settings.Level = ""
+	}
+	return settings, err
+}
+
+func (c *Client) askSettings(ctx context.Context, name string, inherited bool) (state.Config, error) {
+	uri := settingPath("/config", name) + flag("defaultToGlobal", inherited)
 	a, err := call[routes.ConfigUpdate](ctx, c, http.MethodGet, uri, nil)
 	if statusOf(err) == http.StatusNotFound {
 		err = nil
@@ -182,30 +226,54 @@ func (c *Client) readSettings(ctx context.Context, name string) (state.Config, e
 }
 
 // readVersions tells the soft-deleted versions by the lists, since few registries mark them.
-func (c *Client) readVersions(ctx context.Context, subject string, keep func(state.Version) error) error {
-	uri := subjectPath(subject) + "/versions"
-	all, err := allPages[int32](ctx, c, uri+flag("deleted", true))
+func (r *reading) readVersions(ctx context.Context, subject string) error {
+	all, err := r.listVersions(ctx, subject, true)
 	if err != nil {
 		return err
 	}
-	live, err := allPages[int32](ctx, c, uri+flag("deleted", false))
-	if err != nil && Code(err) != state.CodeNoSubject && Code(err) != state.CodeSubjectDeleted {
+	live, err := r.listVersions(ctx, subject, false)
+	if err != nil {
 		return err
 	}
+	if len(all)+len(live) == 0 { // Karapace lists a subject that has only settings
+		return r.note("the source shows no version of these subjects, so only their settings are copied",
+			strconv.Quote(subject))
+	}
 	for _, n := range sortedSet(append(all, live...)) {
-		v, err := c.Version(ctx, subject, n, true)
-		if err != nil {
-			return err
-		}
-		if v.Version != n || v.Subject != "" && Beside(subject, v.Subject) != subject {
-			return fmt.Errorf("it answers with %s when asked for %s", placeOf(v), place{subject, n})
-		}
-		v.Subject, v.Deleted = subject, !slices.Contains(live, n)
-		if err := keep(v); err != nil {
+		if err := r.readVersion(ctx, place{subject, n}, !slices.Contains(live, n)); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (c *Client) listVersions(ctx context.Context, subject string, deleted bool) ([]int32, error) {
+	list, err := allPages[int32](ctx, c, subjectPath(subject)+"/versions"+flag("deleted", deleted))
+	if Code(err) == state.CodeNoSubject || Code(err) == state.CodeSubjectDeleted {
+		return nil, nil
+	}
+	return list, err
+}
+
+func (r *reading) readVersion(ctx context.Context, at place, deleted bool) error {
+	v, err := r.Version(ctx, at.subject, at.version, true)
+	switch {
+	case isUnknownQuery(err) && (deleted || r.isDeleted(at.subject)):
+		return r.note("soft-deleted versions that the source does not show"+stayBehind, at.String())
+	case err != nil:
+		return err
+	case v.Version != at.version || v.Subject != "" && Beside(at.subject, v.Subject) != at.subject:
+		return fmt.Errorf("it answers with %s when asked for %s", placeOf(v), at)
+	}
+	v.Subject, v.Deleted = at.subject, deleted
+	return r.keepVersion(v)
+}
+
+// isDeleted reports whether a subject is known to be soft-deleted. In some releases of Apicurio,
+// the list of its versions does not tell that.
+func (r *reading) isDeleted(subject string) bool {
+	live, err := r.liveSubjects()
+	return err == nil && !slices.Contains(live, subject)
 }
 
 // readBehindAlias reads the versions that a subject had before it became an alias. Its own paths

@@ -172,7 +172,7 @@ func TestACopyEqualsItsSourceAndFollowsIt(t *testing.T) {
 	m.run(ops.Done, `1 of "high" is soft-deleted`, `"gone" is no longer deleted`, `from "NONE" to "FORWARD"`)
 	m.wantEqual()
 
-	m.here.put(fixed("orders", 10, 100002))
+	m.here.put(fixed("orders", 10, 110002))
 	m.run(ops.Unchanged, `stay here: version 10 of "orders"`)
 }
 
@@ -182,7 +182,7 @@ func TestACopyGoesOnAfterAnyWrite(t *testing.T) {
 		m := newMove(t)
 		m.failAt = n
 		m.run(ops.Failed, fmt.Sprintf("after %d of %d", n-1, writes))
-		if n > 2 && m.here.view.State.HighestID("") != 100001 {
+		if n > 1 && m.here.view.State.HighestID("") != 110001 {
 			t.Errorf("after %d writes, a new schema could take an id of the source", n-1)
 		}
 		m.failAt = 0

@@ -20,11 +20,6 @@ const (
 	// pageBytes is the size at which the leader stops adding batches to one response (a page).
 	pageBytes = 256 << 10
 	scanBytes = 32 << 10
-	// idGap is how many schema ids are left out after a restore or the end of a mirror. The old
-	// cluster may have given out those ids after the backup or the last copy, and its clients have
-	// cached them. A recovery leaves out more the later it is, as it does with leader epochs, so that
-	// two recoveries of the same disks differ.
-	idGap = 10_000
 )
 
 var (
@@ -158,8 +153,10 @@ func (w *writeAttempt) run(ctx context.Context, q *wire.PbSchemaWrite) (none sta
 		return none, state.NotOwned(w.o.Topic)
 	}
 	if w.epoch-w.base.epoch >= metadata.EpochGap { // a mirror or a restore of the topic has ended
+		// A recovery leaves out more ids the later it is, as it does with leader epochs, so that two
+		// recoveries of the same disks differ.
 		extra := int32(max(0, w.epoch-w.base.epoch-metadata.RecoveryGap))
-		if err := w.append(ctx, w.base.state.SkipIDs(idGap+extra)...); err != nil {
+		if err := w.append(ctx, w.base.state.SkipIDs(state.IDGap+extra)...); err != nil {
 			return none, err
 		}
 		w.appended = false

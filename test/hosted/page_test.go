@@ -131,7 +131,10 @@ func (m *move) follow(page string) {
 func (m *move) checkMoved() {
 	m.wantEqual(4, 1)
 	m.wantMatch(m.sh("kctl schema config orders-value"), "FULL")
+	m.karst.Stop() // the gap above the source's four ids must outlast a restart
+	m.karst.Start()
 	m.writeOrders("kctl")
+	m.wantMatch(m.sh("kctl schema list orders-value"), `\b10005\b`)
 	const decode = "kctl consume orders --decode -o value 2>/dev/null "
 	var want string
 	for id := range m.orders {

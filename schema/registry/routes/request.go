@@ -88,6 +88,16 @@ func (r *request) id() int32 {
 	return int32(n)
 }
 
+// sourceMaxID reads a parameter of Karst's own; see state.Change.SourceMaxID.
+func (r *request) sourceMaxID() int32 {
+	text := r.query.Get("sourceMaxId")
+	n, err := strconv.ParseInt(text, 10, 32)
+	if err != nil && text != "" {
+		r.fail(state.CodeBadRequest, "Invalid sourceMaxId %.100q: it must be a schema id", text)
+	}
+	return int32(n)
+}
+
 func (r *request) guid() [16]byte {
 	b, err := hex.DecodeString(strings.ReplaceAll(r.variables["{guid}"], "-", ""))
 	if err != nil || len(b) != 16 {

@@ -196,4 +196,10 @@ func TestImportNeedsAlterOnTheCluster(t *testing.T) {
 	r.want(importOne, "E42205 READONLY")
 	r.want("DELETE /mode/u-value", "…")
 	r.want(importOne, `…"id":10,…`)
+
+	const withGap = "POST /subjects/u-value/versions?import=true&sourceMaxId=99 "
+	r.may = func(n state.Need) bool { return n.Topic != "" }
+	r.want(withGap+body(`"long"`, `"id":10`), "E40301 cluster")
+	r.want(withGap+body(`"double"`), `…"id":11,…`)
+	r.want("GET /schemas/ids/11?fetchMaxId=true", `…"maxId":11}`)
 }

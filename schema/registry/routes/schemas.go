@@ -174,7 +174,7 @@ func register(r *request) ([]byte, error) {
 	body := decodeVersion(r, state.View.MayRegister)
 	c := state.Change{
 		Kind: state.Register, Subject: r.subject(), Schema: body.Schema, ID: body.ID, Version: body.Version,
-		Deleted: body.Deleted, Normalize: r.flag("normalize"), Force: r.flag("import"),
+		Deleted: body.Deleted, Normalize: r.flag("normalize"), Force: r.flag("import"), SourceMaxID: r.sourceMaxID(),
 	}
 	var known bool
 	found, err := read(r, false, func(v state.View) (found state.Version, _ error) {

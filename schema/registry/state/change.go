@@ -37,6 +37,10 @@ type Change struct {
 	// version in READWRITE mode. Both need the same permission.
 	Force bool `json:"force,omitempty"`
 
+	// SourceMaxID is the highest id of the registry from which a version with an ID is copied. The
+	// version's context then gives out no id up to EndOfGap.
+	SourceMaxID int32 `json:"sourceMaxId,omitempty"`
+
 	// Unset names the fields of Config, as in JSON, that SetConfig removes.
 	Unset []string `json:"unset,omitempty"`
 
@@ -151,7 +155,9 @@ func isAlreadyDeleted(code int) bool {
 func (s *State) decide(c Change) (Decision, error) {
 	switch c.Kind {
 	case Register:
-		return s.register(c)
+		d, err := s.register(c)
+		d.Records = append(d.Records, s.gapRecords(c)...)
+		return d, err
 	case DeleteVersion:
 		return s.deleteVersion(c.Subject, c.Version, c.Permanent)
 	case DeleteSubject:

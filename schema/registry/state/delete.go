@@ -2,7 +2,6 @@ package state
 
 import (
 	"cmp"
-	"math"
 	"slices"
 )
 
@@ -93,15 +92,6 @@ func (s *State) hardDeleteRecords(gone []*entry, last bool) []Record {
 // out again after compaction.
 func (s *State) highestIDsRecord() Record {
 	return s.SkipIDs(0)[0]
-}
-
-// SkipIDs returns the record that makes each known context leave out its next n ids.
-func (s *State) SkipIDs(n int32) []Record {
-	highest := copyOf(s, s.mu.highest)
-	for context, id := range highest {
-		highest[context] = id + min(n, math.MaxInt32-id)
-	}
-	return []Record{{Key: key{Type: keyNoop}.bytes(), Value: JSON(noopValue{highest})}}
 }
 
 func (s *State) clearedTombstones(subject string) []Record {

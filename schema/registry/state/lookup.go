@@ -227,7 +227,8 @@ func (v View) lookup(subject string, versions []*entry, s Schema, normalize bool
 // registry.
 func (v View) Known(c Change) (Version, bool) {
 	v, c.Subject = v.followAlias(c.Subject)
-	return v.known(c)
+	found, ok := v.known(c)
+	return found, ok && v.State.gapRecords(c) == nil
 }
 
 func (v View) known(c Change) (Version, bool) {
