@@ -18,7 +18,7 @@ func (n *Node) newRestores() *restore.Service {
 	}
 	o := restore.Options{
 		Self: n.id, Quorum: n.quorum, Cluster: n.cluster, Replicas: n.set, Peers: peers, Groups: n.mirrors.extras,
-		Open: func(url string) (*objects.Client, error) { return open.From(url, n.o.Static) },
+		Open: func(url string) (*objects.Client, error) { return open.From(url, n.o.Static, n.warnOfStore) },
 		Wall: n.agreement.Stamp, Logger: n.log,
 	}
 	if a := &n.archive; a.store != nil {

@@ -30,7 +30,7 @@ func (n *Node) openStore() (*nodeStore, error) {
 	if c.URL == "" {
 		return nil, nil
 	}
-	client, err := open.Store(c, objects.Options{Metrics: objects.NewMetrics(n.registry)})
+	client, err := open.Store(c, objects.Options{Metrics: objects.NewMetrics(n.registry), Warn: n.warnOfStore})
 	if err != nil {
 		return nil, err
 	}
@@ -113,3 +113,5 @@ func (s *nodeStore) checkCatalog(ctx context.Context, im *metadata.Image) error 
 	_, err := stored.ReadNewest(ctx, s, im)
 	return err
 }
+
+func (n *Node) warnOfStore(text string) { n.log.Warn("object store: " + text) }

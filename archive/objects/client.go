@@ -22,6 +22,7 @@ type Options struct {
 	Timeout  time.Duration // how long a request may make no progress; 0: 20 s
 	Attempts int           // how often a request is tried if its error may be temporary; 0: 3
 	Metrics  *Metrics      // nil: none
+	Warn     func(string)  // is told of credentials that the backend passes over; may be nil
 }
 
 // These are the limits on concurrent requests. Each kind of request has its own limit, so that

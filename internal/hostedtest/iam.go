@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -34,6 +35,9 @@ type IAM struct {
 		sync.Mutex
 		keys   map[string]accessKey // by id
 		newest map[kmsg.Key]int     // the highest serial of a key under which a request was sent
+
+		limit, refused int         // see Limit
+		admitted       []time.Time // the logins of the last second
 	}
 }
 
@@ -47,6 +51,7 @@ const lifetime = 2 * time.Second
 // StartIAM runs the service until the test ends. Service.IAM makes a proxy demand its login.
 func StartIAM(t testing.TB) *IAM {
 	iam := &IAM{}
+	iam.mu.limit = math.MaxInt
 	iam.mu.keys, iam.mu.newest = map[string]accessKey{AccessKey: {secret: SecretKey}}, map[kmsg.Key]int{}
 	role := httptest.NewServer(http.HandlerFunc(iam.issue))
 	t.Cleanup(role.Close)
@@ -78,6 +83,31 @@ func (iam *IAM) Issued() int {
 	iam.mu.Lock()
 	defer iam.mu.Unlock()
 	return len(iam.mu.keys) - 1
+}
+
+// Limit sets how many new connections may log in within a second.
+func (iam *IAM) Limit(n int) {
+	iam.mu.Lock()
+	defer iam.mu.Unlock()
+	iam.mu.limit = n
+}
+
+// Refused returns how many logins were beyond the limit.
+func (iam *IAM) Refused() int {
+	iam.mu.Lock()
+	defer iam.mu.Unlock()
+	return iam.mu.refused
+}
+
+func (iam *IAM) admitLocked() bool {
+	iam.mu.admitted = slices.DeleteFunc(iam.mu.admitted,
+		func(at time.Time) bool { return time.Since(at) >= time.Second })
+	if len(iam.mu.admitted) >= iam.mu.limit {
+		iam.mu.refused++
+		return false
+	}
+	iam.mu.admitted = append(iam.mu.admitted, time.Now())
+	return true
 }
 
 // Renewed returns a condition: such a request has come under a key that was issued after this call.
@@ -150,7 +180,9 @@ func (s *session) logInLocked(req kmsg.Request, frame []byte) []byte {
 		Version: req.GetVersion(), SessionLifetimeMillis: lifetime.Milliseconds(),
 		SASLAuthBytes: []byte(`{"version":"2020_10_22","request-id":"1"}`),
 	}
-	if s.key = signerOf(req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes, s.iam.mu.keys); s.key == nil {
+	if s.key == nil && !s.iam.admitLocked() {
+		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("[1]: Too many connects")
+	} else if s.key = signerOf(req.(*kmsg.SASLAuthenticateRequest).SASLAuthBytes, s.iam.mu.keys); s.key == nil {
 		resp.ErrorCode, resp.ErrorMessage = kerr.SaslAuthenticationFailed.Code, new("Access denied")
 	}
 	return resp.AppendTo(head)

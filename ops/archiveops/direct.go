@@ -21,8 +21,8 @@ type Direct struct{ store *objects.Client }
 
 // OpenDirect returns a reader of an object store. It sends no request. The caller closes the
 // result.
-func OpenDirect(c config.Store) (*Direct, error) {
-	store, err := open.Store(c, objects.Options{ReadOnly: true})
+func OpenDirect(c config.Store, warn func(string)) (*Direct, error) {
+	store, err := open.Store(c, objects.Options{ReadOnly: true, Warn: warn})
 	if err != nil {
 		return nil, fault.Invalidf("%s", err)
 	}

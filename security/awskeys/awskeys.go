@@ -3,6 +3,7 @@
 package awskeys
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -51,6 +52,7 @@ type Chain struct {
 	found   credentials.Provider // nil: the last search has failed
 	last    credentials.Value    // the result of the last search that succeeded
 	retryAt time.Time            // until when last is used after a failed search
+	warned  string               // the last failure of the profile that was told
 }
 
 // New returns a Chain. It does no I/O.
@@ -95,14 +97,17 @@ func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 		// No message has err, which may quote a line with a secret.
 		switch v, err := p.RetrieveWithCredContext(cc); {
 		case err == nil && v.AccessKeyID != "" && v.SecretAccessKey != "":
-			c.found = p
+			c.found, c.warned = p, ""
 			return v, nil
 		case c.o.Profile != "":
-			return v, &MissingError{fmt.Sprintf("the shared AWS files have no profile %q with keys, a working "+
-				"credential_process or a current `aws sso login`; role_arn is not supported", c.o.Profile)}
+			return v, &MissingError{fmt.Sprintf("the AWS profile %q: %s",
+				c.o.Profile, cmp.Or(profileFailure(c.o.Profile), "it has no keys"))}
 		case err != nil && !errors.Is(err, fs.ErrNotExist) && !c.o.Role:
 			return v, &MissingError{"the shared AWS file cannot be read, or has no keys for the profile"}
 		}
+	}
+	if c.o.Role {
+		c.warnOfProfile(ctx)
 	}
 	return c.askForRole(cc)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
 	"github.com/twmb/franz-go/pkg/sasl/aws"
 
@@ -27,9 +28,16 @@ var ErrNoRegion = errors.New("set the variable AWS_REGION, for a mirror on all b
 const keysTimeout = 4 * time.Second
 
 // UsesOwnAWSKeys reports whether the login takes the AWS credentials of the process that makes it.
-func (s Settings) UsesOwnAWSKeys() bool {
+func (s Settings) UsesOwnAWSKeys() bool { return s.usesIAM() && s[Username] == "" }
+
+func (s Settings) usesIAM() bool {
 	_, withSASL, _ := s.Layers() // a wrong protocol makes no login
-	return withSASL && strings.ToUpper(s[Mechanism]) == IAM && s[Username] == ""
+	return withSASL && strings.ToUpper(s[Mechanism]) == IAM
+}
+
+// WarnTo is the option with which a client tells warn of an AWS profile that its login passes over.
+func WarnTo(warn func(string)) kgo.Opt {
+	return kgo.WithContext(awskeys.WithWarnings(context.Background(), warn))
 }
 
 // CheckLending returns an error if a broker would log in with its own AWS credentials at an address

@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl"
 
 	"github.com/karstlog/karst/internal/hostedtest"
+	"github.com/karstlog/karst/security/awskeys"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -73,4 +74,31 @@ func TestIAMLoginsOfABroker(t *testing.T) {
 	check(with(iamLogin(), AWSProfile, "default"), "a.invalid", "reads no files")
 	t.Setenv("AWS_REGION", "")
 	check(key, "a.invalid", "AWS_REGION")
+}
+
+func TestOnlyAProfileThatFailsIsNamed(t *testing.T) {
+	hostedtest.StartIAM(t).Enter(t)
+	for _, tt := range []struct{ profile, file, want string }{
+		{"", "[default]\nregion=eu-west-1", ""},
+		{"", "[profile other]\nrole_arn=r", ""},
+		{"", "[default]\nrole_arn=r", "role_arn"},
+		{"", "[default]\ncredential_process=true", "one argument"},
+		{"", "[default]\ncredential_process=echo hunter2", "credential_process"},
+		{"", "[default]\naws_secret_access_key=hunter2", "both"},
+		{"", "[default]\nsso_session=s", "aws sso login"},
+		{"", "[default]\nhunter2", "parsed"},
+		{"other", "[profile other]\nrole_arn=r", "role_arn"},
+		{"typo", "[default]", "do not have it"},
+	} {
+		t.Setenv("AWS_PROFILE", tt.profile)
+		t.Setenv("AWS_CONFIG_FILE", certstest.File(t, tt.file+"\n"))
+		var said string
+		key, err := certstest.Must(iamLogin().AWSKeys())(awskeys.WithWarnings(t.Context(), func(s string) { said += s }))
+		if err != nil || key.SessionToken == "" {
+			t.Errorf("%+v: the role is not used: %v", tt, err)
+		}
+		if (said == "") != (tt.want == "") || !strings.Contains(said, tt.want) || strings.Contains(said, "hunter2") {
+			t.Errorf("%+v: %s", tt, said)
+		}
+	}
 }

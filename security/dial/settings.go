@@ -154,7 +154,7 @@ func (s Settings) options(mechanism func() (sasl.Mechanism, error), dialer *net.
 			return secure.DialContext(ctx, network, addr)
 		}
 	}
-	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(connect)}
+	opts := []kgo.Opt{kgo.SeedBrokers(seeds...), kgo.Dialer(s.WaitOutLimit(connect, func() {}))}
 	if withSASL {
 		m, err := mechanism()
 		if err != nil {

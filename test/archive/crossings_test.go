@@ -176,7 +176,7 @@ func TestReadOnlyDirectoryIsVerifiedAndRestored(t *testing.T) {
 
 	store, err := config.StoreOf(old.where)
 	old.Must(err)
-	direct, err := archiveops.OpenDirect(store)
+	direct, err := archiveops.OpenDirect(store, nil)
 	old.Must(err)
 	defer direct.Close()
 	v, err := archiveops.Verify(old.Ctx(), direct, private.VerifyRequest{Deep: true}, func(archiveops.Progress) {})

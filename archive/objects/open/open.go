@@ -36,7 +36,7 @@ func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 			return nil, fmt.Errorf("karst.store.ca: %w", err)
 		}
 	}
-	bucket, err := s3.New(s3.Options{Store: c, Location: at, CA: ca})
+	bucket, err := s3.New(s3.Options{Store: c, Location: at, CA: ca, Warn: o.Warn})
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +45,7 @@ func Store(c config.Store, o objects.Options) (*objects.Client, error) {
 
 // From opens the object store at url for reading only. settings are broker options such as
 // karst.store.endpoint. Options that are not about a store are ignored.
-func From(url string, settings map[string]string) (*objects.Client, error) {
+func From(url string, settings map[string]string, warn func(string)) (*objects.Client, error) {
 	all := map[string]string{}
 	maps.Copy(all, settings)
 	all["karst.store"] = url
@@ -53,7 +53,7 @@ func From(url string, settings map[string]string) (*objects.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	return Store(c, objects.Options{ReadOnly: true})
+	return Store(c, objects.Options{ReadOnly: true, Warn: warn})
 }
 
 // readKeys parses value as encryption keys, or as the path of a file with keys. Errors never quote

@@ -9,7 +9,6 @@ import (
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/karstlog/karst/archive/objects"
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/security/awskeys"
 )
 
@@ -18,10 +17,12 @@ import (
 type credentialChain struct {
 	keys *awskeys.Chain
 	role bool
+	warn func(string)
 }
 
-func newCredentialChain(s config.Store, region string, transport func() http.RoundTripper) credentialChain {
-	return credentialChain{role: s.Role, keys: awskeys.New(awskeys.Options{
+func newCredentialChain(o Options, region string, transport func() http.RoundTripper) credentialChain {
+	s := o.Store
+	return credentialChain{role: s.Role, warn: o.Warn, keys: awskeys.New(awskeys.Options{
 		AccessKey: s.AccessKey, SecretKey: s.SecretKey, Role: s.Role, Region: region, Transport: transport,
 	})}
 }
@@ -32,7 +33,8 @@ func (credentialChain) IsExpired() bool { return true }
 func (c credentialChain) Retrieve() (credentials.Value, error) { return c.RetrieveWithCredContext(nil) }
 
 func (c credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	v, err := c.keys.Get(context.Background()) // a renewal outlives the request that has caused it
+	// A renewal outlives the request that has caused it.
+	v, err := c.keys.Get(awskeys.WithWarnings(context.Background(), c.warn))
 	switch _, missing := errors.AsType[*awskeys.MissingError](err); {
 	case !missing:
 		return v, err

@@ -39,6 +39,7 @@ type Options struct {
 	Location  config.Location
 	CA        []byte            // PEM certificates to trust in addition to the system's
 	Transport http.RoundTripper // nil: the network
+	Warn      func(string)      // see objects.Options
 }
 
 // Bucket is the objects.Backend for one prefix in an S3 bucket.
@@ -76,7 +77,7 @@ func New(o Options) (*Bucket, error) {
 	if o.Transport == nil {
 		b.setUpTransport(o.CA)
 	}
-	b.credentials = credentials.New(newCredentialChain(o.Store, b.region, b.transport))
+	b.credentials = credentials.New(newCredentialChain(o, b.region, b.transport))
 	return b, nil
 }
 

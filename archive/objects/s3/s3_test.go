@@ -199,7 +199,7 @@ func TestAPrivateAuthorityMustBeNamed(t *testing.T) {
 func TestKeysComeFromTheSettingOrItsFile(t *testing.T) {
 	key, where := strings.Repeat("01", 32), "file://"+t.TempDir()
 	from := func(value string) (*objects.Client, error) {
-		return open.From(where, map[string]string{"karst.store.key": value})
+		return open.From(where, map[string]string{"karst.store.key": value}, nil)
 	}
 	must(t, s3test.Open(t, map[string]string{"karst.store": where, "karst.store.key": key}).Put(t.Context(), "a.b", hello))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(key+"\r\n", ""), "\x00") + "\x00"

@@ -51,7 +51,7 @@ func (s *Service) unfreezeForSendBack(ctx context.Context, q private.BackRequest
 	if err != nil || len(frozen) == 0 {
 		return err
 	}
-	source, err := connect(s.o.Config, m.MirrorHead)
+	source, err := s.connect(m.MirrorHead)
 	if err != nil {
 		return badRequest("%v", err)
 	}

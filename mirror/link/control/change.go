@@ -80,7 +80,7 @@ func (s *Service) decideAndPropose(ctx context.Context, q private.ChangeMirrorRe
 func (s *Service) delete(ctx context.Context, q private.ChangeMirrorRequest, m *metadata.Mirror,
 ) (private.MirrorChanged, error) {
 	var lifted []string
-	if source, err := connect(s.o.Config, m.MirrorHead); err == nil {
+	if source, err := s.connect(m.MirrorHead); err == nil {
 		lifted = mirror.Names(source.liftedFreezes(ctx, m))
 		source.client.Close()
 	}

@@ -161,7 +161,7 @@ func (s *Service) checkTokenURL(settings map[string]string) error {
 // later. With checkPermissions, it sets Problem on each topic that the mirror's user may not read.
 func (s *Service) describeSource(ctx context.Context, m *metadata.Mirror, checkPermissions bool,
 ) (*source, sourceListing, error) {
-	source, err := connect(s.o.Config, m.MirrorHead)
+	source, err := s.connect(m.MirrorHead)
 	if err != nil {
 		return nil, sourceListing{}, badRequest("%v", err)
 	}

@@ -88,7 +88,7 @@ func (s *Service) cutover(ctx context.Context, q private.ChangeMirrorRequest, m 
 // grows.
 func (s *Service) cutoverBlockers(ctx context.Context, t mirror.Target) []private.MirrorNote {
 	t.Topics = slices.DeleteFunc(t.Topics, func(mt *metadata.MirrorTopic) bool { return !mt.State.Fetches() })
-	source, err := connect(s.o.Config, t.Mirror.MirrorHead)
+	source, err := s.connect(t.Mirror.MirrorHead)
 	if err != nil {
 		return waitingNote(err.Error())
 	}

@@ -87,7 +87,7 @@ func (p *poller) run(ctx context.Context) {
 	p.copying = while(func(m *metadata.Mirror) bool { return m.State.Fetches() })
 	p.thawing = while(func(m *metadata.Mirror) bool { return len(mirror.ToThaw(m)) > 0 })
 	var err error
-	if p.source, err = connect(p.s.o.Config, p.head); err != nil {
+	if p.source, err = p.s.connect(p.head); err != nil {
 		p.recordPollResult(time.Now(), err)
 		p.runWithoutSource(ctx, err)
 		return

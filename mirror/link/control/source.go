@@ -14,7 +14,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
@@ -44,16 +43,16 @@ type source struct {
 }
 
 // connect creates a client for a mirror's source, without dialling. The caller closes the client.
-func connect(c config.Mirror, head metadata.MirrorHead) (*source, error) {
+func (s *Service) connect(head metadata.MirrorHead) (*source, error) {
 	settings, err := mirror.ParseSettings(head.Settings)
 	if err != nil {
 		return nil, err
 	}
-	plain, err := dial.Open(c.Key, head.Settings)
+	plain, err := dial.Open(s.o.Config.Key, head.Settings)
 	if err != nil {
 		return nil, err
 	}
-	opts, err := plain.BrokerOptions(c.AWSHosts)
+	opts, err := plain.BrokerOptions(s.o.Config.AWSHosts)
 	if err != nil {
 		return nil, err
 	}
@@ -61,6 +60,7 @@ func connect(c config.Mirror, head metadata.MirrorHead) (*source, error) {
 		kgo.ClientID(private.MirrorClientID), kgo.MaxVersions(nil), kgo.DisableClientMetrics(), kgo.RequestRetries(3),
 		kgo.SoftwareNameAndVersion("kctl", "mirror"), // a Karst source then offers private.MirrorOrigins
 		kgo.MetadataMinAge(retryPause), kgo.RetryBackoffFn(func(int) time.Duration { return retryPause }),
+		dial.WarnTo(func(text string) { s.o.Logger.Warn(text, "source", plain[dial.Bootstrap]) }),
 	)...)
 	return &source{client: client, address: plain["bootstrap.servers"], id: head.SourceID, settings: settings}, err
 }

@@ -53,7 +53,7 @@ func (s *Service) checkFreezes(ctx context.Context, m *metadata.Mirror, status *
 		return
 	}
 	var shown map[string]bool
-	if source, err := connect(s.o.Config, m.MirrorHead); err == nil {
+	if source, err := s.connect(m.MirrorHead); err == nil {
 		shown = source.freezes(ctx, mirror.Names(attempted))
 		source.client.Close()
 	}

@@ -102,7 +102,8 @@ func (s *source) connect() error {
 		return err
 	}
 	opts = append(opts, kgo.ClientID(private.MirrorClientID), kgo.DisableClientMetrics(), kgo.RequestRetries(2),
-		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes))
+		kgo.RequestTimeoutOverhead(requestTimeout), kgo.BrokerMaxReadBytes(maxResponseBytes),
+		dial.WarnTo(func(text string) { s.logger.Warn(text) }))
 	for range s.settings.Fetchers {
 		c, err := kgo.NewClient(opts...)
 		if err != nil {

@@ -24,6 +24,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/security/dial"
 )
 
 const DefaultBootstrap = "localhost:9092"
@@ -144,6 +145,9 @@ func Connect(s *ui.Session, c *cli.Context, options ...Option) (*Client, error) 
 // as the originals do, because compose files start them together with the brokers.
 func (l *Client) ping(c *cli.Context) error {
 	waits := func(err error) bool {
+		if errors.Is(err, dial.LimitError{}) {
+			return true
+		}
 		starting := isRefused(err) || isClosed(err) || errors.Is(err, context.DeadlineExceeded)
 		if !starting || exit.IsDenied(err) || !strings.HasPrefix(c.Command.Name, "kafka-") {
 			return false
@@ -154,7 +158,11 @@ func (l *Client) ping(c *cli.Context) error {
 	return ops.Retry{Retriable: waits, Pause: 250 * time.Millisecond, Timeout: l.Timeout}.Do(c.Context, func() error {
 		ctx, cancel := context.WithTimeout(c.Context, min(l.Timeout, 10*time.Second))
 		defer cancel()
-		return l.Kafka.Ping(ctx)
+		err := l.Kafka.Ping(ctx)
+		if errors.Is(err, context.DeadlineExceeded) && l.dialer.limited.Load() {
+			return dial.LimitError{}
+		}
+		return err
 	})
 }
 

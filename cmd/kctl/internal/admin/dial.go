@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -31,6 +32,7 @@ type dialer struct {
 	plain   net.Dialer
 	tls     *tls.Config // nil: none
 	timeout time.Duration
+	limited atomic.Bool // a login has waited for a limit on new connections
 
 	mu struct {
 		sync.Mutex

@@ -9,6 +9,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/awskeys"
 	"github.com/karstlog/karst/security/dial"
 )
 
@@ -55,7 +56,8 @@ func (p *Properties) iam(login dial.Settings) (sasl.Mechanism, error) {
 	if err != nil {
 		return nil, asUsage(err)
 	}
-	if _, err := keys(context.Background()); err != nil {
+	ctx := awskeys.WithWarnings(context.Background(), func(text string) { p.warnf("%s", text) })
+	if _, err := keys(ctx); err != nil {
 		return nil, &exit.Error{
 			Status: exit.Denied, Err: err,
 			Advice: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or choose a profile that works",

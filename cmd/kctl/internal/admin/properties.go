@@ -134,7 +134,8 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 		return nil, nil, err
 	}
 	d := newDialer(timeout, secure)
-	return append(append(opts, sasl...), kgo.Dialer(d.dial)), d, nil
+	connect := dial.Settings(p.Values).WaitOutLimit(d.dial, func() { d.limited.Store(true) })
+	return append(append(opts, sasl...), kgo.Dialer(connect)), d, nil
 }
 
 const setupTimeout = "socket.connection.setup.timeout.ms"

@@ -112,6 +112,8 @@ func (p *Properties) readStore(inline string, files ...string) (data []byte, fro
 func (l *Client) SecurityAdvice(err error) string {
 	op, _ := errors.AsType[*net.OpError](err)
 	switch {
+	case errors.Is(err, dial.LimitError{}):
+		return "run the command again; if this lasts, find the clients that keep connecting, or use larger brokers"
 	case errors.Is(err, dial.ErrNoRegion):
 		return "name the cluster's region, as in AWS_REGION=eu-west-1"
 	case errors.As(err, new(x509.UnknownAuthorityError)):

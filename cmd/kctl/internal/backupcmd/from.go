@@ -45,7 +45,7 @@ func withBackups[T any](do func(*ui.Session, *cli.Context, archiveops.Points) (T
 		if err != nil {
 			return none, err
 		}
-		store, err := archiveops.OpenDirect(loaded.Broker.Store)
+		store, err := archiveops.OpenDirect(loaded.Broker.Store, func(text string) { s.Warn("%s", text) })
 		if err != nil {
 			return none, err
 		}

@@ -92,7 +92,8 @@ func openSource(s *ui.Session, c *cli.Context, stored map[string]string) (_ ops.
 	if source.Timeout, err = timeout(s, c, 30*time.Second); err != nil {
 		return source, nil, err
 	}
-	opts = append(opts, kgo.ClientID("kctl"), kgo.MetadataMinAge(100*time.Millisecond))
+	opts = append(opts, kgo.ClientID("kctl"), kgo.MetadataMinAge(100*time.Millisecond),
+		dial.WarnTo(func(text string) { s.WarnOnce("%s", text) }))
 	source.Seeds = dial.Seeds(plain[dial.Bootstrap])
 	source.Derive = func(more ...kgo.Opt) (*kgo.Client, error) {
 		return kgo.NewClient(append(opts[:len(opts):len(opts)], more...)...)

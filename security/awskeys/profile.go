@@ -1,0 +1,73 @@
+package awskeys
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"gopkg.in/ini.v1"
+)
+
+type warnKey struct{}
+
+// WithWarnings returns a context with which Chain.Get tells warn of a profile that it passes over.
+// A context reaches a login through the client library, and a parameter would not.
+func WithWarnings(ctx context.Context, warn func(string)) context.Context {
+	return context.WithValue(ctx, warnKey{}, warn)
+}
+
+// warnOfProfile names the failure of the profile, but not again at each renewal.
+func (c *Chain) warnOfProfile(ctx context.Context) {
+	name := cmp.Or(os.Getenv("AWS_PROFILE"), "default")
+	warn, _ := ctx.Value(warnKey{}).(func(string))
+	if why := profileFailure(name); warn != nil && why != "" && why != c.warned {
+		c.warned = why
+		warn(fmt.Sprintf("the AWS profile %q gives no credentials, so the machine's role is tried instead: %s",
+			name, why))
+	}
+}
+
+// profileFailure says why a profile has given no keys, or returns "" if it is not meant to. It
+// looks at the files itself: minio-go's errors may quote a secret, and it has none for role_arn.
+func profileFailure(name string) string {
+	settings, err := settingsOf(name)
+	has := func(names ...string) bool {
+		return slices.ContainsFunc(names, func(n string) bool { return slices.Contains(settings, n) })
+	}
+	switch {
+	case err != nil:
+		return "a shared AWS file cannot be read or parsed"
+	case has("aws_access_key_id", "aws_secret_access_key"):
+		return "it needs both aws_access_key_id and aws_secret_access_key"
+	case has("sso_role_name", "sso_session", "sso_start_url"):
+		return "its single sign-on has failed; run `aws sso login`"
+	case has("credential_process"):
+		return "its credential_process has failed; the command needs at least one argument, and must have no quotes"
+	case has("role_arn"):
+		return "role_arn is not supported"
+	case len(settings) == 0 && name != "default":
+		return "the shared AWS files do not have it"
+	}
+	return ""
+}
+
+// settingsOf returns the names of a profile's settings in both shared files.
+func settingsOf(profile string) (names []string, _ error) {
+	for variable, file := range map[string]string{
+		"AWS_CONFIG_FILE": "config", "AWS_SHARED_CREDENTIALS_FILE": "credentials",
+	} {
+		path := os.Getenv(variable)
+		if home, err := os.UserHomeDir(); path == "" && err == nil {
+			path = filepath.Join(home, ".aws", file)
+		}
+		f, err := ini.LooseLoad(path) // a missing file counts as empty
+		if err != nil {
+			return nil, err
+		}
+		names = slices.Concat(names, f.Section(profile).KeyStrings(), f.Section("profile "+profile).KeyStrings())
+	}
+	return names, nil
+}
