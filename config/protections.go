@@ -1,6 +1,8 @@
 package config
 
 import (
+	"cmp"
+	"maps"
 	"slices"
 	"strings"
 )
@@ -13,11 +15,16 @@ import (
 // This is not part of each option's valid values, because it depends on other settings whether an
 // empty value turns anything off, and because an empty variable never becomes a setting. Settings
 // that are missing here either allow less when they are empty, or are refused for another reason.
+//
+// A protection also ends if its setting is removed. Commands ask Weakening before they do that.
 
-// protection is what an empty value can turn off.
+// protection is what an empty value or a removal can turn off.
 type protection struct {
-	effect string             // what follows from the empty value
-	isOff  func(*Broker) bool // whether it follows with these settings
+	// effect is what follows. It is empty where the option has degrees, and Option.Weaker says it.
+	effect string
+	// isOff reports whether it follows from an empty value with these settings. It is nil where
+	// only a removal counts.
+	isOff func(*Broker) bool
 }
 
 var (
@@ -33,6 +40,7 @@ var (
 )
 
 // protections are by the setting's name, without the prefix of a listener or a config provider.
+// A topic's setting also stands for the brokers' defaults of it.
 var protections = map[string]protection{
 	"authorizer.class.name": {"no ACL is checked", func(b *Broker) bool {
 		return b.Authenticates() || len(b.Authorization.SuperUsers) > 0 || b.Authorization.AllowIfNoACL
@@ -73,9 +81,32 @@ var protections = map[string]protection{
 	},
 	"karst.backup":            {"no backups are made", hasStore},
 	NotifyURL:                 {"nobody is told of findings", func(*Broker) bool { return true }},
-	HeartbeatURL:              {"no sign of life is sent", func(*Broker) bool { return true }},
+	HeartbeatURL:              {"no heartbeat is sent", func(*Broker) bool { return true }},
 	"param.allowed.paths":     providerAllowList,
 	"param.allowlist.pattern": providerAllowList,
+
+	"min.insync.replicas":            {},
+	"unclean.leader.election.enable": {},
+	"karst.durability":               {},
+	"flush.messages":                 {},
+	"flush.ms":                       {},
+	"karst.record.validation":        {},
+	"cleanup.policy":                 {effect: "retention will delete the last values of keys too"},
+
+	"karst.backup.retention.ms": {effect: "backups are deleted sooner"},
+	"karst.backup.interval.ms":  {effect: "a disaster loses more records"},
+
+	"confluent.key.schema.validation":   {effect: "keys without a schema are accepted"},
+	"confluent.value.schema.validation": {effect: "values without a schema are accepted"},
+	"karst.schema.validation":           {effect: "records that do not match their schema are accepted"},
+
+	"max.connections":              {effect: "clients can open more connections"},
+	"max.connections.per.ip":       {effect: "one address can open more connections"},
+	"max.connection.creation.rate": {effect: "clients can connect at any rate"},
+
+	"share.isolation.level":                     {effect: "records of aborted transactions are delivered"},
+	"errors.deadletterqueue.topic.name":         {effect: "a record that is given up leaves no dead letter"},
+	"errors.deadletterqueue.copy.record.enable": {effect: "dead letters lack the record's key and value"},
 }
 
 func hasStore(b *Broker) bool { return b.Store.URL != "" }
@@ -102,8 +133,8 @@ func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) 
 	} else if ofProvider, ok := strings.CutPrefix(name, "config.providers."); ok {
 		_, option, _ = strings.Cut(ofProvider, ".")
 	}
-	p, protects := protections[option]
-	if !protects || !p.isOff(&concerned) || slices.Contains(b.AllowEmpty, name) {
+	p := protections[option]
+	if p.isOff == nil || !p.isOff(&concerned) || slices.Contains(b.AllowEmpty, name) {
 		return Outdated{}, false
 	}
 	return Outdated{
@@ -111,4 +142,59 @@ func (b *Broker) CheckEmpty(name, source string) (problem Outdated, found bool) 
 		Fix: "give it a value; if that is intended, remove it or set karst.allow.empty=" +
 			strings.Join(append(slices.Clip(b.AllowEmpty), name), ","),
 	}, true
+}
+
+// TopicProtections returns the names of the topic settings that protect something, sorted.
+func TopicProtections() []string {
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(protections)), func(name string) bool {
+		_, ofTopics := find(ScopeTopic, name)
+		return !ofTopics
+	})
+}
+
+// Protects reports whether the removal of a setting can weaken a protection.
+func Protects(s Scope, name string) bool {
+	_, _, protects := protectionOf(s, name)
+	return protects
+}
+
+// protectionOf also returns the option through which the setting takes effect.
+func protectionOf(s Scope, name string) (_ protection, _ Option, protects bool) {
+	for _, ofTopics := range TopicProtections() {
+		if o := mustFind(ScopeTopic, ofTopics); s == ScopeBroker && slices.Contains(o.Synonyms, name) {
+			return protections[ofTopics], *o, true
+		}
+	}
+	o, known := Lookup(s, name)
+	p, protects := protections[o.tableName()]
+	return p, o, known && protects
+}
+
+// Weakening compares a setting before and after its removal. It returns a clause such as "changes it
+// from 2 to 1, so ...", or "" if no protection gets weaker.
+func Weakening(s Scope, name string, was, is Layers) string {
+	p, o, protects := protectionOf(s, name)
+	if !protects {
+		return ""
+	}
+	before, _, _ := was.effectiveValue(&o)
+	after, _, _ := is.effectiveValue(&o)
+	weaker := after != before && after == o.Default
+	switch {
+	case p.effect == "":
+		p.effect = o.Weaker(after, before)
+		weaker = p.effect != ""
+	case o.Name == "cleanup.policy":
+		weaker = strings.Contains(after, "delete") && !strings.Contains(before, "delete")
+	case name == "karst.backup.retention.ms":
+		weaker = is.BrokerInt(name) < was.BrokerInt(name)
+	case name == "karst.backup.interval.ms": // 0 is never
+		weaker = was.BrokerInt(name) > 0 && (is.BrokerInt(name) == 0 || is.BrokerInt(name) > was.BrokerInt(name))
+	case o.tableName() == "ssl.client.auth":
+		weaker = before == "required" && after != before
+	}
+	if !weaker {
+		return ""
+	}
+	return "changes it from " + cmp.Or(before, "no value") + " to " + cmp.Or(after, "no value") + ", so " + p.effect
 }

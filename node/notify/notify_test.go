@@ -106,10 +106,10 @@ func TestOnlyAControllersSuccessfulExaminationIsASignOfLife(t *testing.T) {
 	s.Observe(health.Result{Err: errors.New("timed out")})
 	s.Observe(health.Result{Began: trouble.Began, Controller: -1})
 	if len(s.examined) > 0 {
-		t.Error("a sign of life is ordered")
+		t.Error("a heartbeat is ordered")
 	}
 	s.Observe(trouble)
 	if len(s.examined) == 0 {
-		t.Error("no sign of life is ordered")
+		t.Error("no heartbeat is ordered")
 	}
 }

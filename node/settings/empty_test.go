@@ -37,7 +37,7 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 		{"karst.store.key", store, "without encryption", false},
 		{"karst.store.sse", store, "not asked to encrypt", false},
 		{"karst.notify.url", store, "nobody is told", false},
-		{"karst.notify.heartbeat.url", store, "no sign of life", false},
+		{"karst.notify.heartbeat.url", store, "no heartbeat", false},
 		{"karst.backup", store, "no backups", true},
 		{"authorizer.class.name", "listeners=SASL_PLAINTEXT://127.0.0.1:9092", "no ACL", false},
 		{"authorizer.class.name", "super.users=User:a", "no ACL", false},

@@ -3,51 +3,85 @@ package configops
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
-	"strings"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
-
-// protections are the settings that Karst chooses so that acknowledged records survive.
-var protections = []string{"min.insync.replicas", "karst.durability", "unclean.leader.election.enable"}
 
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
 // LeftOut is controller.LeftOut for a client. It counts with the brokers' defaults as they will be
-// after the planned changes.
+// after the planned changes, and warns where its choice is weaker than the topic's own value.
 func LeftOut(ctx context.Context, c ops.Client, topic string, replicas int, named []string, planned []ops.Alteration,
 ) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
 	l := layersOf(described, planned, "", anyBroker)
-	return controller.LeftOut(l, topic, replicas, named), fault.About("topic "+topic, err)
-}
-
-// WarnOfWeakening names the protections that topics lose by an unset. Call it before the change.
-func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
-	for _, a := range changes {
-		if !isTopic(a.Resource) || a.To != nil || !slices.Contains(protections, a.Key) && a.Key != cleanupPolicy {
-			continue
-		}
-		described, err := describe(ctx, c, a.Resource)
-		if err != nil {
-			c.Warn("%s: it is unknown whether unsetting %s weakens it: %s", a.Resource, a.Key, fault.Text(err))
-			continue
-		}
-		was, is := layersOf(described, nil, "", anyBroker), layersOf(described, changes, a.Resource.Name, anyBroker)
-		before, _ := was.TopicValue(a.Key) // they all exist
-		after, _ := is.TopicValue(a.Key)
-		harm := after.Option.Weaker(after.Value, before.Value)
-		if strings.Contains(after.Value, "delete") && !strings.Contains(before.Value, "delete") {
-			harm = "retention will delete the last values of keys too"
-		}
-		if harm != "" {
-			c.Warn("%s: unsetting %s changes it from %s to %s, so %s", a.Resource, a.Key, before.Value, after.Value, harm)
+	chosen := controller.LeftOut(l, topic, replicas, named)
+	for _, key := range slices.Sorted(maps.Keys(chosen)) {
+		if harm := config.Weakening(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
+			c.Warn("topic %s: leaving out %s %s", topic, key, harm)
 		}
 	}
+	return chosen, fault.About("topic "+topic, err)
+}
+
+// WarnOfWeakening names the protections that are lost by an unset. Call it before the change.
+func WarnOfWeakening(ctx context.Context, c ops.Client, changes []ops.Alteration) {
+	// A broker that hangs must not use up the time of the change.
+	brief, cancel := context.WithTimeout(ctx, min(planTimeout, c.Timeout/4))
+	defer cancel()
+	for _, a := range changes {
+		var harm string
+		var err error
+		switch {
+		case a.To != nil || !config.Protects(a.Resource.Scope(), a.Key):
+		case isOfBrokers(a):
+			harm, err = weakeningOfBrokers(brief, c, a, changes)
+		default:
+			harm, err = weakening(ctx, c, a, changes, anyBroker)
+		}
+		if harm != "" {
+			c.Warn("%s: unsetting %s %s", a.Resource, a.Key, harm)
+		} else if err != nil {
+			c.Warn("%s: it is unknown whether unsetting %s weakens it: %s", a.Resource, a.Key, fault.Text(err))
+		}
+	}
+}
+
+// weakeningOfBrokers asks each broker that is concerned, because each falls back to its own file.
+func weakeningOfBrokers(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration) (string, error) {
+	ids, failure := c.Brokers(ctx)
+	for _, id := range ids {
+		own := ops.Alteration{Resource: ops.BrokerResource(id), Key: a.Key}
+		if a.Resource != ops.BrokerDefaults() && a.Resource != own.Resource {
+			continue
+		}
+		harm, err := weakening(ctx, c, own, all, id)
+		if harm != "" {
+			return harm, nil
+		}
+		failure = cmp.Or(failure, err)
+	}
+	return "", failure
+}
+
+// weakening is config.Weakening for the unset a, which is made together with all other changes.
+func weakening(ctx context.Context, c ops.Client, a ops.Alteration, all []ops.Alteration, broker int32) (string, error) {
+	described, err := describe(ctx, c, a.Resource)
+	if err != nil {
+		return "", err
+	}
+	name := a.Resource.Name
+	if isOfBrokers(a) {
+		name = ""
+	}
+	was, is := layersOf(described, nil, name, broker), layersOf(described, all, name, broker)
+	return config.Weakening(a.Resource.Scope(), a.Key, was, is), nil
 }
 
 func describe(ctx context.Context, c ops.Client, of ops.Resource) (settings, error) {

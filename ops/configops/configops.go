@@ -65,7 +65,7 @@ func refuseHalf(ctx context.Context, c ops.Client, changes []ops.Alteration) err
 	}
 	c.Warn = func(string, ...any) {} // the change itself warns
 	taken, err := ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
-	for _, key := range slices.Concat(topicKeys, protections) {
+	for _, key := range slices.Concat(topicKeys, config.TopicProtections()) {
 		o, _ := config.Lookup(config.ScopeTopic, key) // they all exist
 		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }
 		all, some := slices.DeleteFunc(slices.Clone(changes), unrelated), slices.DeleteFunc(slices.Clone(taken), unrelated)

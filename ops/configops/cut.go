@@ -68,21 +68,29 @@ func (c cut) and(other cut) cut {
 type settings = []kmsg.DescribeConfigsResponseResourceConfig
 
 // layersOf returns the settings that one broker has for a topic after the changes.
-func layersOf(described settings, changes []ops.Alteration, topic string, broker int32) config.Layers {
+// name is that of the topic or group that was described.
+func layersOf(described settings, changes []ops.Alteration, name string, broker int32) config.Layers {
 	type values = map[string]string
-	l := config.Layers{Topic: values{}, Broker: values{}, ClusterDefault: values{}, Static: values{}}
+	l := config.Layers{Topic: values{}, Group: values{}, Broker: values{}, ClusterDefault: values{}, Static: values{}}
 	bySource := map[kmsg.ConfigSource]values{
 		kmsg.ConfigSourceDynamicTopicConfig: l.Topic, kmsg.ConfigSourceDynamicBrokerConfig: l.Broker,
 		kmsg.ConfigSourceDynamicDefaultBrokerConfig: l.ClusterDefault, kmsg.ConfigSourceStaticBrokerConfig: l.Static,
+		kmsg.ConfigSourceGroupConfig: l.Group,
 	}
 	for _, setting := range described {
 		for _, s := range setting.ConfigSynonyms {
 			if layer := bySource[s.Source]; layer != nil && s.Value != nil {
 				layer[s.Name] = *s.Value
+			} else if layer != nil && setting.IsSensitive {
+				layer[s.Name] = "[hidden]"
 			}
 		}
 	}
-	own := []ops.Resource{ops.TopicResource(topic), ops.BrokerResource(broker), ops.BrokerDefaults()}
+	own := []ops.Resource{
+		ops.TopicResource(name),
+		{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: name},
+		ops.BrokerResource(broker), ops.BrokerDefaults(),
+	}
 	for _, a := range changes {
 		layer := bySource[a.Resource.Source()]
 		switch {

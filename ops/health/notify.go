@@ -54,7 +54,7 @@ func noNotifications(s *Snapshot) (out []Finding) {
 	}
 	for _, address := range []struct{ setting, effect string }{
 		{config.NotifyURL, "the cluster tells nobody of its findings"},
-		{config.HeartbeatURL, "no outside service gets a sign of life from the cluster"},
+		{config.HeartbeatURL, "no outside service gets a heartbeat from the cluster"},
 	} {
 		if with, without := s.brokersByAddress(address.setting); len(with) == 0 && len(without) > 0 {
 			out = append(out, Finding{

@@ -18,7 +18,7 @@ func ProductionChecks() []Check {
 		{"no-memory-limit", "brokers without a memory limit", 0, noMemoryLimit, nil},
 		{"no-backups", "a cluster that does not back itself up", Store, noBackups, nil},
 		{"topic-without-backup", "topics that are left out of backups", Topics | Store, topicsWithoutBackup, nil},
-		{"no-notifications", "a cluster without a webhook, or without a sign of life", 0, noNotifications, nil},
+		{"no-notifications", "a cluster without a webhook, or without a heartbeat", 0, noNotifications, nil},
 	}
 }
 
