@@ -26,7 +26,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 	o.set.guard, o.set.denied = h.guard, h.guard.checkCommit(c, req, o.set.im)
 	r := &group.Commit{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
-		Reset: req.Generation < 0 && isKctl(c),
+		Reset: req.Generation < 0 && isKctl(c), ClientID: c.ClientID(),
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {
 		r.Retention = time.Duration(min(req.RetentionTimeMillis, maxRetentionMillis)) * time.Millisecond

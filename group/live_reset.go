@@ -3,6 +3,7 @@ package group
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -73,6 +74,18 @@ type resetState struct {
 	generation int32         // no member that it removed had a higher one
 	removed    int32         // their number
 	waitUntil  time.Duration // see rejoinWait
+	// clients has the client ids of the members that recent resets have removed, with the time.
+	clients map[string]time.Duration
+}
+
+func (r *resetState) noteClients(now Now, ids []string) {
+	if r.clients == nil {
+		r.clients = map[string]time.Duration{}
+	}
+	maps.DeleteFunc(r.clients, func(_ string, at time.Duration) bool { return now.Mono-at > resetFence })
+	for _, id := range ids {
+		r.clients[id] = now.Mono
+	}
 }
 
 func (g *Group) awaitsMembers(now Now) bool {
@@ -157,6 +170,7 @@ func (g *Group) removeAllMembers(s *step) {
 	if g.Members() == 0 {
 		return
 	}
+	g.reset.noteClients(s.now, g.clientIDs())
 	g.reset.removed, g.reset.waitUntil = int32(g.Members()), s.now.Mono+rejoinWait
 	if m, ok := g.kind.members.(Resettable); ok {
 		g.kind.runStep(s, func(s *Step) error { g.reset.generation = m.RemoveAll(s); return nil })
@@ -232,7 +246,7 @@ func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
 		}
 		return refusal
 	}
-	if r.Reset || r.ResetIf == AlwaysReset {
+	if r.Reset || r.ResetIf == AlwaysReset || g.isOtherTool(r) {
 		return nil
 	}
 	late := func(o CommitOffset) bool {
@@ -243,6 +257,13 @@ func (g *Group) guardReset(now Now, r *Commit, refusal error) error {
 		return g.lateCommitError(r.MemberID)
 	}
 	return nil
+}
+
+// isOtherTool reports whether a commit to an empty group is known not to come from a removed member.
+// An empty group alone does not show that, because a slow member commits before it rejoins.
+func (g *Group) isOtherTool(r *Commit) bool {
+	_, removed := g.reset.clients[r.ClientID]
+	return len(g.reset.clients) > 0 && !removed && r.ClientID != "" && g.Members() == 0
 }
 
 // lateCommitError returns the error with which a client drops a commit, and keeps its member id.

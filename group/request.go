@@ -77,6 +77,7 @@ type Leaver struct {
 type Commit struct {
 	MemberID    string // empty with Generation -1: a consumer that assigns itself, or a tool
 	InstanceID  string
+	ClientID    string // empty in a transaction
 	Generation  int32
 	KnowsEpochs bool // version 9 and up: Generation may be a member epoch
 	ResetIf     ResetIf

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/checkcmd"
@@ -77,9 +78,9 @@ func TestOffsetChangesReportWhatHappened(t *testing.T) {
 	w.says("group import a --file "+misspelt, 0, `left out 1 row of group "aa", the first in line 2`)
 	w.says("group import --file "+misspelt, 0, `"aa" of line 2 .* misspelt`, `!"a" of`)
 
-	w.says("group reset busy --to 3 --live", 0, "planned", "Work in flight can repeat")
+	w.says("group reset busy --to 3 --live", 0, "planned", "Work in flight can repeat", "failed commit")
 	w.hasOffsets("busy", "1 1")
-	w.says("group reset busy --to 3 --live --yes", 0, "done")
+	w.says("group reset busy --to 3 --live --yes", 0, "done", "!come back")
 	w.hasOffsets("busy", "3 3")
 	w.says("events", 0, "busy got new offsets by a live reset.*partition 0 from 1 to 3")
 	w.says("group reset a --to 3 --live", exit.Precondition, "without being members")
@@ -106,12 +107,27 @@ func TestResetsSayWhereTheyDoNotHold(t *testing.T) {
 	})
 }
 
+func TestLiveResetNamesMembersThatStayAway(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fill("t", "v", 5)
+	w.joinClassic("g", "t").commitAt(4)
+	w.says("group reset g --to 2 --live --yes --timeout 3s", 0, "done", "1 of 1 member did not come back")
+
+	var offsets kadm.Offsets
+	offsets.AddOffset("t", 0, 1, -1)
+	if w.adm.CommitAllOffsets(t.Context(), "g", offsets) == nil {
+		t.Error("the removed member's client has undone the reset")
+	}
+	w.check(kadm.NewClient(w.client(kgo.ClientID("a-tool"))).CommitAllOffsets(t.Context(), "g", offsets))
+	w.hasOffsets("g", "1")
+}
+
 func TestLiveResetNeedsReadOnTheGroupAndItsTopics(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Setting("authorizer.class.name", "karst"),
 		karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
 	const reset = "group reset g --topic t --to start --allow-new-topics --live --yes"
 	const onlyDescribe = "kafka-acls --add --allow-principal User:ANONYMOUS --operation Describe "
-	w.says(reset, 0, "done")
+	w.says(reset, 0, "done", "!come back")
 	w.says(onlyDescribe+"--topic t", 0)
 	w.says(reset, exit.Denied, "TOPIC_AUTHORIZATION_FAILED", "!done")
 	w.says(onlyDescribe+"--group g", 0)

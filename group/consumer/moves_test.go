@@ -276,6 +276,23 @@ func TestNoLateCommitUndoesALiveReset(t *testing.T) {
 	})
 }
 
+func TestAnotherToolMovesAGroupThatStaysEmptyAfterALiveReset(t *testing.T) {
+	a := newApp(t, "classic")
+	from := func(client string) *group.Commit {
+		return &group.Commit{ClientID: client, Generation: -1, Retention: -1, Offsets: a.at(90)}
+	}
+	a.join()
+	a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+	a.reload() // the new coordinator does not know who was removed
+	a.expect(group.ErrIllegalGeneration, from("app"))
+	a.join()
+	a.expect(nil, &group.LiveReset{Offsets: a.at(50)})
+	a.pass(time.Minute)
+	a.expect(group.ErrIllegalGeneration, from("app"))
+	a.expect(nil, from("tool"))
+	a.has("0@90")
+}
+
 func TestLiveResetWaitsForTransactionsAndHoldsNewOnes(t *testing.T) {
 	eachSubscriber(t, func(_ *testing.T, a *app) {
 		reset := &group.LiveReset{Offsets: a.at(5)}

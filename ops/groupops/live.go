@@ -22,6 +22,7 @@ import (
 
 // LiveEffect says what a live reset does to an application. Every plan shows it.
 const LiveEffect = "The members are removed, rejoin by themselves, and go on at the committed offsets. " +
+	"An application that does not handle a failed commit ends instead. " +
 	"Work in flight can repeat, in all of the group's partitions."
 
 // CommitLive is Commit for one group whose consumers run: its coordinator removes the members and
@@ -51,6 +52,37 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 		}
 		return err
 	}, nil)
+}
+
+// rejoinTimeout covers the default heartbeat intervals of clients, and the rebalance after them.
+const rejoinTimeout = 15 * time.Second
+
+// AwaitRejoin waits for the members that a live reset has removed, and warns of those that stay
+// away. That is no failure: the offsets are stored, and a member may just be busy.
+func AwaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
+	limit := min(rejoinTimeout, c.Timeout)
+	asking, cancel := context.WithTimeout(ctx, limit+ops.ResponseTimeout)
+	defer cancel()
+	missing, errUnsettled := removed, errors.New("the group is not stable")
+	retry := ops.Retry{Retriable: func(error) bool { return true }, Pause: 200 * time.Millisecond, Timeout: limit}
+	err := retry.Do(asking, func() error {
+		g, err := describeAnyType(asking, c, group)
+		missing = removed - len(g.Members)
+		if err == nil && (missing > 0 || g.State != "Stable") { // a client may join, and end after all
+			return errUnsettled
+		}
+		return err
+	})
+	describe := humanize.Command("`kctl group describe %s`", group)
+	switch {
+	case missing <= 0:
+	case errors.Is(err, errUnsettled) && ctx.Err() == nil:
+		c.Warn("the offsets are stored, but %d of %s did not come back within %s; a busy member rejoins later, and "+
+			"an application that has ended needs a restart; %s shows the members",
+			missing, humanize.Count(removed, "member"), humanize.Duration(limit), describe)
+	default:
+		c.Warn("the offsets are stored, but it is unknown whether the members have come back; %s shows them", describe)
+	}
 }
 
 // keepUncommitted is for the partitions that members hold without an offset, and that are not moved.

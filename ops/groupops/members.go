@@ -153,13 +153,24 @@ func RequireType(ctx context.Context, c ops.Client, kind string, names []string)
 
 // hasAnyMembers asks only the group's coordinator. It reports false if that cannot be reached.
 func hasAnyMembers(ctx context.Context, c ops.Client, name string) bool {
+	n, _ := CountMembers(ctx, c, name)
+	return n > 0
+}
+
+// CountMembers returns the number of members of a group of any type, or 0 if there is no such group.
+func CountMembers(ctx context.Context, c ops.Client, name string) (int, error) {
+	g, err := describeAnyType(ctx, c, name)
+	return len(g.Members), err
+}
+
+func describeAnyType(ctx context.Context, c ops.Client, name string) (*ConsumerGroup, error) {
 	for _, kind := range Types {
 		g := &ConsumerGroup{ID: name}
 		if err := describers[kind](ctx, c, []*ConsumerGroup{g}); !errors.Is(err, kerr.GroupIDNotFound) {
-			return len(g.Members) > 0
+			return g, err
 		}
 	}
-	return false
+	return &ConsumerGroup{ID: name}, nil
 }
 
 func idsOf(groups []*ConsumerGroup) (ids []string) {

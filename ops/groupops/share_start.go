@@ -1,6 +1,7 @@
 package groupops
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,12 +79,18 @@ func adviseReset(group, flags string) string {
 
 // startPolicy returns a group's startSetting, or its default if the user may not read it.
 func startPolicy(ctx context.Context, c ops.Client, group string) (policy string, known bool) {
+	policy = Setting(ctx, c, group, startSetting)
+	return cmp.Or(policy, "latest"), policy != ""
+}
+
+// Setting returns the value of a group's setting, or "" if the user may not read it.
+func Setting(ctx context.Context, c ops.Client, group, key string) string {
 	r := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
-	rows, err := c.Optionally().ConfigRows(ctx, r, []string{startSetting})
+	rows, err := c.Optionally().ConfigRows(ctx, r, []string{key})
 	if err != nil || len(rows) == 0 || rows[0].Value == nil {
-		return "latest", false
+		return ""
 	}
-	return *rows[0].Value, true
+	return *rows[0].Value
 }
 
 // logsWithoutStart returns the logs with records in which startSetting will decide, and apart from them

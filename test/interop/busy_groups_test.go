@@ -182,7 +182,21 @@ func (b *busyGroups) reset(to int64) (wait func()) {
 			}
 		})
 	}
+	b.t.Cleanup(resets.Wait)
 	return resets.Wait
+}
+
+// awaitReset waits until the coordinator has stored the reset of every group.
+func (b *busyGroups) awaitReset(to int64) {
+	testkit.Await(b.t, func() error {
+		all := kadm.NewClient(b.client).FetchManyOffsets(b.t.Context(), b.names...)
+		for _, group := range b.names {
+			if at := all[group].Fetched["work"][0].At; at < to || at >= to+stretch {
+				return fmt.Errorf("%s is still at %d", group, at)
+			}
+		}
+		return all.Error()
+	})
 }
 
 // expectCommitted checks for some seconds, in which the members rejoin, that all offsets of
@@ -251,11 +265,12 @@ func TestLongBusyGroupsGetNewPartitionsAndLiveResets(t *testing.T) {
 		if step.kill == "during" {
 			b.killCoordinator()
 		}
-		wait()
+		b.awaitReset(step.to) // the commands end only when the members are back
 		if step.kill == "after" {
 			b.killCoordinator()
 		}
 		b.expectCommitted(step.to)
+		wait()
 		b.awaitRead(step.to, step.to+100, 0)
 		testkit.Await(t, func() error {
 			for group, r := range kadm.NewClient(b.client).FetchManyOffsets(t.Context(), b.names...) {

@@ -77,7 +77,8 @@ func groupResetCommand(s *ui.Session) *cli.Command {
 		Name:      "reset",
 		Usage:     "move the offsets of a group; a dry run unless --yes is given",
 		ArgsUsage: "GROUP",
-		Description: cmdline.Describe("Stop the group's consumers first, or add --live. "+
+		Description: cmdline.Describe("Stop the group's consumers first, or add --live, which waits up to 15 s "+
+			"for the members to rejoin, and warns if some do not. "+
 			"Without --topic it moves every partition "+
 			"that the group has an offset of. "+
 			"Offsets outside of what a partition holds are moved to its start or end, and that is noted.\n\n"+
@@ -132,15 +133,29 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if isShareGroupCommand(c) {
 		groupops.AsShare(moves)
 	}
-	change := groupops.Commit(l.Ops(), moves)
 	if c.Bool("live") {
-		change = groupops.CommitLive(l.Ops(), r.Group, moves)
+		return moves, resetLive(ctx, c, l, moves)
 	}
-	_, err = l.Run(c, change)
-	if err == nil && c.Bool("live") {
-		s.Warn("%s", groupops.LiveEffect)
-	}
+	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
 	return moves, err
+}
+
+func resetLive(ctx context.Context, c *cli.Context, l *admin.Client, moves []groupops.OffsetMove) error {
+	group := c.Args().First()
+	members, unknown := groupops.CountMembers(ctx, l.Ops(), group)
+	status, err := l.Run(c, groupops.CommitLive(l.Ops(), group, moves))
+	if err != nil {
+		return err
+	}
+	l.Warn("%s", groupops.LiveEffect)
+	switch {
+	case status != ops.Done:
+	case unknown != nil:
+		l.Warn("it is unknown how many members must come back; `kctl group describe` shows those that have")
+	case members > 0:
+		groupops.AwaitRejoin(c.Context, l.Ops(), group, members)
+	}
+	return nil
 }
 
 // offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.

@@ -11,16 +11,15 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/leash"
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
 	"github.com/karstlog/karst/ops/jobs"
 )
@@ -103,6 +102,7 @@ func work(s *ui.Session, c *cli.Context) error {
 	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
 		s.Warn("%s", notice)
 	}
+	w.warnOfAbortedJobs(ctx)
 	if w.leash, err = leash.New(); err != nil {
 		return err
 	}
@@ -112,6 +112,16 @@ func work(s *ui.Session, c *cli.Context) error {
 	}
 	defer w.member.Leave(context.WithoutCancel(c.Context))
 	return w.run(c.Context, limit)
+}
+
+// warnOfAbortedJobs is for a client property that only a setting of the group can fulfil.
+func (w *worker) warnOfAbortedJobs(ctx context.Context) {
+	const committed = "read_committed"
+	if strings.EqualFold(w.l.Props.Values["isolation.level"], committed) &&
+		groupops.Setting(ctx, w.l.Ops(), w.group, "share.isolation.level") != committed {
+		w.l.Warn("despite isolation.level, jobs of aborted transactions run unless the group has its own setting: %s",
+			humanize.Command("`kctl config set group %s share.isolation.level=read_committed`", w.group))
+	}
 }
 
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.
@@ -261,11 +271,6 @@ func (w *worker) afterRelease(ctx context.Context, job *jobs.Job) string {
 func (w *worker) deliveryLimit(ctx context.Context) int {
 	ctx, cancel := context.WithTimeout(ctx, idleCheck)
 	defer cancel()
-	group := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: w.group}
-	rows, err := w.l.Optionally().ConfigRows(ctx, group, []string{"share.delivery.count.limit"})
-	if err != nil || len(rows) == 0 || rows[0].Value == nil {
-		return 0
-	}
-	limit, _ := strconv.Atoi(*rows[0].Value)
+	limit, _ := strconv.Atoi(groupops.Setting(ctx, w.l.Ops(), w.group, "share.delivery.count.limit"))
 	return limit
 }
