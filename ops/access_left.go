@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -36,6 +37,25 @@ func (c Client) askAuthorizers(ctx context.Context, ids []int32, principal strin
 		}
 	})
 	return answers
+}
+
+// SuperUsers returns those of the principals that a broker has in super.users. Every live broker
+// must answer.
+func (c Client) SuperUsers(ctx context.Context, principals []string) (found []string, _ error) {
+	ids, err := c.Brokers(ctx)
+	for _, principal := range principals {
+		if !strings.HasPrefix(principal, "User:") {
+			continue
+		}
+		answers := c.askAuthorizers(ctx, ids, principal)
+		if slices.Contains(answers, nil) {
+			return nil, fault.ErrNoAnswer
+		}
+		if slices.ContainsFunc(answers, func(d *private.ACLDecision) bool { return d.Basis == string(acl.SuperUser) }) {
+			found = append(found, principal)
+		}
+	}
+	return found, err
 }
 
 // standing is what the brokers together know of a user.
@@ -141,8 +161,9 @@ func (c Client) WarnOfPermissionsLeft(ctx context.Context, deleted []acl.Binding
 	}
 }
 
-// WarnOfAccessLeft says what a user keeps after a revocation or a deletion.
-func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest) {
+// WarnOfAccessLeft says what a user keeps after a revocation or a deletion. removed are the ACLs
+// that the same command deletes.
+func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest, removed ...acl.Binding) {
 	c.WarnOfSlips(q.Principal)
 	if q.Undo {
 		return
@@ -151,6 +172,9 @@ func (c Client) WarnOfAccessLeft(ctx context.Context, q private.RevokeRequest) {
 	defer cancel()
 	if q.Delete {
 		have, _ := c.ACLs(ctx) // there are none without an authorizer
+		for _, b := range removed {
+			delete(have, b)
+		}
 		if own := have.Select(func(b acl.Binding) bool { return b.Principal == q.Principal }); len(own) > 0 {
 			c.Warn("%q keeps %s, also for a new user of that name; see `kctl acl list --principal %s`",
 				q.Principal, humanize.Count(len(own), "ACL"), humanize.ShellWord(q.Principal))

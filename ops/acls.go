@@ -42,7 +42,7 @@ func (a ACLs) ToDelete(chosen func(acl.Binding) bool) ([]acl.Binding, error) {
 const aclsPerRequest = 1000
 
 // ACLs returns all ACLs of the cluster.
-func (c Client) ACLs(ctx context.Context) (ACLs, error) { return describeACLs(ctx, c.Kafka) }
+func (c Client) ACLs(ctx context.Context) (ACLs, error) { return describeACLs(ctx, c.Via(c.Kafka)) }
 
 func describeACLs(ctx context.Context, from kmsg.Requestor) (ACLs, error) {
 	req := kmsg.NewPtrDescribeACLsRequest()

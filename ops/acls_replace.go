@@ -64,6 +64,45 @@ func (r ACLReplacement) LocksOut(caller *private.Asker) bool {
 	})
 }
 
+// Admins returns the users and groups that have an ACL for All on the cluster, and may alter it.
+func (r ACLReplacement) Admins() (before, after []string) {
+	admins := func(set *acl.Set) (principals []string) {
+		for b := range set.All() {
+			if b.Type != acl.Cluster || b.Operation != acl.All || b.Principal == acl.Everyone {
+				continue
+			}
+			q := requestWithin(b, b)
+			q.Operation, q.Name = acl.Alter, acl.ClusterName
+			if new(acl.Policy).Decide(set, q).Allowed {
+				principals = append(principals, b.Principal)
+			}
+		}
+		return principals
+	}
+	was, is := r.sets()
+	return admins(was), admins(is)
+}
+
+// NeededBy returns the removed ACLs without which the caller loses a permission to manage something.
+// They may be those of its groups or of User:*. Reading and writing records do not count.
+func (r ACLReplacement) NeededBy(caller *private.Asker) (needed []acl.Binding) {
+	_, after := r.sets()
+	managing := []acl.Operation{acl.Create, acl.Alter, acl.Describe, acl.AlterConfigs, acl.DescribeConfigs}
+	for _, b := range r.Remove {
+		q := acl.Request{Principal: caller.Principal, Groups: caller.Groups, Host: caller.Host, Type: b.Type, Name: b.Name}
+		isLost := func(op acl.Operation) bool {
+			q.Operation = op
+			var policy acl.Policy
+			return (b.Operation == op || b.Operation == acl.All) &&
+				!policy.Decide(after, q).Allowed && policy.Decide(after.With(b), q).Allowed
+		}
+		if !caller.SuperUser && slices.ContainsFunc(managing, isLost) {
+			needed = append(needed, b)
+		}
+	}
+	return needed
+}
+
 // Risks names the effects that no single ACL shows. caller is nil if it is unknown.
 func (r ACLReplacement) Risks(caller *private.Asker) (lines []string) {
 	ofCluster := func(b acl.Binding) bool { return b.Type == acl.Cluster }

@@ -17,7 +17,8 @@ import (
 // forbidden question itself. So the audit log has only refusals of what a person has tried. A mark
 // on the request would save the round trip, but any client could hide its refusals with that.
 //
-// It is for DescribeConfigs, and for all requests that need Describe on the cluster.
+// It is for DescribeConfigs, DescribeClientQuotas, and all requests that need Describe on the
+// cluster.
 func Optional(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
 
 // Optionally returns a client for a caller that can do without the result of an operation which
@@ -42,8 +43,12 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 	if configs, ok := req.(*kmsg.DescribeConfigsRequest); ok {
 		return o.describeConfigs(ctx, *configs)
 	}
-	if Forbidden(ctx, o.to, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
-		return nil, fault.WithMessage(kerr.ClusterAuthorizationFailed, "this needs Describe on the cluster")
+	op := acl.Describe
+	if _, ok := req.(*kmsg.DescribeClientQuotasRequest); ok {
+		op = acl.DescribeConfigs
+	}
+	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
+		return nil, fault.WithMessage(kerr.ClusterAuthorizationFailed, "this needs "+op.String()+" on the cluster")
 	}
 	return o.to.Request(ctx, req)
 }

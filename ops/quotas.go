@@ -39,7 +39,7 @@ type Quota struct {
 
 // Quotas returns the quotas of the entities that include filter, sorted by entity.
 func (c Client) Quotas(ctx context.Context, filter QuotaEntity) ([]Quota, error) {
-	return describeQuotas(ctx, c.Kafka, filter)
+	return describeQuotas(ctx, c.Via(c.Kafka), filter)
 }
 
 func describeQuotas(ctx context.Context, from kmsg.Requestor, filter QuotaEntity) ([]Quota, error) {

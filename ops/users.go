@@ -17,7 +17,7 @@ type Credentials map[scram.Mechanism]int32
 
 // Users returns those of the named users that exist, or all users if none is named.
 func (c Client) Users(ctx context.Context, names ...string) (map[string]Credentials, error) {
-	return describeUsers(ctx, c.Kafka, names...)
+	return describeUsers(ctx, c.Via(c.Kafka), names...)
 }
 
 func describeUsers(ctx context.Context, from kmsg.Requestor, names ...string) (map[string]Credentials, error) {

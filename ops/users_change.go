@@ -96,12 +96,13 @@ func (c Client) PasswordChange(user string, have, want Credentials, password fun
 }
 
 // UserDeletion deletes a user and ends its logins, and stores the brokers' answer. Brokers that
-// cannot end logins only delete the credentials.
-func (c Client) UserDeletion(user string, have Credentials, answer *Revocation) (Change, error) {
+// cannot end logins only delete the credentials. removed is as for WarnOfAccessLeft.
+func (c Client) UserDeletion(user string, have Credentials, answer *Revocation, removed ...acl.Binding,
+) (Change, error) {
 	if len(have) == 0 {
 		return Change{}, MissingUser(user)
 	}
-	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, answer)
+	revoke := c.RevocationChange(private.RevokeRequest{Principal: "User:" + user, Delete: true}, answer, removed...)
 	onlyCredentials := false
 	return Change{
 		Losses: Loses("user " + user + " will no longer be able to log in"), Word: user, Rehearse: revoke.Rehearse,
@@ -143,15 +144,15 @@ func RevokeRequest(given string, undo bool) (private.RevokeRequest, error) {
 }
 
 // RevocationChange is Revoke as a change, which stores the brokers' answer.
-func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation) Change {
+func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation, removed ...acl.Binding) Change {
 	ch := Change{
 		Word: strings.TrimPrefix(q.Principal, "User:"), Ordered: true,
 		Rehearse: func(ctx context.Context) error {
-			c.WarnOfAccessLeft(ctx, q)
+			c.WarnOfAccessLeft(ctx, q, removed...)
 			return nil
 		},
 		Apply: func(ctx context.Context) (err error) {
-			c.WarnOfAccessLeft(ctx, q)
+			c.WarnOfAccessLeft(ctx, q, removed...)
 			if *answer, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
 				return &fault.Error{Kind: fault.Precondition, Err: err, Advice: "this needs Karst brokers of cluster level 3"}
 			}

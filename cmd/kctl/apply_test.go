@@ -48,7 +48,7 @@ func TestPruningKeepsKarstsChoice(t *testing.T) {
 	w.says(prune, 0, "explicit gets min.insync.replicas=1")
 	w.says(prune+" --dry-run --detailed-exitcode", 0, "nothing to change")
 	w.says("topic alter t -c min.insync.replicas=3", 0)
-	w.says(prune, 0, "set +min.insync.replicas +3 +2 +done")
+	w.says(prune, 0, "set +min.insync.replicas +3 +2 +done", "warning: .*from 3 to 2")
 	w.says("config unset topic t min.insync.replicas", 0, "warning: .*from 2 to 1")
 
 	w.says("topic create old", 0)
@@ -105,7 +105,7 @@ quotas: [{user: app, set: {consume: 1MiB/s}}]`)
 	s.says("quota set --user other produce=5", 0)
 	s.says("apply --prune -f "+s.file("users: [{name: app}]"), 0, "nothing to change", `acls: \[\]`, `quotas: \[\]`)
 	s.says("apply -f "+s.file("{topics: [{name: no}], users: [{name: new}]}"), exit.Usage, "needs a password", "!done")
-	s.says(prune, 0, "delete .*Deny +wider access +done", "warning: .*Deny", "batch +unset", "!User:other|user=other")
+	s.says(prune, 0, "delete .*Deny +wider access +done", "warning: .*Deny", "batch +unset", "!acl User:other|quota user=other")
 
 	s.says("config set group billing consumer.session.timeout.ms=50000", 0)
 	s.says("config set broker 1 listener.name.ssl.ssl.key.password=third-secret", 0)

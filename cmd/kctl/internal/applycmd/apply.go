@@ -53,7 +53,10 @@ const manifestHelp = "The files are YAML (one or several documents) or JSON, wit
 	"The fields of acls and quotas are the flags of kctl acl create and kctl quota set, with _ for -. " +
 	"A password is env:NAME or \"@FILE\", relative to its manifest.\n\n" +
 	"With --prune, a setting that is left out gets what a new topic would get. If the files have the section acls or " +
-	"quotas, the principals that they name also lose their other ACLs or quotas. No topic or user is deleted.\n" + `
+	"quotas, the principals that they name also lose their other ACLs or quotas. It deletes no topic or user, " +
+	"and warns of the principals and quotas that no file mentions.\n\n" +
+	"--prune-access is for files that describe the whole cluster. It also removes all users, ACLs and quotas that they " +
+	"lack, but never your own access, a super user or the last admin.\n" + `
   topics:
   - name: orders
     partitions: 6
@@ -82,6 +85,7 @@ func Command(s *ui.Session) *cli.Command {
 				Usage: "`FILE` to read, or a directory with .yaml, .yml and .json files at any depth; - is stdin; repeatable",
 			},
 			&cli.BoolFlag{Name: "prune", Usage: "remove the other settings, ACLs and quotas of what the files name"},
+			&cli.BoolFlag{Name: "prune-access", Usage: "as --prune, and remove the users, ACLs and quotas that no file has"},
 			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with 11 when a dry run finds something to do"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
@@ -99,9 +103,17 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		return nil, err
 	}
 	defer l.Close()
-	p := &plan{cluster: cluster{l.Ops(), c.Context}, want: want, prune: c.Bool("prune")}
+	p := &plan{cluster: cluster{l.Ops(), c.Context}, want: want, prune: c.Bool("prune") || c.Bool("prune-access")}
+	if c.Bool("prune-access") {
+		if p.surplus, err = p.findSurplus(l.Props.Plain); err != nil {
+			return nil, err
+		}
+	}
 	if err := exit.AllOf(p.planTopicsAndSettings(), p.planQuotas(), p.planAccess()); err != nil {
 		return nil, err
+	}
+	if p.prune && p.surplus == nil {
+		p.warnOfUnmentioned()
 	}
 	if len(p.steps) == 0 {
 		s.Say("nothing to change")

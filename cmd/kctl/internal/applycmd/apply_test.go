@@ -55,6 +55,16 @@ func TestDoubtfulManifestsAreRefused(t *testing.T) {
 	}
 }
 
+func TestAPasswordKeepsItsLineBreakWithAWarning(t *testing.T) {
+	for password, warns := range map[string]bool{"hush\n": true, "hush\r": true, "hush": false} {
+		s, _, said := testkit.Session(`users: [{name: app, password: "env:P"}]`, map[string]string{"P": password})
+		w, err := readManifests(s, "-")
+		if err != nil || w.passwords["app"] != password || strings.Contains(said.String(), "line break") != warns {
+			t.Errorf("%q: %+v, %v, %s", password, w, err, said)
+		}
+	}
+}
+
 func mustRead(t *testing.T, content string) *wanted {
 	t.Helper()
 	s, _, _ := testkit.Session(content, nil)

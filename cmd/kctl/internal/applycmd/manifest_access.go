@@ -53,6 +53,9 @@ func (r *reader) resolve(n yaml.Node) (password string, err error) {
 	switch {
 	case isVariable:
 		password = r.s.Getenv(variable)
+		if strings.TrimRight(password, "\r\n") != password {
+			r.s.WarnOnce("%s ends in a line break, which becomes part of the password", reference)
+		}
 	case isFile && filepath.IsAbs(file):
 		password, err = r.s.ReadPassword(file)
 	case isFile:

@@ -27,6 +27,8 @@ type plan struct {
 	cluster
 	want  *wanted
 	prune bool
+	// surplus is what --prune-access removes. It is nil without that flag.
+	surplus *surplus
 
 	steps []step
 	parts []*part  // in the order in which they run

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// principals returns those that the sections users and acls name. Only they are pruned.
+// principals returns those that the sections users and acls name. --prune touches no others.
 func (w *wanted) principals() map[string]bool {
 	named := map[string]bool{}
 	for user := range w.passwords {
@@ -45,6 +45,12 @@ func (p *plan) warnOfUnpruned(section string, n int) {
 
 func (p *plan) planQuotas() error {
 	named := p.want.principals()
+	if p.surplus != nil {
+		named = nil // the surplus has their other quotas too
+		for _, q := range p.surplus.quotas {
+			p.planQuota(ops.Quota{Entity: q.Entity}, q.Values)
+		}
+	}
 	if p.want.quotas == nil && (!p.prune || len(named) == 0) {
 		return nil
 	}
@@ -54,7 +60,7 @@ func (p *plan) planQuotas() error {
 	have, want := map[string]map[string]float64{}, map[string]ops.Quota{}
 	for _, q := range all {
 		have[entityKey(q.Entity)] = q.Values
-		if user := q.Entity["user"]; user != nil && named[userPrefix+*user] {
+		if named[ownerOf(q)] {
 			want[entityKey(q.Entity)] = ops.Quota{Entity: q.Entity}
 		}
 	}
@@ -90,6 +96,8 @@ func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
 		}
 		if changed[key] != 0 {
 			s.action, s.to = "set", new(formatLimit(changed[key]))
+		} else {
+			p.Warn("%s loses its limit %s, so a more general quota applies, or none", want.Entity, key)
 		}
 		p.steps = append(p.steps, s)
 	}
@@ -98,7 +106,7 @@ func (p *plan) planQuota(want ops.Quota, have map[string]float64) {
 // planAccess puts the users after the ACLs, so that no new user logs in before its Deny rules hold.
 // Only ACLs that lock the caller out wait for the users.
 func (p *plan) planAccess() error {
-	if p.want.acls == nil && len(p.want.passwords) == 0 {
+	if p.want.acls == nil && len(p.want.passwords) == 0 && p.surplus == nil {
 		return nil
 	}
 	ctx, cancel := p.limit()
@@ -108,10 +116,22 @@ func (p *plan) planAccess() error {
 		return exit.About("ACLs", err)
 	}
 	r, caller := p.want.compareACLs(have), p.Caller(ctx)
-	if p.prune && p.want.acls == nil {
+	switch {
+	case p.surplus != nil:
+		r.Remove = p.surplus.acls
+		if r.LocksOut(caller) {
+			return &exit.Error{
+				Status: exit.Precondition, Text: "the files' ACLs would lock you out",
+				Advice: "allow " + caller.Principal + " to alter the cluster in the files",
+			}
+		}
+		if err := p.planUserDeletions(); err != nil {
+			return err
+		}
+	case !p.prune:
+		r.Remove = nil
+	case p.want.acls == nil:
 		p.warnOfUnpruned("acls", len(r.Remove))
-	}
-	if !p.prune || p.want.acls == nil {
 		r.Remove = nil
 	}
 	p.risks = r.Risks(caller)

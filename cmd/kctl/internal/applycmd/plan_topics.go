@@ -15,6 +15,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/configops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
@@ -194,10 +195,10 @@ func (p *topicPlan) addParts() {
 		}, p.create...)
 	}
 	if len(p.create) > 0 {
-		p.creating.Change = p.TopicCreation(p.create, judge(p.addPart(&p.creating)))
+		p.creating.Change = p.TopicCreation(p.create, p.judge(p.addPart(&p.creating)))
 	}
 	if len(p.grow) > 0 {
-		p.growing.Change = p.TopicGrowth(p.grow, judge(p.addPart(&p.growing)))
+		p.growing.Change = p.TopicGrowth(p.grow, p.judge(p.addPart(&p.growing)))
 	}
 }
 
@@ -209,14 +210,28 @@ func (p *topicPlan) addPart(x *part) (accept func(ops.Resource)) {
 	return func(r ops.Resource) { accepted[r.String()] = true }
 }
 
-func judge(accept func(ops.Resource)) func(ops.TopicOutcome) error {
+func (c cluster) judge(accept func(ops.Resource)) func(ops.TopicOutcome) error {
 	return func(t ops.TopicOutcome) error {
-		if errors.Is(t.Err, kerr.TopicAlreadyExists) { // created since the comparison, perhaps with other settings
-			return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
+		if errors.Is(t.Err, kerr.TopicAlreadyExists) {
+			return c.explainExisting(t)
 		}
 		if t.Err == nil {
 			accept(ops.TopicResource(t.Topic))
 		}
 		return t.Failure()
 	}
+}
+
+// explainExisting is for a topic that the comparison did not see. It is hidden from the caller, or
+// was created since, perhaps with other settings.
+func (c cluster) explainExisting(t ops.TopicOutcome) error {
+	ctx, cancel := c.limit()
+	defer cancel()
+	if _, err := c.Topics(ctx, []string{t.Topic}, true); fault.IsDenied(err) {
+		return &exit.Error{
+			Status: exit.Denied,
+			Text:   "topic " + t.Topic + " exists, and comparing it needs the permissions Describe and DescribeConfigs on it",
+		}
+	}
+	return &exit.Error{Text: "topic " + t.Topic, Err: t.Err, Advice: "run the command again"}
 }

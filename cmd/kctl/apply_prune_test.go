@@ -1,0 +1,129 @@
+package main
+
+import (
+	"encoding/base64"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+const (
+	pruneAccess = "apply --prune-access -f "
+	asCheck     = " --dry-run --detailed-exitcode"
+)
+
+// addUsers creates users whose password is "secret".
+func (s secured) addUsers(names ...string) {
+	for _, name := range names {
+		s.says("apply -f "+s.file("users: [{name: "+name+", password: '@"+s.file("secret")+"'}]"), 0)
+	}
+}
+
+func TestAccessThatLeftTheFilesIsNamedAndRemovedOnRequest(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "allow.everyone.if.no.acl.found=true")
+	s.says(pruneAccess+s.file(s.says("export", 0)), 0, "nothing to change")
+	s.addUsers("app", "retired")
+	files := s.file("acls: [{allow: app, op: read, topic: orders}]")
+	s.says("apply -f "+files+" -f "+s.file(`
+topics: [{name: customers}]
+acls: [{allow: ["*", retired], op: read, topic: customers}, {deny: CN=x, op: read, topic: orders}]
+quotas: [{client_id: batch, set: {produce: 5}}]`), 0)
+	exported := s.file(s.says("export", 0))
+	s.says("apply --prune -f "+files+asCheck, 0, "nothing to change", "!User:app",
+		`no file mentions "User:\*", "User:CN=x", "User:retired"`, `no file mentions the quota of client-id="batch"`)
+	s.says("apply --prune -f "+s.file("topics: [{name: customers}]"), 0, "nothing to change", "User:retired")
+	s.says(pruneAccess+s.file("{topics: [{name: new}], acls: []}"), exit.Usage, "name no user", "!done")
+	s.says(pruneAccess+files+asCheck, exit.Changes, "user retired +delete .*planned", "!keeps 1 ACL")
+	s.says(pruneAccess+exported+asCheck, 0, "nothing to change", "!warning")
+
+	s.says(pruneAccess+files, 0, "CN=x.*widens access", "customers loses its last ACL", "batch loses its limit", "!failed")
+	s.hasACLs("TOPIC LITERAL orders ALLOW User:app * READ")
+	s.hasQuotas()
+	s.logsIn("retired", "secret", false, false)
+	s.logsIn("app", "secret", true, true)
+	s.says("topic describe customers", 0)
+	s.says(pruneAccess+files+asCheck, 0, "nothing to change", "!warning")
+}
+
+func TestPruningAccessSparesTheCallerAndTheLastAdmin(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "super.users=User:ANONYMOUS;User:root")
+	s.addUsers("ci", "admin", "root", "heir")
+	s.says("apply -f "+s.file(`acls:
+- {allow: admin, role: admin}
+- {allow: ci, op: describe-configs, cluster: true}
+- {allow: "*", op: [alter, describe-configs], cluster: true}
+- {allow: "*", op: read, topic: customers}`), 0)
+	ci, prune := s.as("ci", "secret"), pruneAccess+s.file("users: [{name: heir}]")
+	ci.says(prune, 0, `"User:ci" keeps .*your own`, `"User:\*" keeps .*you need`, `"User:root" keeps .*super.users`,
+		`"User:admin" keeps .*no other admin`, `\* +delete +Read`, `\* +delete +DescribeConfigs`,
+		"!delete +Alter", "!(ci|root|admin) +delete")
+	ci.says(prune+asCheck, 0, "nothing to change")
+	ci.says(prune+" -f "+s.file("acls: [{deny: ci, op: alter, cluster: true}]"), exit.Precondition, "lock you out", "!done")
+	ci.says(prune+" --dry-run -f "+s.file("acls: [{allow: misspelt, role: admin}]"), 0, "!admin +delete")
+	ci.says(prune+" -f "+s.file("acls: [{allow: heir, role: admin}]"), 0, "user admin +delete .*done")
+	s.logsIn("root", "secret", true, true)
+}
+
+func TestPruningAccessSparesTheOwnerOfTheCallersToken(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.addUsers("ci", "app", "retired")
+	s.says("acl create --allow ci --allow app --role admin", 0)
+	login := kgo.SASL(scram.Auth{User: "ci", Pass: "secret"}.AsSha256Mechanism())
+	owner := kadm.NewClient(s.on("SASL_PLAINTEXT").client(login))
+	token, err := owner.CreateDelegationToken(t.Context(), kadm.CreateDelegationToken{})
+	s.check(err)
+	ci := s.on("SASL_SSL", "sasl.mechanism=SCRAM-SHA-256", "sasl.jaas.config=ScramLoginModule required tokenauth=true "+
+		`username="`+token.TokenID+`" password="`+base64.StdEncoding.EncodeToString(token.HMAC)+`";`)
+	ci.says(pruneAccess+s.file("acls: [{allow: app, role: admin}]")+asCheck, exit.Changes,
+		"retired +delete", `"User:ci" keeps .*your own`, "!ci +delete")
+}
+
+func TestPruningAccessSparesTheCallerWithoutAnAuthorizer(t *testing.T) {
+	s := startSecured(t, t.TempDir(), "authorizer.class.name=", "karst.allow.empty=authorizer.class.name")
+	s.addUsers("ci", "app", "retired")
+	s.as("ci", "secret").says(pruneAccess+s.file("users: [{name: app}]"), 0, "retired +delete .*done", "your own")
+	s.logsIn("ci", "secret", true, true)
+}
+
+func TestApplyNamesWhatAPipelineMayNotSee(t *testing.T) {
+	s := startSecured(t, t.TempDir())
+	s.addUsers("ci")
+	s.says("topic create hidden", 0)
+	s.says("acl create --allow ci --op create --cluster", 0)
+	s.says("acl create --allow ci --op all --topic own", 0)
+	ci, own := s.as("ci", "secret"), s.file("topics: [{name: own}]")
+	ci.says(pruneAccess+own+" -f "+s.file("users: [{name: ci}]"), exit.Denied, "!done")
+	ci.says("apply --prune -f "+own, 0, "own +create .*done", "unknown whether .* no file mentions")
+	ci.says("apply -f "+s.file("topics: [{name: hidden}]"), exit.Denied, "exists.*Describe", "!again")
+}
+
+func TestRemovingAProtectionWarns(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Setting("karst.store", "file://"+t.TempDir()))
+	for _, c := range []struct{ resource, key, value, want string }{
+		{"broker default", "karst.backup", "true", "from true to false, so no backups"},
+		{"broker default", "min.insync.replicas", "2", "from 2 to 1"},
+		{"broker default", "log.cleanup.policy", "compact", "last values of keys"},
+		{"broker default", "karst.backup.retention.ms", "90d", "deleted sooner"},
+		{"broker default", "karst.backup.interval.ms", "60000", "loses more"},
+		{"broker 1", "listener.name.plaintext.max.connections", "500", "more connections"},
+		{"broker 1", "log.flush.interval.messages", "1", "synced to disk later"},
+		{"topic t", "karst.backup", "true", "no backups"},
+		{"group g", "share.isolation.level", "read_committed", "aborted transactions"},
+		{"group g", "errors.deadletterqueue.topic.name", "dlq.g", "to no value, so .*dead letter"},
+		{"broker default", "karst.backup", "false", "!unsetting"},
+		{"broker default", "unclean.leader.election.enable", "true", "!unsetting"},
+	} {
+		w.says("config set "+c.resource+" "+c.key+"="+c.value, 0)
+		w.says("apply --prune --dry-run -f "+w.file("configs: [{resource: "+c.resource+"}]"), 0, c.want)
+		w.says("config unset "+c.resource+" "+c.key, 0, c.want)
+	}
+
+	w = witnessOfOne(t, karsttest.Setting("log.flush.interval.messages", "1"))
+	w.says("config set broker default log.flush.interval.messages=1", 0)
+	w.says("config unset broker default log.flush.interval.messages", 0, "!unsetting") // the broker's file still has it
+}

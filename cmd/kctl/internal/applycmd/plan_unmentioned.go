@@ -1,0 +1,216 @@
+package applycmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// Access that no file mentions was either deleted from the files, or belongs to another team's
+// files. Only the user knows which. So --prune names it, and --prune-access removes it.
+
+// surplus is the access that the cluster has and the files lack.
+type surplus struct {
+	users  map[string]ops.Credentials // stored users that no section mentions
+	acls   []acl.Binding
+	quotas []ops.Quota
+}
+
+// principals returns the owners of the users and ACLs, sorted.
+func (s *surplus) principals() (all []string) {
+	for name := range s.users {
+		all = append(all, userPrefix+name)
+	}
+	for _, b := range s.acls {
+		all = append(all, b.Principal)
+	}
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+// access is all that a cluster has of users, ACLs and quotas.
+type access struct {
+	users  map[string]ops.Credentials
+	acls   ops.ACLs // nil without an authorizer
+	quotas []ops.Quota
+}
+
+// listAccess returns what it could list, also with an error.
+func listAccess(ctx context.Context, c ops.Client) (access, error) {
+	users, usersErr := c.Users(ctx)
+	acls, aclsErr := c.ACLs(ctx)
+	if errors.Is(aclsErr, kerr.SecurityDisabled) {
+		acls, aclsErr = nil, nil
+	}
+	quotas, quotasErr := c.Quotas(ctx, nil)
+	return access{users, acls, quotas},
+		cmp.Or(exit.About("users", usersErr), exit.About("ACLs", aclsErr), exit.About("quotas", quotasErr))
+}
+
+// surplusOf leaves out what no manifest can express, as an export does.
+func (w *wanted) surplusOf(have access) *surplus {
+	s, named := &surplus{users: maps.Clone(have.users)}, w.principals()
+	for _, q := range w.quotas {
+		named[ownerOf(q)] = true
+	}
+	maps.DeleteFunc(s.users, func(name string, _ ops.Credentials) bool { return named[userPrefix+name] })
+	for _, b := range have.acls.Select(func(b acl.Binding) bool { return !w.acls[b] }) {
+		if _, ok := aclEntry([]acl.Binding{b}); ok {
+			s.acls = append(s.acls, b)
+		}
+	}
+	for _, q := range have.quotas {
+		if _, ok := quotaEntry(q); ok && w.quotas[entityKey(q.Entity)].Entity == nil {
+			s.quotas = append(s.quotas, q)
+		}
+	}
+	return s
+}
+
+// ownerOf returns the principal that a quota names, or "".
+func ownerOf(q ops.Quota) string {
+	if user := q.Entity["user"]; user != nil {
+		return userPrefix + *user
+	}
+	return ""
+}
+
+// warnOfUnmentioned names the access that --prune does not touch. It needs no permission.
+func (p *plan) warnOfUnmentioned() {
+	ctx, cancel := p.limit()
+	defer cancel()
+	have, err := listAccess(ctx, p.Optionally())
+	if err != nil {
+		p.Warn("it is unknown whether the cluster has access that no file mentions: %s", fault.Text(err))
+	}
+	s, named := p.want.surplusOf(have), p.want.principals()
+	var principals, quotas []string
+	for _, principal := range s.principals() {
+		if !named[principal] {
+			principals = append(principals, strconv.Quote(principal))
+		}
+	}
+	for _, q := range s.quotas {
+		if !named[ownerOf(q)] {
+			quotas = append(quotas, "the quota of "+entityKey(q.Entity))
+		}
+	}
+	const shown = 20
+	for _, names := range [][]string{principals, quotas} {
+		if more := len(names) - shown; more > 0 {
+			names = append(names[:shown], "and "+strconv.Itoa(more)+" more")
+		}
+		if len(names) > 0 {
+			p.Warn("no file mentions %s; if the files describe the whole cluster, use --prune-access",
+				strings.Join(names, ", "))
+		}
+	}
+}
+
+// findSurplus returns what --prune-access removes. login gives the client's own settings.
+func (p *plan) findSurplus(login func() (dial.Settings, error)) (*surplus, error) {
+	ctx, cancel := p.limit()
+	defer cancel()
+	have, err := listAccess(ctx, p.Client)
+	if err != nil {
+		return nil, err
+	}
+	s := p.want.surplusOf(have)
+	principals := s.principals()
+	switch {
+	case len(p.want.principals())+len(p.want.quotas) == 0 && len(principals)+len(s.quotas) > 0:
+		return nil, exit.Usagef("the files name no user, ACL or quota, so --prune-access would remove them all")
+	case len(principals) == 0:
+		return s, nil
+	}
+	caller, superUsers := p.Caller(ctx), []string(nil)
+	if have.acls == nil {
+		caller = callerOf(login)
+	}
+	if caller == nil {
+		return nil, &exit.Error{
+			Status: exit.Precondition,
+			Text:   "the brokers do not tell who you are, so --prune-access could remove your own access",
+			Advice: "use --prune, and remove what it names with `kctl user delete` and `kctl acl delete`",
+		}
+	}
+	if have.acls != nil {
+		if superUsers, err = p.SuperUsers(ctx, principals); err != nil {
+			return nil, exit.About("super users", err)
+		}
+	}
+	p.spare(s, "it is your own", caller.Principal)
+	p.spare(s, "it is in super.users", superUsers...)
+	p.spareManagers(s, have, caller)
+	return s, nil
+}
+
+// callerOf is for brokers without an authorizer, which do not tell who the caller is. It returns nil
+// for a delegation token, whose owner is unknown.
+func callerOf(login func() (dial.Settings, error)) *private.Asker {
+	settings, err := login()
+	if err != nil || strings.EqualFold(settings[dial.TokenAuth], "true") {
+		return nil
+	}
+	return &private.Asker{Principal: userPrefix + settings[dial.Username]}
+}
+
+// spare takes the passwords and ACLs of some principals out of the surplus. Their Deny rules stay
+// with them, unless the files name the principal.
+func (p *plan) spare(s *surplus, why string, principals ...string) {
+	named := p.want.principals()
+	for _, principal := range principals {
+		before := len(s.users) + len(s.acls)
+		maps.DeleteFunc(s.users, func(name string, _ ops.Credentials) bool { return userPrefix+name == principal })
+		s.acls = slices.DeleteFunc(s.acls, func(b acl.Binding) bool {
+			return b.Principal == principal && (b.Permission == acl.Allow || !named[principal])
+		})
+		if len(s.users)+len(s.acls) < before {
+			p.Warn("%q keeps access that the files lack, because %s", principal, why)
+		}
+	}
+}
+
+// spareManagers keeps the last admins, and the shared ACLs with which the caller manages the cluster.
+func (p *plan) spareManagers(s *surplus, have access, caller *private.Asker) {
+	r := p.want.compareACLs(have.acls)
+	r.Remove = s.acls
+	before, after := r.Admins()
+	isReal := func(principal string) bool { // a new name without a password may be misspelt
+		name := strings.TrimPrefix(principal, userPrefix)
+		return principal == caller.Principal || slices.Contains(before, principal) ||
+			have.users[name] != nil || p.want.passwords[name] != ""
+	}
+	if !slices.ContainsFunc(after, isReal) {
+		p.spare(s, "the files name no other admin who is known to have a login", before...)
+	}
+	r.Remove = s.acls
+	for _, b := range r.NeededBy(caller) {
+		p.Warn("%q keeps the ACL %s, which the files lack, because you need it yourself", b.Principal, b)
+		s.acls = slices.DeleteFunc(s.acls, func(other acl.Binding) bool { return other == b })
+	}
+}
+
+// planUserDeletions must come before the ACLs, so that no user outlives its Deny rules.
+func (p *plan) planUserDeletions() error {
+	return exit.Each(slices.Sorted(maps.Keys(p.surplus.users)), func(name string) error {
+		change, err := p.UserDeletion(name, p.surplus.users[name], new(ops.Revocation), p.surplus.acls...)
+		s := step{resource: "user " + name, action: "delete", key: "password", from: new("[hidden]")}
+		s.part = &part{Change: change, access: true}
+		p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)
+		return err
+	})
+}
