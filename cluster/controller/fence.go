@@ -43,6 +43,7 @@ func (v View) Fence(id metadata.BrokerID) (metadata.FenceBroker, bool) {
 }
 
 // Repair returns the changes that a topic needs: it removes fenced ISR members, elects missing leaders and completes reassignments.
+// A draining broker that has had to lead gives that up as soon as another ISR member can lead.
 func (v View) Repair(t *metadata.Topic) []metadata.PartitionChange {
 	v.minimum = &minISRCache{}
 	return v.appendRepairs(nil, t, func(*metadata.Partition) bool { return true })
@@ -68,6 +69,11 @@ func (v View) repairPartition(t *metadata.Topic, partition int32) (metadata.Part
 	if c, ok := v.finishReassignment(t, partition); ok {
 		return c, true
 	}
+	if v.usable(p.Leader) && !v.eligible(p.Leader) {
+		if c, moved, _ := v.drainPartition(t, partition, p.Leader); moved && slices.Contains(p.ISR, c.Leader) {
+			return c, true
+		}
+	}
 	c := v.stateAsChange(t, partition)
 	isr := v.isrWithoutFenced(p)
 	c.ISR = v.shared.members(isr)
@@ -83,7 +89,7 @@ func (v View) repairPartition(t *metadata.Topic, partition int32) (metadata.Part
 
 // needsRepair is a cheap check that skips healthy partitions.
 func (v View) needsRepair(p *metadata.Partition) bool {
-	if p.Leader == metadata.NoBroker || len(p.Adding)+len(p.Removing) > 0 {
+	if !v.eligible(p.Leader) || len(p.Adding)+len(p.Removing) > 0 {
 		return true
 	}
 	return slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
