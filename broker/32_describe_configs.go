@@ -149,7 +149,7 @@ func configEntries(options []config.Option, names []string, req *kmsg.DescribeCo
 			continue
 		}
 		v, ok := value(o.Name)
-		if !ok {
+		if !ok || v.Source == config.SourceDefault && slices.Contains(config.ThrottleRates(), o.Name) {
 			continue
 		}
 		o.Sensitive = o.Sensitive || v.Option.Sensitive

@@ -16,6 +16,7 @@ import (
 // without a replica on this broker are omitted.
 // v3 a code for the whole answer
 // v4 size and free bytes of the volume (KIP-827)
+// v5 whether a directory is cordoned (KIP-1066)
 
 // LogDirs gives access to the log directories. storage.Dirs implements it.
 type LogDirs interface {
@@ -43,7 +44,7 @@ func (h *logDirsAPI) describeLogDirs(c *protocol.Call, r *kmsg.DescribeLogDirsRe
 	}
 	for _, d := range h.dirs.Describe() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
-		out.Dir, out.ErrorCode = d.Path, codeOf(d.Err)
+		out.Dir, out.IsCordoned = storage.Absolute(d.Path), d.Cordoned
 		if d.Err != nil {
 			out.ErrorCode = codeStorage
 		} else {

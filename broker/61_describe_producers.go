@@ -10,7 +10,7 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// DescribeProducers, key 61, version 0 (KIP-664): the producers that a partition's leader remembers.
+// DescribeProducers, key 61, version 0 (KIP-664): the producers that this broker's replica remembers.
 func (h *offsetsAPI) describeProducers(c *protocol.Call, r *kmsg.DescribeProducersRequest) {
 	resp := kmsg.NewPtrDescribeProducersResponse()
 	var again repeatLimiter[fetchKey]
@@ -48,7 +48,7 @@ func (h *offsetsAPI) producers(topic string, partition int32, denied error) kmsg
 }
 
 func fillProducers(p *replica.Partition, out *kmsg.DescribeProducersResponseTopicPartition) error {
-	list, err := p.Producers()
+	list, err := p.ProducersOfReplica()
 	for _, s := range list {
 		a := kmsg.NewDescribeProducersResponseTopicPartitionActiveProducer()
 		a.ProducerID, a.ProducerEpoch = s.ID, int32(s.Epoch)

@@ -317,6 +317,7 @@ var errorTable = []errorRow{
 	rowForErrorValue(commitlog.ErrReplaced, codeUnknown), // only background work gets it
 	rowForErrorValue(commitlog.ErrClosed, codeStorage).withOldCode(codeNotLeader),
 	rowForErrorValue(storage.ErrClosed, codeStorage).withOldCode(codeNotLeader),
+	rowForErrorValue(storage.ErrCordoned, codeInvalidAssignment),
 	rowForErrorType[*storage.NoSuchDirError](codeLogDirNotFound),
 	rowForErrorType[*storage.NoSuchLogError](codeReplicaNotHere),
 	rowForErrorType[*files.StallError](codeStorage).withOldCode(codeNotLeader),

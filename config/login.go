@@ -88,6 +88,15 @@ func CutListenerPrefix(name string) (prefix, option string, ok bool) {
 	return strings.TrimSuffix(name, option), option, ok
 }
 
+// ThrottleRates names the broker's options that DescribeConfigs lists only while they are set, as in
+// Kafka. Tools that remove a throttle wait until it is no longer listed.
+func ThrottleRates() []string {
+	return []string{
+		"follower.replication.throttled.rate", "leader.replication.throttled.rate",
+		"replica.alter.log.dirs.io.max.bytes.per.second",
+	}
+}
+
 // BrokerOptions returns the broker's options, and those that are set for single listeners, by name.
 func (l *Layers) BrokerOptions() []Option {
 	options := Options(ScopeBroker)

@@ -141,8 +141,24 @@ func (c Client) ConfigRows(ctx context.Context, r Resource, keys []string) ([]Co
 	if err != nil {
 		return nil, fault.About(r.String(), err)
 	}
+	out = append(out, unsetThrottles(r, keys, out)...)
 	slices.SortFunc(out, func(a, b ConfigRow) int { return strings.Compare(a.Key, b.Key) })
 	return out, nil
+}
+
+// unsetThrottles returns the defaults of the throttles that a broker has left out of its rows.
+func unsetThrottles(r Resource, keys []string, rows []ConfigRow) (unset []ConfigRow) {
+	if r.Kind != kmsg.ConfigResourceTypeBroker || r.Name == "" {
+		return nil
+	}
+	for _, key := range config.ThrottleRates() {
+		listed := slices.ContainsFunc(rows, func(row ConfigRow) bool { return row.Key == key })
+		if !listed && (keys == nil || slices.Contains(keys, key)) {
+			v, _ := new(config.Layers).BrokerValue(key)
+			unset = append(unset, ConfigRow{Resource: r, Key: key, Value: &v.Text, Source: kmsg.ConfigSourceDefaultConfig})
+		}
+	}
+	return unset
 }
 
 // RowsOf converts a DescribeConfigs response into one row for each setting.

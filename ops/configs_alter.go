@@ -98,6 +98,7 @@ func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOp
 	})
 	done := slices.DeleteFunc(slices.Clone(changes), func(a Alteration) bool { return !accepted[a.Resource] })
 	c.warnOfWayBack(done)
+	c.warnOfMisspelling(done)
 	if o.Dry || o.NoWait || unsent != nil {
 		return done, fault.All(unsent, err)
 	}
@@ -137,6 +138,21 @@ func (c Client) warnOfWayBack(changes []Alteration) {
 	for _, level := range slices.Sorted(maps.Keys(names)) {
 		c.Warn("no broker can go back to a release below cluster level %d while %s is set, to any value",
 			level, strings.Join(names[level], " or "))
+	}
+}
+
+// warnOfMisspelling names the unknown settings among deletions, which brokers accept.
+func (c Client) warnOfMisspelling(changes []Alteration) {
+	for _, a := range changes {
+		scope := a.Resource.Scope()
+		if _, known := config.Lookup(scope, a.Key); known || scope == 0 || a.To != nil || a.From != nil {
+			continue
+		}
+		if near := config.Suggest(scope, a.Key); near != "" {
+			c.Warn("%s has no setting %s; did you mean %s?", a.Resource, a.Key, near)
+		} else {
+			c.Warn("%s has no setting %s", a.Resource, a.Key)
+		}
 	}
 }
 

@@ -2,6 +2,8 @@ package ops
 
 import (
 	"context"
+	"path"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -16,10 +18,11 @@ import (
 func (c Client) Directories(ctx context.Context, id int32, described *kmsg.DescribeLogDirsResponse,
 ) []private.Directory {
 	if len(described.Dirs) > 1 {
-		ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
-		defer cancel()
-		if node, err := private.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{}); err == nil {
-			return node.Dirs
+		if dirs := c.configuredDirs(ctx, id); len(dirs) == len(described.Dirs) {
+			for i, d := range described.Dirs {
+				dirs[i].Path = d.Dir
+			}
+			return dirs
 		}
 	}
 	dirs := make([]private.Directory, len(described.Dirs))
@@ -30,4 +33,30 @@ func (c Client) Directories(ctx context.Context, id int32, described *kmsg.Descr
 		}
 	}
 	return dirs
+}
+
+// configuredDirs returns a broker's log directories in the order of DescribeLogDirs, but with the
+// paths of its log.dirs, which may be relative. It returns none if the broker does not tell.
+func (c Client) configuredDirs(ctx context.Context, id int32) []private.Directory {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	node, _ := private.DescribeNode.Call(ctx, c.Kafka.Broker(int(id)), private.Empty{})
+	return node.Dirs
+}
+
+// DescribedPath returns the path under which DescribeLogDirs lists a directory of a broker's
+// log.dirs. It returns dir itself if that is absolute or unknown.
+func (c Client) DescribedPath(ctx context.Context, id int32, dir string) string {
+	if path.IsAbs(dir) {
+		return dir
+	}
+	i := slices.IndexFunc(c.configuredDirs(ctx, id), func(d private.Directory) bool {
+		return path.Clean(d.Path) == path.Clean(dir)
+	})
+	req := kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}
+	described, err := req.RequestWith(ctx, c.Kafka.Broker(int(id)))
+	if err != nil || i < 0 || i >= len(described.Dirs) {
+		return dir
+	}
+	return described.Dirs[i].Dir
 }

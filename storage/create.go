@@ -17,7 +17,7 @@ import (
 // create makes the directory of a new partition. If many logs are created at once (the parameter
 // many), create syncs nothing, provided that syncDisks can later sync the whole file system for all
 // of them.
-func (d *Dirs) create(j *openJob, many bool) error {
+func (d *Dirs) create(j *openJob, many bool) (err error) {
 	s, r := j.slot, *j.r
 	if !files.ValidTopic(r.Topic) || r.Partition < 0 {
 		return fmt.Errorf("%q is not a valid partition name", r.TopicPartition)
@@ -26,6 +26,7 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	if err != nil {
 		return err
 	}
+	defer func() { d.table.endCreation(s, dir, r.TopicID, err == nil) }()
 	if stall := dir.watch.stalled.Load(); stall != nil {
 		return stall
 	}
@@ -41,7 +42,6 @@ func (d *Dirs) create(j *openJob, many bool) error {
 	}
 	j.sharesSync = sharesSync
 	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
-	d.table.assign(s, dir, r.TopicID)
 	return nil
 }
 
@@ -64,10 +64,11 @@ func (dir *directory) writeTopicID(r OpenRequest, sharesSync bool) error {
 }
 
 // chooseDir chooses the directory for a new log: the one with the fewest logs among the writable
-// directories, or among all online ones if none is writable.
+// directories, or among all online ones if none is writable. Logs are created in parallel, so the
+// new one counts from now on. The caller must call slotTable.endCreation.
 func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
-	d.table.mu.RLock()
-	defer d.table.mu.RUnlock()
+	d.table.mu.Lock()
+	defer d.table.mu.Unlock()
 	var best *directory
 	for _, dir := range d.dirsForNewLogs() {
 		if err := dir.offline(); err != nil {
@@ -84,6 +85,7 @@ func (d *Dirs) chooseDir(r OpenRequest) (*directory, error) {
 	if best == nil {
 		return nil, d.dirs[0].offline()
 	}
+	best.count++
 	return best, nil
 }
 
@@ -93,13 +95,24 @@ func (d *Dirs) dirsForNewLogs() []*directory {
 	cordoned := d.limits.Load().Cordoned
 	open := slices.DeleteFunc(slices.Clone(d.dirs), func(dir *directory) bool {
 		return dir.offline() == nil && slices.ContainsFunc(cordoned, func(path string) bool {
-			return path == "*" || filepath.Clean(path) == filepath.Clean(dir.path)
+			return path == "*" || dir.isAt(path)
 		})
 	})
 	if slices.ContainsFunc(open, func(dir *directory) bool { return dir.offline() == nil }) {
 		return open
 	}
 	return d.dirs
+}
+
+func (d *Dirs) isCordoned(dir *directory) bool { return !slices.Contains(d.dirsForNewLogs(), dir) }
+
+// isAt reports whether a relative or absolute path names the directory.
+func (dir *directory) isAt(path string) bool { return Absolute(path) == Absolute(dir.path) }
+
+// Absolute returns the absolute path of a log directory, if the working directory is known.
+func Absolute(path string) string {
+	abs, _ := filepath.Abs(path)
+	return cmp.Or(abs, filepath.Clean(path))
 }
 
 // syncNewDirEntries makes the names of new partition directories durable, with one sync for each

@@ -41,7 +41,7 @@ type directory struct {
 	markOnce   sync.Once            // lets markFailed write its files only once
 	start      dirstate.StartRecord // the content of karst.start for this run of the process
 
-	count       int          // number of partitions here; guarded by slotTable.mu
+	count       int          // partitions here, or being created here; guarded by slotTable.mu
 	slots       slotOrder    // guarded by slotTable.mu
 	total, free atomic.Int64 // bytes at the last measurement; -1 if unknown
 	strayBytes  atomic.Int64 // size of the stray logs at the last measurement

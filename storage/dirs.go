@@ -67,6 +67,7 @@ type DirInfo struct {
 	StrayBytes    int64  // the bytes that stray logs take
 	Lacks         int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
+	Cordoned      bool   // it gets no new logs; only Describe sets this
 	Logs          []LogInfo
 }
 
@@ -162,6 +163,7 @@ func (d *Dirs) Describe() []DirInfo {
 	out := d.Space()
 	for n, dir := range d.dirs {
 		slots, i := d.table.slotsOf(dir), &out[n]
+		i.Cordoned = d.isCordoned(dir)
 		d.table.mu.RLock()
 		for _, s := range slots {
 			size := int64(0)

@@ -23,6 +23,9 @@ type NoSuchDirError struct{ Path string }
 
 func (e *NoSuchDirError) Error() string { return e.Path + " is not a configured log directory" }
 
+// ErrCordoned refuses a move to a directory of cordoned.log.dirs.
+var ErrCordoned = errors.New("the log directory is cordoned")
+
 // NoSuchLogError refuses to move a partition that has no log here.
 type NoSuchLogError struct{ TopicPartition files.TopicPartition }
 
@@ -75,11 +78,11 @@ type moveJob struct {
 // Move queues the move of a log to the log directory at path (KIP-113). The log stays in use, and Describe shows the
 // progress. A move to the current directory cancels an earlier request. Moves do not survive a restart.
 //
-// Errors: *NoSuchDirError, *NoSuchLogError, *files.OfflineError, ErrClosed.
+// Errors: *NoSuchDirError, *NoSuchLogError, *files.OfflineError, ErrCordoned, ErrClosed.
 func (d *Dirs) Move(tp files.TopicPartition, path string) error {
 	var to *directory
 	for _, dir := range d.dirs {
-		if filepath.Clean(dir.path) == filepath.Clean(path) {
+		if dir.isAt(path) {
 			to = dir
 		}
 	}
@@ -99,6 +102,8 @@ func (d *Dirs) Move(tp files.TopicPartition, path string) error {
 		return ErrClosed
 	case !here:
 		return &NoSuchLogError{tp}
+	case s.dir != to && d.isCordoned(to):
+		return ErrCordoned
 	}
 	d.mover.drop(tp)
 	d.mover.reportMove(tp, nil)

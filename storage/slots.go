@@ -212,6 +212,17 @@ func (t *slotTable) assign(s *slot, dir *directory, id uuid.UUID) {
 	s.id = id
 }
 
+// endCreation ends what Dirs.chooseDir has begun: s becomes a slot of dir if it was created there.
+func (t *slotTable) endCreation(s *slot, dir *directory, id uuid.UUID, created bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	dir.count--
+	if created {
+		s.dir, s.id = dir, id
+		t.enterLocked(s)
+	}
+}
+
 // replaceSlot replaces the acquired slot s by a slot without a directory, which the caller then
 // holds instead.
 func (t *slotTable) replaceSlot(s *slot) *slot {

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -82,7 +83,8 @@ func (v View) AlterConfigs(c ConfigChange) (metadata.SetConfigs, error) {
 		return metadata.SetConfigs{}, &ConfigError{Reason: err.Error(), Err: err}
 	}
 	if scope == config.ScopeBroker {
-		if err := config.CheckConnectionLimits(v.Layers(), before, after); err != nil {
+		l := v.Layers()
+		if err := cmp.Or(config.CheckConnectionLimits(l, before, after), config.CheckCordon(l, before, after)); err != nil {
 			return metadata.SetConfigs{}, &RequestError{err.Error()}
 		}
 	}
@@ -225,9 +227,6 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		}
 	}
 	if op.Op == OpDelete {
-		if !known && scope != config.ScopeBroker {
-			return unknownOption(scope, op.Name)
-		}
 		delete(set, op.Name)
 		return nil
 	}

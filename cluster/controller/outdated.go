@@ -26,6 +26,9 @@ func OutdatedSettings(v View) (found []OutdatedSetting) {
 			found = append(found, OutdatedSetting{"broker default", o})
 		}
 	}
+	if o, idle := layers.IdleCordon(); idle {
+		found = append(found, OutdatedSetting{fmt.Sprint("broker ", v.Self), o})
+	}
 	for t := range v.Image.Topics() {
 		layers.Topic = v.Image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: t.Name})
 		if len(layers.Topic) == 0 {

@@ -435,6 +435,14 @@ func (p *Partition) Producers() ([]producer.Info, error) {
 	return p.log.Producers(), nil
 }
 
+// ProducersOfReplica is like Producers, but a follower answers too, as far as it has copied the log.
+func (p *Partition) ProducersOfReplica() ([]producer.Info, error) {
+	if err := p.role.Load().checkCanServe(true); err != nil {
+		return nil, err
+	}
+	return p.log.Producers(), nil
+}
+
 // EndOf answers OffsetForLeaderEpoch: it returns the log's largest leader epoch at or below the
 // given one, and that epoch's end offset. It returns {-1, -1} if the given epoch is -1 or newer
 // than all epochs of the log (KIP-101, KIP-279).

@@ -81,7 +81,8 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 	return out
 }
 
-// cordonedDirs returns those of a broker's directories that cordoned.log.dirs names.
+// cordonedDirs returns those of a broker's directories that cordoned.log.dirs names. It reads
+// the setting because releases up to 0.6.0 describe no directory as cordoned.
 func cordonedDirs(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
 ) (cordoned []string, err error) {
 	brokers, err := c.Admin.DescribeBrokerConfigs(ctx, id)
@@ -92,11 +93,12 @@ func cordonedDirs(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 			named = strings.Split(b.Configs[i].MaybeValue(), ",")
 		}
 	}
-	for _, name := range named {
-		for _, d := range described.Dirs {
-			if name := path.Clean(strings.TrimSpace(name)); name == "*" || name == path.Clean(d.Dir) {
-				cordoned = append(cordoned, d.Dir)
-			}
+	for _, d := range described.Dirs {
+		if d.IsCordoned || slices.ContainsFunc(named, func(name string) bool {
+			name = path.Clean(strings.TrimSpace(name))
+			return name == "*" || name == path.Clean(d.Dir)
+		}) {
+			cordoned = append(cordoned, d.Dir)
 		}
 	}
 	return cordoned, err

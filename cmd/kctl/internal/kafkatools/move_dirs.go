@@ -57,16 +57,16 @@ func verifyDirMoves(ctx context.Context, a *aliasCall, l *admin.Client,
 	have := partitionops.ReplicaDirs(ctx, l.Ops())
 	ended = true
 	for _, r := range sortedReplicas(wanted) {
-		switch dir := have[r]; {
+		switch dir, to := have[r], l.Ops().DescribedPath(ctx, r.Broker, wanted[r]); {
 		case dir.Now == "":
 			a.print("Partition %s-%d cannot be found in any live log directory on broker %d.", r.Topic, r.Partition, r.Broker)
-		case dir.Next == wanted[r]:
+		case dir.Next == to:
 			ended = false
 			a.print("Reassignment of replica %s is still in progress.", r)
 		case dir.Next != "":
 			ended = false
 			a.print("Partition %s-%d on broker %d is being moved to log dir %s instead of %s.", r.Topic, r.Partition, r.Broker, dir.Next, wanted[r])
-		case dir.Now != wanted[r]:
+		case dir.Now != to:
 			a.print("Partition %s-%d on broker %d is not being moved from log dir %s to %s.", r.Topic, r.Partition, r.Broker, dir.Now, wanted[r])
 		default:
 			a.print("Reassignment of replica %s completed successfully.", r)

@@ -1,0 +1,52 @@
+package config
+
+import (
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+const cordonOption = "cordoned.log.dirs"
+
+// absolute returns the path of a log directory in a form that can be compared.
+func absolute(dir string) string {
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return filepath.Clean(dir)
+}
+
+// CheckCordon refuses a change of a broker's settings that brings an idle cordon. l holds the
+// broker's other settings.
+func CheckCordon(l Layers, before, after map[string]string) error {
+	value := after[cordonOption]
+	l.Broker = after
+	if problem, idle := l.IdleCordon(); idle && value != "" && value != before[cordonOption] {
+		return problem
+	}
+	return nil
+}
+
+// IdleCordon reports a cordoned.log.dirs that does not do what it says: it names an unknown
+// directory, or all of them. The controller places replicas without regard to this setting, so the
+// broker must keep a directory for them.
+func (l *Layers) IdleCordon() (problem Outdated, found bool) {
+	_, dirs := Directories(l.Static)
+	open, p := slices.Clone(dirs), parser{layers: l, scope: ScopeBroker}
+	for _, path := range p.list(cordonOption) {
+		named := func(dir string) bool { return path == "*" || absolute(path) == absolute(dir) }
+		if !slices.ContainsFunc(dirs, named) {
+			return Outdated{
+				Name: cordonOption, Reason: path + " is not in log.dirs, which is " + strings.Join(dirs, ","),
+				Fix: "correct the path, or remove it",
+			}, true
+		}
+		if open = slices.DeleteFunc(open, named); len(open) == 0 {
+			return Outdated{
+				Name: cordonOption, Reason: "unlike in Kafka, a broker gets new replicas even if all its directories are cordoned",
+				Fix: "leave one open, or empty and remove the broker with `kctl cluster decommission ID`",
+			}, true
+		}
+	}
+	return Outdated{}, false
+}
