@@ -2,6 +2,7 @@ package broker
 
 import (
 	"errors"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -288,7 +289,7 @@ func (p *produce) recycle() {
 	clear(p.resp.Topics)
 	clear(p.waits)
 	p.waits = p.waits[:0]
-	p.txnChecks = nil
+	p.txnChecks = slices.Delete(p.txnChecks, 0, len(p.txnChecks))
 	pool := p.api.pool
 	p.call, p.api, p.firstErr = nil, nil, nil
 	p.rules = batch.Rules{}

@@ -94,7 +94,7 @@ func (p *produce) runTxnChecks(r *protocol.ProduceRequest, list []txnCheck) {
 }
 
 func (p *produce) verifyProducer(r *protocol.ProduceRequest, list []txnCheck) {
-	var at []metadata.TxnPartition
+	at := make([]metadata.TxnPartition, 0, len(list))
 	for i := range list {
 		if list[i].err == nil {
 			at = append(at, list[i].txnPartition())

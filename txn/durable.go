@@ -15,6 +15,9 @@ import (
 // MustSync returns the partitions to sync before t is committed. There are none unless some of its
 // topics have karst.durability=fsync and others do not.
 func MustSync(t *metadata.Txn, fsync func(topic uuid.UUID) bool) []metadata.TxnPartition {
+	if n := len(t.Partitions); n == 0 || t.Partitions[0].Topic == t.Partitions[n-1].Topic { // they are sorted
+		return nil
+	}
 	synced := map[uuid.UUID]bool{}
 	some := false
 	for _, at := range t.Partitions {

@@ -14,12 +14,8 @@ import "github.com/karstlog/karst/cluster/metadata"
 // same entry as complete. im is the image before that entry, and index is the entry's. It returns
 // nil if the partitions must be added later. The command is refused if the entry gets another index.
 func (r Rules) BeginNext(im *metadata.Image, index uint64, complete metadata.CompleteTxn, q Add) metadata.Command {
-	after, _, err := im.Apply(index, complete)
-	if err != nil {
-		return nil
-	}
-	t, _ := after.Txn(complete.ID)
-	if t.Revision > index {
+	t, err := im.Completed(index, complete)
+	if err != nil || t.Revision > index {
 		return nil
 	}
 	d, _ := r.Add(t, q) // a refusal has no command, and the request is decided again

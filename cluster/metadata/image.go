@@ -41,9 +41,9 @@ type Image struct {
 	near           radix.Tree[string]
 	configs        radix.Tree[*configSet]
 	txns           radix.Tree[*Txn]
-	busyTxns       radix.Tree[*Txn] // those of txns that are ongoing or prepared
-	ledger         Ledger           // not in the checksum
-	lastEnding     uint64           // see LastEnding; not in the checksum
+	busyTxns       radix.Tree[string] // the ids of the txns that are ongoing or prepared
+	ledger         Ledger             // not in the checksum
+	lastEnding     uint64             // see LastEnding; not in the checksum
 	security       *Security
 	mirrors        Mirrors
 	archives       Archives

@@ -164,7 +164,15 @@ func (im *Image) Txn(id string) (*Txn, bool) { return radix.Get(im.txns, []byte(
 func (im *Image) Txns() iter.Seq[*Txn] { return radix.Values(im.txns) }
 
 // BusyTxns walks the transactional ids whose transaction is ongoing or prepared, in order.
-func (im *Image) BusyTxns() iter.Seq[*Txn] { return radix.Values(im.busyTxns) }
+func (im *Image) BusyTxns() iter.Seq[*Txn] {
+	return func(yield func(*Txn) bool) {
+		for id := range radix.Values(im.busyTxns) {
+			if t, _ := im.Txn(id); !yield(t) {
+				return
+			}
+		}
+	}
+}
 
 // TxnCount is the number of transactional ids.
 func (im *Image) TxnCount() int { return radix.Len(im.txns) }
@@ -185,11 +193,16 @@ func (im *Image) txnAtRevision(id string, revision uint64) (*Txn, error) {
 
 // putTxn stores next with a higher revision.
 func (im *Image) putTxn(old *Txn, next Txn) (Delta, error) {
-	next.Revision = im.index
-	if old != nil {
-		next.Revision = max(next.Revision, old.Revision+1)
-	}
+	next.Revision = revisionAfter(old, im.index)
 	return im.replaceTxn(old, &next)
+}
+
+// revisionAfter returns the revision that a change at an index of the log gives to a transactional id.
+func revisionAfter(old *Txn, index uint64) uint64 {
+	if old == nil {
+		return index
+	}
+	return max(index, old.Revision+1)
 }
 
 // replaceTxn replaces old with next, or removes old if next is nil.
@@ -200,10 +213,10 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 	default:
 		im.txns = radix.With(im.txns, []byte(next.ID), next)
 	}
-	switch {
-	case next != nil && next.isOngoingOrPrepared():
-		im.busyTxns = radix.With(im.busyTxns, []byte(next.ID), next)
-	case old != nil && old.isOngoingOrPrepared():
+	switch was, is := old != nil && old.isOngoingOrPrepared(), next != nil && next.isOngoingOrPrepared(); {
+	case is && !was:
+		im.busyTxns = radix.With(im.busyTxns, []byte(next.ID), next.ID)
+	case was && !is:
 		im.busyTxns = radix.Without(im.busyTxns, []byte(old.ID))
 	}
 	if old != nil {
@@ -291,12 +304,22 @@ func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
 }
 
 func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
+	next, err := im.Completed(im.index, c)
+	if err != nil {
+		return Delta{}, err
+	}
+	old, _ := im.Txn(c.ID)
+	return im.replaceTxn(old, next)
+}
+
+// Completed returns the transactional id as c would leave it at an index of the log.
+func (im *Image) Completed(index uint64, c CompleteTxn) (*Txn, error) {
 	old, err := im.txnAtRevision(c.ID, c.Revision)
 	switch {
 	case err != nil:
-		return Delta{}, err
+		return nil, err
 	case old == nil || !old.State.Prepared():
-		return Delta{}, refuse("transactional id %q has no prepared commit or abort", c.ID)
+		return nil, refuse("transactional id %q has no prepared commit or abort", c.ID)
 	}
 	next := *old
 	next.State += TxnCompleteCommit - TxnPrepareCommit
@@ -304,7 +327,8 @@ func (im *Image) completeTxn(c CompleteTxn) (Delta, error) {
 	if old.NextProducerID >= 0 {
 		next.PreviousProducerID, next.ProducerID, next.Epoch, next.NextProducerID = old.ProducerID, old.NextProducerID, 0, -1
 	}
-	return im.putTxn(old, next)
+	next.Revision = revisionAfter(old, index)
+	return &next, nil
 }
 
 func (im *Image) forgetTxn(c ForgetTxn) (Delta, error) {

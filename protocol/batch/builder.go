@@ -52,7 +52,8 @@ func NewBuilder(o BuilderOptions) *Builder {
 	if !o.HasProducer && o.ProducerID == 0 && o.ProducerEpoch == 0 && o.BaseSequence == 0 {
 		w.o.ProducerID, w.o.ProducerEpoch, w.o.BaseSequence = -1, -1, -1
 	}
-	w.pack = newCompressor(o.Codec, o.Level, make([]byte, HeaderSize, 512), sizeLimitOrDefault(o.MaxBytes), false)
+	limit := sizeLimitOrDefault(o.MaxBytes)
+	w.pack = newCompressor(o.Codec, o.Level, make([]byte, HeaderSize, max(HeaderSize, min(limit, 512))), limit, false)
 	if !o.Codec.known() {
 		w.err = invalidf("unknown %s", o.Codec)
 	}

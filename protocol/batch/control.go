@@ -29,6 +29,8 @@ type Marker struct {
 
 const decisionHeader = "karst"
 
+const maxMarkerBytes = 128
+
 // EndTxnMarker makes the control batch that ends a transaction in a partition. Base offset and leader epoch are for the
 // log to stamp.
 func EndTxnMarker(m Marker) Batch {
@@ -40,7 +42,7 @@ func EndTxnMarker(m Marker) Batch {
 	putInt32(value[2:], m.CoordinatorEpoch)
 	w := NewBuilder(BuilderOptions{
 		HasProducer: true, ProducerID: m.ProducerID, ProducerEpoch: m.ProducerEpoch, BaseSequence: -1,
-		Transactional: true, Control: true,
+		Transactional: true, Control: true, MaxBytes: maxMarkerBytes,
 	})
 	key := []byte{0, 0, 0, byte(kind)} // version 0, type
 	r := Record{Timestamp: m.Timestamp, Key: key, Value: value}

@@ -192,9 +192,15 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 	defer cancel()
 	var sending sync.WaitGroup
 	defer sending.Wait()
+	left := len(byBroker)
 	for b, at := range byBroker {
 		m := Marks{ID: t.ID, Revision: t.Revision, CoordinatorEpoch: epoch, Partitions: at}
-		sending.Go(func() { answers <- markAnswer{at, c.requestMarkersFrom(ctx, b, m)} })
+		send := func() { answers <- markAnswer{at, c.requestMarkersFrom(ctx, b, m)} }
+		if left--; left > 0 {
+			sending.Go(send)
+		} else {
+			send()
+		}
 	}
 	for range byBroker {
 		a := <-answers
@@ -211,22 +217,25 @@ func (c *Coordinator) sendMarkers(ctx context.Context, im *metadata.Image, t *me
 
 // whileTheyLead returns the context for calls to the leaders of some partitions. It ends after the
 // timeout, or once one of them has lost a partition: a leader that is gone never answers, and the
-// next attempt goes to its successor.
+// next attempt goes to its successor. Call the returned function exactly once.
 func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
 	byBroker map[metadata.BrokerID][]metadata.TxnPartition,
-) (context.Context, context.CancelFunc) {
+) (context.Context, func()) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
-	var watching sync.WaitGroup
-	watching.Go(func() {
-		for tick.Sleep(ctx.Done(), leaderCheckInterval) {
+	ended := make(chan struct{})
+	watcher := time.AfterFunc(leaderCheckInterval, func() {
+		defer close(ended)
+		for ctx.Err() == nil {
 			if !stillLead(c.o.Quorum.Image(), byBroker) {
 				cancel()
 			}
+			tick.Sleep(ctx.Done(), leaderCheckInterval)
 		}
 	})
 	return ctx, func() {
-		cancel()
-		watching.Wait()
+		if cancel(); !watcher.Stop() {
+			<-ended
+		}
 	}
 }
 
