@@ -54,10 +54,10 @@ type offsetsAPI struct {
 
 func (h *offsetsAPI) apis() []protocol.API {
 	return []protocol.API{
-		protocol.Route(0, 11, h.listOffsets),
+		protocol.Route(0, 11, h.listOffsets).InTurn(),
 		protocol.Route(0, 2, h.deleteRecords),
-		protocol.Route(0, 4, h.offsetForLeaderEpoch),
-		protocol.Route(0, 0, h.describeProducers),
+		protocol.Route(0, 4, h.offsetForLeaderEpoch).InTurn(),
+		protocol.Route(0, 0, h.describeProducers).InTurn(),
 	}
 }
 

@@ -47,7 +47,7 @@ func (h *groupAPI) apis() []protocol.API {
 	return []protocol.API{
 		join, sync,
 		protocol.Route(0, 10, h.offsetCommit),
-		protocol.Route(0, 10, h.offsetFetch),
+		protocol.Route(0, 10, h.offsetFetch).InTurn(),
 		protocol.Route(0, 6, h.findCoordinator),
 		protocol.Route(0, 4, h.heartbeat),
 		protocol.Route(0, 5, h.leaveGroup),

@@ -29,6 +29,16 @@ type API struct {
 	// burst delays completed responses until Serve returns, so that several share one write. Set it only for handlers that
 	// never block.
 	burst bool
+
+	inTurn bool // see InTurn
+}
+
+// InTurn returns the API with requests that begin only when the connection's earlier ones are
+// answered, as all requests do in Kafka. It is for requests that read offsets: behind a waiting
+// fetch or commit, they would otherwise report older offsets than the response before theirs.
+func (a API) InTurn() API {
+	a.inTurn = true
+	return a
 }
 
 // Route returns the API for a request type whose body kmsg decodes. The decoded request does not

@@ -201,15 +201,34 @@ func (c *conn) waitForInFlightSlot() error {
 		if !c.replies.full() {
 			return nil
 		}
-		c.activity.recordWait(c.srv.now(), readingRoom, 0)
-		select {
-		case <-c.replies.room:
-		case <-c.ctx.Done():
-			return c.ctx.Err()
+		if err := c.waitForSentResponse(); err != nil {
+			return err
 		}
-		c.activity.recordReaderResumed()
 	}
 	return nil
+}
+
+func (c *conn) waitForSentResponse() error {
+	c.activity.recordWait(c.srv.now(), readingRoom, 0)
+	select {
+	case <-c.replies.room:
+		c.activity.recordReaderResumed()
+		return nil
+	case <-c.ctx.Done():
+		return c.ctx.Err()
+	}
+}
+
+// sendEarlierResponses writes the responses that must leave before a request of this API begins.
+func (c *conn) sendEarlierResponses(api *API) error {
+	if api.burst {
+		return nil
+	}
+	err := c.replies.flush()
+	for err == nil && api.inTurn && c.replies.busy() {
+		err = c.waitForSentResponse()
+	}
+	return err
 }
 
 // dispatch queues one request and runs its handler.
@@ -227,11 +246,9 @@ func (c *conn) dispatch(f frame) error {
 	c.usage.recordRequest(h.api.Key, h.version, h.clientID)
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
-	if !h.api.burst {
-		if err := c.replies.flush(); err != nil {
-			call.ReleaseBody()
-			return err
-		}
+	if err := c.sendEarlierResponses(&h.api.API); err != nil {
+		call.ReleaseBody()
+		return err
 	}
 	c.replies.add(call)
 	c.handle(call)
