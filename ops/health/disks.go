@@ -61,7 +61,7 @@ func dirProblemCheck(kind string) func(*Snapshot) []Finding {
 				}
 				if kind == private.DirFull {
 					f.needsRoom = []int32{m.ID}
-					f = blameOtherFiles(withRoomAdvice(s, f, m.ID, d.Path), m.Node.Dirs, d.Path)
+					f = withRoomAdvice(s, f, m.ID, d.Path)
 				}
 				out = append(out, f)
 			}
@@ -176,37 +176,10 @@ func disksFilling(s *Snapshot) (out []Finding) {
 			f.Severity = Critical
 		}
 		if d.Used() > diskWarning || soon && d.Used() > diskWatched {
-			out = append(out, blameOtherFiles(withRoomAdvice(s, f, d.Broker, d.Path), s.Nodes[d.Broker].Dirs, d.Path))
+			out = append(out, withRoomAdvice(s, f, d.Broker, d.Path))
 		}
 	}
 	return out
-}
-
-// blameOtherFiles corrects the fix for a disk of whose used space the broker's logs take less than
-// a tenth, as on a laptop. Advice that is known to free enough stays in front.
-func blameOtherFiles(f Finding, dirs []private.Directory, path string) Finding {
-	disks := private.Disks(dirs)
-	i := slices.IndexFunc(disks, func(d private.Disk) bool { return slices.Contains(d.Paths, path) })
-	if i < 0 {
-		return f
-	}
-	var logs, reserve int64
-	for _, d := range dirs {
-		if !slices.Contains(disks[i].Paths, d.Path) {
-			continue
-		}
-		if d.LogBytes == nil {
-			return f
-		}
-		logs, reserve = logs+*d.LogBytes+d.StrayBytes, d.Reserve
-	}
-	if logs >= (disks[i].Total-disks[i].Usable)/10 {
-		return f
-	}
-	f.Fix = strings.TrimSuffix(f.Fix, freeSpaceFix) + fmt.Sprintf("add space, or remove the other files that fill this "+
-		"disk: the broker's logs take only %s. %s are free, and producers are refused below %s, which the broker "+
-		"setting karst.disk.reserve can lower", humanize.Size(logs), humanize.Size(disks[i].Usable), humanize.Size(reserve))
-	return f
 }
 
 // growth returns by how many bytes a disk's use has grown in a span of time. It takes the broker's

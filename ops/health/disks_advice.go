@@ -58,7 +58,7 @@ func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-fillin
 // shorter default that is not in force yet comes first, since it is the likely cause. Stray logs come
 // before any record that is still served.
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
-	f.Fix = freeSpaceFix
+	f.Fix = cmp.Or(otherFilesFix(s.Nodes[broker].Dirs, path), freeSpaceFix)
 	disk := Crowded{Broker: broker, Disk: private.Disk{Paths: []string{path}}} // of unknown content unless it is found
 	for _, d := range s.Crowded {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
@@ -83,6 +83,32 @@ func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 		f.Names = append(f.Names, Resource{acl.Topic, name, true})
 	}
 	return f
+}
+
+// otherFilesFix is the advice for a disk of whose used space the broker's logs take less than a
+// tenth, as on a laptop. It is "" for other disks.
+func otherFilesFix(dirs []private.Directory, path string) string {
+	disks := private.Disks(dirs)
+	i := slices.IndexFunc(disks, func(d private.Disk) bool { return slices.Contains(d.Paths, path) })
+	if i < 0 {
+		return ""
+	}
+	var logs, reserve int64
+	for _, d := range dirs {
+		if !slices.Contains(disks[i].Paths, d.Path) {
+			continue
+		}
+		if d.LogBytes == nil {
+			return ""
+		}
+		logs, reserve = logs+*d.LogBytes+d.StrayBytes, d.Reserve
+	}
+	if logs >= (disks[i].Total-disks[i].Usable)/10 {
+		return ""
+	}
+	return fmt.Sprintf("add space, or remove the other files that fill this disk: the broker's logs take only %s. "+
+		"%s are free, and producers are refused below %s, which the broker setting karst.disk.reserve can lower",
+		humanize.Size(logs), humanize.Size(disks[i].Usable), humanize.Size(reserve))
 }
 
 // dueBytes returns what the present retention.bytes frees. A follower waits for its leader to do so.
