@@ -38,6 +38,7 @@ quotas: [{client_id: batch, set: {produce: 5}}]`), 0)
 		`no file mentions "User:\*", "User:CN=x", "User:retired"`, `no file mentions the quota of client-id="batch"`)
 	s.says("apply --prune -f "+s.file("topics: [{name: customers}]"), 0, "nothing to change", "User:retired")
 	s.says(pruneAccess+s.file("{topics: [{name: new}], acls: []}"), exit.Usage, "name no user", "!done")
+	s.says(pruneAccess+s.file("quotas: [{client_id: batch, set: {produce: 5}}]"), exit.Usage, "name no user", "!done")
 	s.says(pruneAccess+files+asCheck, exit.Changes, "user retired +delete .*planned", "!keeps 1 ACL")
 	s.says(pruneAccess+exported+asCheck, 0, "nothing to change", "!warning")
 

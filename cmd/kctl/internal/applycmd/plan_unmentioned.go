@@ -131,7 +131,9 @@ func (p *plan) findSurplus(login func() (dial.Settings, error)) (*surplus, error
 	s := p.want.surplusOf(have)
 	principals := s.principals()
 	switch {
-	case len(p.want.principals())+len(p.want.quotas) == 0 && len(principals)+len(s.quotas) > 0:
+	case len(p.want.principals()) == 0 && len(principals) > 0:
+		return nil, exit.Usagef("the files name no user or ACL, so --prune-access would remove them all")
+	case len(p.want.principals())+len(p.want.quotas) == 0 && len(s.quotas) > 0:
 		return nil, exit.Usagef("the files name no user, ACL or quota, so --prune-access would remove them all")
 	case len(principals) == 0:
 		return s, nil
