@@ -25,8 +25,8 @@ func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]
 	usable, fenced := v.placementCandidates()
 	out := make([][]metadata.BrokerID, count)
 	for i := range out {
-		n := uint64(first+i) + start%uint64(len(usable))
-		out[i] = pickReplicas(usable, fenced, n, factor, minISR)
+		p, size := uint64(first+i), uint64(len(usable))
+		out[i] = pickReplicas(usable, fenced, p+start%size, p/size+start/size, factor, minISR)
 	}
 	return out
 }
@@ -69,14 +69,14 @@ func alternateRacks(brokers []*metadata.Broker) []*metadata.Broker {
 	return brokers
 }
 
-// pickReplicas chooses factor brokers for the n-th partition.
-func pickReplicas(usable, fenced []*metadata.Broker, n uint64, factor, minISR int) []metadata.BrokerID {
+// pickReplicas chooses factor brokers for a partition, with the n-th as its leader.
+func pickReplicas(usable, fenced []*metadata.Broker, n, round uint64, factor, minISR int) []metadata.BrokerID {
 	size := uint64(len(usable))
 	chosen := []*metadata.Broker{usable[n%size]}
 	// The followers: the other usable brokers in a rotation that shifts by one after each round of leaders.
 	var order []*metadata.Broker
 	for j := uint64(1); j < size; j++ {
-		step := 1 + (n/size+j-1)%(size-1)
+		step := 1 + (round+j-1)%(size-1)
 		order = append(order, usable[(n+step)%size])
 	}
 	for j := range fenced {
