@@ -8,48 +8,32 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-// besideKafka are the blocks whose ratios compare Karst with Kafka.
-var besideKafka = []string{
-	"everyday", "slow", "slow-three", "volume", "workloads", "minute", "replicated", "distance", "start",
+// headlineRows are the rows of the page that the README repeats, in plainer words.
+var headlineRows = []struct{ label, block, workload, figure string }{
+	{"Records of 1 KiB written in a second", "workloads", "produce 1 KiB with franz-go, acks=all", "records/s"},
+	{"CPU time to write 1 GiB of them", "workloads", "produce 1 KiB with franz-go, acks=all", "CPU per GiB"},
+	{"Memory under that load", "workloads", "produce 1 KiB with franz-go, acks=all", "memory"},
+	{"Records of 1 KiB read in a second", "workloads", "consume 1 KiB from the page cache", "records/s"},
+	{"Time from the start to the first record", "start", "start to the first acknowledged record", "time"},
 }
 
-// headline is the README's table: the range of the everyday work, the worst of all rows, the start,
-// and the stalls after failures.
+// headline is the README's table.
 func headline(page string) string {
-	lines := [][]string{{"workload", "figure", "Karst", "Kafka 4.4", "ratio"}}
-	add := func(label string, r row) {
-		lines = append(lines, []string{label + r.workload, r.figure, r.ours, r.kafka, digits(r.mid)})
-	}
-	everyday := rowsOf(page, "everyday")
-	add("**best everyday load:** ", slices.MaxFunc(everyday, byLead))
-	add("**worst everyday load:** ", slices.MinFunc(everyday, byLead))
-	add("**worst of all:** ", slices.MinFunc(rowsOf(page, besideKafka...), byLead))
-	for _, r := range rowsOf(page, "start") {
-		add("", r)
-	}
-	return perfpage.Markdown(lines) + "\n" + perfpage.Markdown(stallsOf(page))
-}
-
-func byLead(a, b row) int {
-	_, first, _ := a.lead()
-	_, second, _ := b.lead()
-	return cmp.Compare(first, second)
-}
-
-// stallsOf returns the table of the stalls that client libraries see with their default settings.
-func stallsOf(page string) [][]string {
-	table := perfpage.Table(page, "zones-clients")
-	lines := [][]string{append([]string{"stall of a producer with default settings"}, table[0][1:]...)}
-	for _, cells := range table[1:] {
-		if client, ok := strings.CutSuffix(cells[0], ", defaults"); ok {
-			line := []string{client}
-			for _, cell := range cells[1:] {
-				line = append(line, longerRun(cell)+" s")
+	lines := [][]string{{"measurement", "Karst", "Kafka 4.4"}}
+	for _, want := range headlineRows {
+		for _, r := range rowsOf(page, want.block) {
+			if r.workload == want.workload && r.figure == want.figure {
+				lines = append(lines, []string{want.label, r.ours, r.kafka})
 			}
-			lines = append(lines, line)
 		}
 	}
-	return lines
+	for _, cells := range perfpage.Table(page, "zones-stalls") {
+		if cells[0] == "A zone is killed." {
+			ours, kafka := longerRun(cells[1]), longerRun(cells[len(cells)-1])
+			lines = append(lines, []string{"Pause of clients when one of three brokers is killed", ours + " s", kafka + " s"})
+		}
+	}
+	return perfpage.Markdown(lines)
 }
 
 // longerRun returns "> 60" for the cell "31.2 (10.5) / > 60 (11.3)".

@@ -70,34 +70,21 @@ func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
 	}
 }
 
-func TestHeadlineHasTheRangeTheWorstRowAndTheStalls(t *testing.T) {
-	one := func(workload, figure string, ours, kafka float64) result {
-		return result{workload, gauge{name: figure}, []float64{ours}, []float64{kafka}, nil}
+func TestHeadlineFindsEachOfItsRowsOnThePage(t *testing.T) {
+	got := headline(readFile(t, manualPage))
+	for _, r := range headlineRows {
+		if !strings.Contains(got, r.label) {
+			t.Errorf("the page lacks %+v", r)
+		}
 	}
-	page := block("everyday", one("usual", "CPU", 2, 4), one("dear", "CPU", 3, 4), one("cheap", "CPU", 1, 4)) +
-		block("slow", one("slow", "disk writes", 6, 2)) + block("distance", one("far", "MB/s", 1, 4)) +
-		block("fsync", one("not beside Kafka", "p99", 9, 1)) + perfpage.Start("zones-clients") + `
-| stall | a zone dies | a port closes |
-| the test's client | 0.7 / 0.6 | 20.0 / 1.0 |
-| Java, defaults | 9.5 / 13.5 | 31.2 (10.5) / > 60 (11.3) |
-| Java, shortened | 9.0 / 1.0 | 4.5 / 6.3 |
-| librdkafka, defaults | – / 10.1 (4.4) | 30.0 / 4.4 |
-` + perfpage.End
-	want := `|---|
-| **best everyday load:** cheap | CPU | 1.00 | 4.00 | 0.25 |
-| **worst everyday load:** dear | CPU | 3.00 | 4.00 | 0.75 |
-| **worst of all:** far | MB/s | 1.00 | 4.00 | 0.25 |
+}
 
-| stall of a producer with default settings | a zone dies | a port closes |
-|---|---|---|
-| Java | 13.5 s | > 60 s |
-| librdkafka | 10.1 s | 30.0 s |
-`
-	if got := headline(page); !strings.HasSuffix(got, want) {
-		t.Error(got)
-	}
-	page += block("volume", one("rented", "p50", 5, 1))
-	if got := headline(page); !strings.Contains(got, "**worst of all:** rented") {
+func TestHeadlineHasTheLongerStall(t *testing.T) {
+	page := perfpage.Start("zones-stalls") + `
+| stall | 3 brokers | 9 brokers | Kafka |
+| A zone is killed. | 10.1 (4.4) / 9.5 | 20.0 / 1.0 | 31.2 (10.5) / > 60 (11.3) |
+` + perfpage.End
+	if got := headline(page); !strings.HasSuffix(got, "killed | 10.1 s | > 60 s |\n") {
 		t.Error(got)
 	}
 }

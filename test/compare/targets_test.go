@@ -42,6 +42,7 @@ type site struct {
 	tls      bool // between the brokers, and for the clients in this process
 	inMemory bool
 	volumes  *volumes // if set, each broker gets one
+	apart    bool     // Karst's log.dirs is not on the volume of karst.data
 }
 
 func (s site) dir(t *testing.T) string {
@@ -113,13 +114,18 @@ func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
 		listeners, pem, settings := c.admit(t, hosts[i].Host)
 		b.Listeners = listeners
 		b.AddSettings(settings...)
+		c.dirs = append(c.dirs, filepath.Join(b.Data, "log"))
+		if s.apart {
+			c.dirs[i] = s.dir(t)
+			b.AddSettings("log.dirs=" + c.dirs[i])
+		}
 		if s.tls {
 			b.EncryptPeers(pem, certstest.File(t, authority.CertPEM))
 		}
 	}
 	started.Start()
 	for _, b := range started.Brokers {
-		c.processes, c.dirs = append(c.processes, process(b.PID())), append(c.dirs, filepath.Join(b.Data, "log"))
+		c.processes = append(c.processes, process(b.PID()))
 	}
 	return c
 }

@@ -50,7 +50,10 @@ func (l *volumeLoad) run(t *testing.T, v volumeCase) sample {
 	return onNewTopic(v.partitions, func(t *testing.T, _ target, topic string) sample {
 		bulk := l.producer(t, topic, kgo.MaxBufferedBytes(32<<20))
 		defer bulk.Close()
-		jobs := []job{pacedWriter(bulk, v.share*l.model.bytes, v.size, v.partitions), l.writeBack(t)}
+		jobs := []job{pacedWriter(bulk, v.share*l.model.bytes, v.size, v.partitions)}
+		if !v.brief {
+			jobs = append(jobs, l.writeBack(t))
+		}
 		probes := []probe{
 			{"transaction", 100 * time.Millisecond, l.transactor},
 			{"small write", 20 * time.Millisecond, l.writer},

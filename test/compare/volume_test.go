@@ -18,7 +18,8 @@ var (
 	volumeKind    = flag.String("volume-model", "cloud", "cloud (125 MB/s, 3,000 requests/s) or small (60 MB/s, 500)")
 	volumeFormat  = flag.String("volume-fs", "ext4", "ext4 or xfs")
 	volumeBrokers = flag.Int("volume-brokers", 1, "1 or 3, each with a volume and a replica of everything")
-	volumeChoice  = flag.String("volume-cases", "idle,half,burst,spread,replay", "the cases to run")
+	volumeChoice  = flag.String("volume-cases", "idle,half,burst,synced,spread,replay", "the cases to run")
+	volumeApart   = flag.Bool("volume-apart", false, "karst.data has a volume of its own, apart from log.dirs")
 )
 
 // volumeCase is a load beside which clients are timed.
@@ -27,13 +28,14 @@ type volumeCase struct {
 	share            float64 // of the volume's bytes a second, which a producer writes
 	size, partitions int     // of its records, and of their topic
 	cold             bool    // a replay and a compaction run too
+	brief            bool    // it ends before the kernel would write by itself
 	timesIdle        float64 // the goal for the median transaction; 0: none
 	gauges           []gauge
 }
 
 const (
 	txnMedian, txnTail         = "transaction p50", "transaction p99"
-	diskFigure, replayedFigure = "bytes to the disk", "replayed MB/s"
+	diskFigure, replayedFigure = "bytes to the disk", "old records in MB/s"
 	takenFigure                = "acknowledged MB/s"
 )
 
@@ -47,17 +49,21 @@ func volumeCases(m volumeModel) map[string]volumeCase {
 			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 50), ms("small write p99", 0)},
 		},
 		"burst": {
-			name: "a burst of " + rate(1.5), share: 1.5, size: 100_000, partitions: 12, timesIdle: 3,
+			name: "a burst of " + rate(1.5), share: 1.5, size: 100_000, partitions: 12, brief: true, timesIdle: 3,
 			gauges: []gauge{
 				ms(txnMedian, 0), ms(txnTail, 150), {name: "new topic p50", unit: "ms", goal: 1}, {name: takenFigure},
 			},
+		},
+		"synced": {
+			name: "that burst while the file system is synced", share: 1.5, size: 100_000, partitions: 12,
+			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 0)},
 		},
 		"spread": {
 			name: rate(0.1) + " over 300 partitions", share: 0.1, size: 10_000, partitions: 300,
 			gauges: []gauge{{name: diskFigure, unit: "MB/s", goal: 1.4}},
 		},
 		"replay": {
-			name: "a replay and compaction beside " + rate(0.1), share: 0.1, size: 100_000, partitions: 12, cold: true,
+			name: "old reads and compaction beside " + rate(0.1), share: 0.1, size: 100_000, partitions: 12, cold: true,
 			gauges: []gauge{ms(txnMedian, 0), ms(txnTail, 0), ms("delivery p99", 0), {name: replayedFigure}},
 		},
 	}
@@ -84,7 +90,7 @@ func TestOnARentedVolume(t *testing.T) {
 	c, n, loads := newComparison(t), newPair(t), map[int]*volumeLoad{}
 	for side, kind := range c.kinds {
 		if kind != nil {
-			s := site{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}}
+			s := site{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}, apart: *volumeApart}
 			loads[side] = newVolumeLoad(t, kind.cluster(t, s, *volumeBrokers), model)
 		}
 	}
@@ -96,7 +102,7 @@ func TestOnARentedVolume(t *testing.T) {
 	})
 	aimByIdle(results, cases)
 	c.judge(t, results)
-	if !slices.ContainsFunc([]string{"volume-model", "volume-fs", "volume-brokers", "volume-cases"}, isChanged) {
+	if !slices.ContainsFunc([]string{"volume-model", "volume-fs", "volume-brokers", "volume-cases", "volume-apart"}, isChanged) {
 		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
 		publish(t, "volume", fmt.Sprintf("%s\nRounds: %d, with %.0f s for each case, on %s.\n",
 			table, *benchRounds, volumeTime.Seconds(), time.Now().UTC().Format(time.DateOnly)))
