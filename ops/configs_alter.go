@@ -50,6 +50,14 @@ type Alteration struct {
 	Status   string
 }
 
+// DeletesNothing reports whether the change deletes a setting that its resource cannot have. A
+// broker can have any, for the sake of plug-ins.
+func (a Alteration) DeletesNothing() bool {
+	scope := a.Resource.Scope()
+	_, known := config.Lookup(scope, a.Key)
+	return !known && scope != 0 && scope != config.ScopeBroker && a.To == nil && a.From == nil
+}
+
 // Set returns the changes that give each of the keys the value.
 func (r Resource) Set(value string, keys ...string) (changes []Alteration) {
 	for _, key := range keys {
@@ -144,11 +152,10 @@ func (c Client) warnOfWayBack(changes []Alteration) {
 // warnOfMisspelling names the unknown settings among deletions, which brokers accept.
 func (c Client) warnOfMisspelling(changes []Alteration) {
 	for _, a := range changes {
-		scope := a.Resource.Scope()
-		if _, known := config.Lookup(scope, a.Key); known || scope == 0 || a.To != nil || a.From != nil {
+		if !a.DeletesNothing() {
 			continue
 		}
-		if near := config.Suggest(scope, a.Key); near != "" {
+		if near := config.Suggest(a.Resource.Scope(), a.Key); near != "" {
 			c.Warn("%s has no setting %s; did you mean %s?", a.Resource, a.Key, near)
 		} else {
 			c.Warn("%s has no setting %s", a.Resource, a.Key)

@@ -185,7 +185,9 @@ func StartDirMove(ctx context.Context, c ops.Client, r ReplicaPlace, dir string)
 	}
 	for _, t := range resp.(*kmsg.AlterReplicaLogDirsResponse).Topics {
 		for _, p := range t.Partitions {
-			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+			if err := kerr.ErrorForCode(p.ErrorCode); errors.Is(err, kerr.InvalidReplicaAssignment) {
+				return fmt.Errorf("%s is cordoned: %w", dir, err)
+			} else if err != nil {
 				return err
 			}
 		}

@@ -80,9 +80,9 @@ func TestAnswersThatKafkasClientsRelyOn(t *testing.T) {
 	})
 
 	t.Run("an unknown setting can be deleted", func(t *testing.T) {
-		_, said, status := c.Kctl("config", "unset", "topic", "t", "message.format.version", "retention.mss")
-		if status != 0 || strings.Count(said, "did you mean retention.ms?") != 1 {
-			t.Errorf("status %d: %s", status, said)
+		rows, said, status := c.Kctl("config", "unset", "topic", "t", "message.format.version", "retention.mss")
+		if status != 0 || strings.Count(said, "did you mean retention.ms?") != 1 || strings.Contains(rows, "done") {
+			t.Errorf("status %d: %s%s", status, rows, said)
 		}
 	})
 

@@ -66,7 +66,8 @@ func AlterationColumns() []output.Column[ops.Alteration] {
 			Text:  func(a ops.Alteration) string { return show(a.Resource.Shown(a.Key, a.To)) },
 		},
 		{
-			Key: "status", Doc: "done; planned with --dry-run; unconfirmed when a broker does not show the change",
+			Key: "status", Doc: "done; planned with --dry-run; unchanged for an unknown name; " +
+				"unconfirmed when a broker does not show the change",
 			Value: func(a ops.Alteration) any { return a.Status },
 		},
 	}
@@ -92,6 +93,9 @@ func Alter(s *ui.Session, c *cli.Context, changes []ops.Alteration) ([]ops.Alter
 	status, err := l.Run(c, configops.Change(l.Ops(), changes, func(accepted []ops.Alteration) { rows = accepted }))
 	for i := range rows {
 		rows[i].Status = status
+		if rows[i].DeletesNothing() {
+			rows[i].Status = "unchanged"
+		}
 	}
 	return rows, err
 }

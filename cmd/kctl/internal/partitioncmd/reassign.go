@@ -196,7 +196,7 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	switch {
 	case err != nil:
 	case len(moves) == 0:
-		l.Session.Say("no reassignment is running")
+		l.Session.Say("no reassignment is running between brokers")
 	case c.Bool("cancel"):
 		_, err = l.Run(c, cancel) // it waits, with or without --wait
 	default:
