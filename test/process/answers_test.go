@@ -23,7 +23,8 @@ func (w *wire) askBehind(first, second kmsg.Request, meanwhile func()) (answer k
 	meanwhile()
 	w.n -= 2
 	for _, req := range []kmsg.Request{first, second} {
-		if w.n++; err == nil {
+		w.n++
+		if err == nil {
 			answer, err = w.answer(req)
 		}
 	}

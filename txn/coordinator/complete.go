@@ -233,7 +233,8 @@ func (c *Coordinator) whileTheyLead(ctx context.Context, timeout time.Duration,
 		}
 	})
 	return ctx, func() {
-		if cancel(); !watcher.Stop() {
+		cancel()
+		if !watcher.Stop() {
 			<-ended
 		}
 	}
