@@ -22,7 +22,7 @@ export RAPID_SEED ?= 1
 .PHONY: test test-all test-slow test-brokers test-releases test-unraced
 .PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench interop clients packagingtest generate clean
-.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest
+.PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest apache
 
 all: build
 
@@ -249,6 +249,9 @@ interop: clients packagingtest
 
 clients: build ## clients in Go, C, Python, Node and Java, and other people's test suites
 	@scripts/interop.sh
+
+apache: $(if $(KCTL),,build) ## Apache Kafka's own integration tests; RUN=regexp picks some, KCTL=path tests that binary
+	@scripts/apache.sh '$(value RUN)'
 
 packagingtest: ## the images, the chart, the packages and the README's commands; as root on Debian
 	@scripts/packaging.sh

@@ -1,0 +1,14 @@
+package adapter;
+
+import org.apache.kafka.common.config.AbstractConfig;
+import org.apache.kafka.metadata.properties.MetaPropertiesEnsemble;
+
+/** Stands in for SharedServer, which brings a node's settings and cluster id, and for its MetadataLoader. */
+public record Shared(AbstractConfig config, MetaPropertiesEnsemble metaPropsEnsemble) {
+    public void stopForBroker() { }
+    public void stopForController() { }
+    public Object loader() { return this; }
+
+    /** Tests wait until this reaches {@link Controller#endOffset}, which does the waiting instead. */
+    public long lastAppliedOffset() { return 0; }
+}
