@@ -135,8 +135,8 @@ type Group struct {
 // storedMembership is the group's membership according to the committed records.
 type storedMembership struct {
 	exists  bool
-	meta    *Metadata // nil unless it exists
 	typ     Type      // of the newest record that is no tombstone
+	meta    *Metadata // nil unless it exists
 	records keptRecords
 }
 
