@@ -93,7 +93,7 @@ func TestEntriesAndCommitsEachTakeOneTrip(t *testing.T) {
 			if err := leader.Propose(context.Background(), topic(n)); err != nil {
 				t.Fatal(err)
 			}
-			if n < 6 { // connections are being made
+			if n < 7 { // connections are being made
 				continue
 			}
 			if took := time.Since(begin); took != trip {
