@@ -128,7 +128,7 @@ func (s *stage) start() {
 	s.addGroups(ctx)
 	s.words = []string{
 		"$ADDRESS", s.plain, "$SASL", s.sasl, "$HMAC", s.addAccess(ctx), " @", " " + s.dir,
-		"$OLD_ID", ops.TopicID(must(s.adm.ListTopics(ctx))["old"].ID),
+		"$OLD_ID", ops.TopicID(must(s.adm.ListTopics(ctx))["old"].ID), "$LOG_DIR", must(os.Getwd()) + "/karst-data/log",
 	}
 	s.before = s.state()
 }
