@@ -6,7 +6,6 @@ import (
 	"io/fs"
 	"math"
 	"path/filepath"
-	"slices"
 
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
@@ -34,10 +33,6 @@ func (d *Dirs) Replace(tp files.TopicPartition, index uint64) error {
 
 // HasReplaced reports whether some stray is a replaced log. It does not read the disk.
 func (d *Dirs) HasReplaced() bool { return d.hasStray(func(s Stray) bool { return s.ReplacedAt > 0 }) }
-
-func (d *Dirs) hasStray(match func(Stray) bool) bool {
-	return slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.strays.has(match) })
-}
 
 // EndReplacement makes an ordinary stray of a replaced log. Its StrayKeep begins now.
 func (d *Dirs) EndReplacement(s Stray) error {

@@ -229,6 +229,15 @@ func (d *Dirs) Strays() (all []Stray) {
 	return all
 }
 
+// HasStrayOf reports whether some stray belongs to a topic. It does not read the disk.
+func (d *Dirs) HasStrayOf(topic uuid.UUID) bool {
+	return d.hasStray(func(s Stray) bool { return s.TopicID == topic })
+}
+
+func (d *Dirs) hasStray(match func(Stray) bool) bool {
+	return slices.ContainsFunc(d.dirs, func(dir *directory) bool { return dir.strays.has(match) })
+}
+
 // StrayEnd returns a stray's end offset and last leader epoch; see commitlog.EndAtRest.
 func (d *Dirs) StrayEnd(s Stray) (commitlog.EpochEnd, error) {
 	return commitlog.EndAtRest(d.o.FS, s.Path)

@@ -330,12 +330,12 @@ func (s *Set) stopAndRemoveLog(p *Partition, why error, remove func(files.TopicP
 
 // removeTopic stops the partitions of a deleted topic and deletes their logs in the background.
 func (s *Set) removeTopic(t *metadata.Topic) {
+	if s.dirs.HasStrayOf(t.ID) {
+		s.strays.departures.addDeleted(t.ID)
+	}
 	here, ok := s.byID.get(t.ID)
 	if !ok {
 		return
-	}
-	if s.dirs.HasReplaced() {
-		s.strays.departures.addDeleted(t.ID)
 	}
 	s.byID.remove(t.ID)
 	if named, ok := s.byName.get(t.Name); ok && named == here {

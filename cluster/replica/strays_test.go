@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
 )
@@ -94,10 +95,10 @@ func TestLeaderHoldsOnlyAPrefixOfItsOwnLog(t *testing.T) {
 	}
 }
 
-func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
-	s := newSite(t, vfs.NewMem(1))
+// giveUpWhileFenced moves the only replica of the topic t to broker 2, and returns the topic's id.
+func giveUpWhileFenced(t *testing.T, s *site) uuid.UUID {
 	s.register()
-	s.topic("t", 1, nil)
+	id := s.topic("t", 1, nil)
 	s.put("t", 0, 5)
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 2, Incarnation: newID()}})
 	fence, _ := controller.View{Image: s.im}.Fence(1)
@@ -108,6 +109,27 @@ func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.apply(metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: changes})
+	return id
+}
+
+func TestMovedStrayGoesWithItsTopic(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	id := giveUpWhileFenced(t, s)
+	s.strays.heldBy = func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error) { return HeldNotYet, nil }
+	s.strays.checkAll(t.Context())
+	if strays := s.Strays(); len(strays) != 1 {
+		t.Fatalf("before the deletion, the strays are %+v", strays)
+	}
+	s.apply(metadata.DeleteTopic{ID: id})
+	s.strays.checkAll(t.Context())
+	if strays := s.Strays(); len(strays) > 0 {
+		t.Errorf("left: %+v", strays)
+	}
+}
+
+func TestBrokerThatWasFencedSetsAsideWhatWasTakenFromIt(t *testing.T) {
+	s := newSite(t, vfs.NewMem(1))
+	giveUpWhileFenced(t, s)
 	for _, holding := range []Holding{HeldNotYet, Held} {
 		if strays := s.Strays(); len(strays) != 1 {
 			t.Fatalf("before the leader says %q, the strays are %+v", holding, strays)
