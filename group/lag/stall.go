@@ -77,13 +77,17 @@ func Stalled(p *private.GroupProgress, t *private.TopicProgress) bool {
 	return p.AtMs-since >= max(patience, muchLonger*a.PauseMs) || hadTurn && p.AtMs-max(since, a.BackMs) >= patience
 }
 
-// Undecided reports whether a group's members have old records to read, and were not yet watched for
-// long enough to tell whether they get on. That is no end of an earlier warning.
+// Undecided reports whether a group has old records to read, and was not yet watched for long enough
+// to tell whether it is stalled. That is no end of an earlier warning.
 func Undecided(p *private.GroupProgress) bool {
+	patience := PatienceMs(p.Activity.Habit)
 	for i := range p.Topics {
 		t := &p.Topics[i]
-		if t.Subscribed && t.TimeLagMs >= PatienceMs(p.Activity.Habit) && !Stalled(p, t) &&
-			(t.SpanMs == 0 || p.AtMs-WaitingSinceMs(p, t) >= shortestRound.Milliseconds()) {
+		waited := p.AtMs - WaitingSinceMs(p, t)
+		mayGetOn := t.Subscribed && t.TimeLagMs >= patience && (t.SpanMs == 0 || waited >= shortestRound.Milliseconds())
+		// Only its unknown habits excuse such a group, as after an upgrade from 0.6.0, which learns none.
+		mayReturn := p.Members == 0 && p.Activity.Expected() && waited >= UnusualMs(p.Activity.Habit) && waited < patience
+		if (mayGetOn || mayReturn) && !Stalled(p, t) {
 			return true
 		}
 	}
