@@ -317,7 +317,8 @@ func (l *Client) unreachableError(parent context.Context, err error) error {
 	advice := cmp.Or(l.SecurityAdvice(err), "check the port, security.protocol and the firewall")
 	const ifStarting = "the broker may still be starting, which `kctl cluster health --wait` waits for"
 	if isRefused(err) {
-		advice = "is the broker running? `kctl serve` starts one here; -b HOST:PORT names another. Or " + ifStarting
+		advice = "is the broker running? `kctl serve` starts one here; KCTL_PROFILE=NAME or -b HOST:PORT names " +
+			"another cluster. Or " + ifStarting
 	} else if isClosed(err) {
 		advice = ifStarting + ". Otherwise " + advice
 	}

@@ -180,9 +180,18 @@ func checkStore(s *ui.Session, c *cli.Context, cluster *archiveops.Client) (rows
 	failure := &exit.Error{Status: exit.Unhealthy, Text: fmt.Sprintf("the check failed on %d of %s: %s",
 		len(failed), units.Count(len(checks), "broker"), output.JoinInts(failed))}
 	if len(missing) > 0 {
-		failure.Advice = "grant " + strings.Join(missing, ", ") + " to the brokers' credentials"
+		failure.Advice = adviceForAccess(checks[0].Store, missing)
 	}
 	return rows, failure
+}
+
+// adviceForAccess does not advise other modes for a directory, because new files would not get them.
+func adviceForAccess(store string, missing []string) string {
+	if strings.HasPrefix(store, "file:") {
+		return "the brokers' system user must have the same uid on every machine, and own the directory with all " +
+			"that is in it; the directory must not be mounted read-only"
+	}
+	return "grant " + strings.Join(missing, ", ") + " to the brokers' credentials"
 }
 
 // claimResult is the result of taking ownership of the object store, with the status to print.

@@ -1,0 +1,13 @@
+package backupcmd
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestDeniedDirectoryGetsAdviceAboutItsOwner(t *testing.T) {
+	got := adviceForAccess("file:///share/karst", []string{"read access to the directory"})
+	if !strings.Contains(got, "same uid") || strings.Contains(got, "grant") {
+		t.Error(got)
+	}
+}
