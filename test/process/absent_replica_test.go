@@ -78,14 +78,16 @@ func (a *absence) lead(brokers ...int32) {
 	}
 	_, err := admin.AlterPartitionAssignments(within(a.T), order)
 	a.must(err)
-	testkit.Eventually(a, fmt.Sprint("all are in sync and broker ", brokers[0], " leads"), func() bool {
-		_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while it is out of sync
-		all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl)
-		return err == nil && !slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool {
-			p := t.Partitions[0]
-			return slices.Contains(a.topics, *t.Topic) && (p.Leader != brokers[0] || len(p.ISR) < len(brokers))
+	for _, id := range brokers { // a former leader takes writes until it has learnt of the election
+		testkit.Eventually(a, fmt.Sprint("broker ", id, " sees all in sync and the leader ", brokers[0]), func() bool {
+			_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while it is out of sync
+			all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl.Broker(int(id)))
+			return err == nil && !slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool {
+				p := t.Partitions[0]
+				return slices.Contains(a.topics, *t.Topic) && (p.Leader != brokers[0] || len(p.ISR) < len(brokers))
+			})
 		})
-	})
+	}
 }
 
 // put writes a record; nil is a tombstone.
