@@ -213,7 +213,7 @@ func (h *Handlers) DescribeNode() private.Node {
 		}
 		if d.Err != nil {
 			dir.Error = d.Err.Error()
-		} else if d.Lacks > 0 || d.Usable < d.Total/5 {
+		} else if d.Lacks > 0 || float64(d.Usable) < (1-health.DiskWatched)*float64(d.Total) {
 			dir.LogBytes = new(int64)
 			for _, l := range withLogs()[i].Logs {
 				*dir.LogBytes += l.Size

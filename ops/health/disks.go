@@ -11,10 +11,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// The limits for the used share of a log directory. From diskWatched on, a directory is also
+// The limits for the used share of a log directory. From DiskWatched on, a directory is also
 // reported if it grows fast.
 const (
-	diskWatched  = diskWarning / 2
+	DiskWatched  = diskWarning / 2
 	diskWarning  = 0.85
 	diskCritical = 0.95
 )
@@ -146,7 +146,7 @@ func diskSizeUnknown(s *Snapshot) (out []Finding) {
 func diskPause(s *Snapshot) time.Duration {
 	unknown := func(d Disk) bool {
 		_, span := s.growth(d)
-		return d.Used() > diskWatched && span == 0
+		return d.Used() > DiskWatched && span == 0
 	}
 	if slices.ContainsFunc(s.disks(), unknown) {
 		return time.Second
@@ -175,7 +175,7 @@ func disksFilling(s *Snapshot) (out []Finding) {
 		if d.Used() > diskCritical {
 			f.Severity = Critical
 		}
-		if d.Used() > diskWarning || soon && d.Used() > diskWatched {
+		if d.Used() > diskWarning || soon && d.Used() > DiskWatched {
 			out = append(out, withRoomAdvice(s, f, d.Broker, d.Path))
 		}
 	}

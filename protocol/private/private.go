@@ -224,7 +224,8 @@ type Directory struct {
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
-	// LogBytes is the size of its logs. It is nil if the disk has much room, and from earlier releases.
+	// LogBytes is the size of its logs. It is nil if the disk has too much room to be a finding, and
+	// from earlier releases.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
 	// Lacks are the bytes that must be freed before producers can write again.
 	Lacks int64 `json:"lacks_bytes,omitempty"`

@@ -2,6 +2,7 @@ package advice
 
 import (
 	"fmt"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"syscall"
@@ -43,7 +44,18 @@ func TestOtherFilesFillTheDisk(t *testing.T) {
 	testkit.SlowParallel(t)
 	dir := diskOf(t, "64m")
 	s := startSite(t, 1, "log.dirs="+dir)
-	s.MustShell("head -c 58M /dev/zero >" + filepath.Dir(dir) + "/film")
+	// A download goes on while doctor looks, so the first finding is about a half-empty disk's growth.
+	film := filepath.Dir(dir) + "/film"
+	s.MustShell("head -c 30M /dev/zero >" + film)
+	download := exec.CommandContext(t.Context(), "sh", "-c",
+		"for _ in $(seq 28); do sleep 0.2; head -c 1M /dev/zero; done >>"+film)
+	if err := download.Start(); err != nil {
+		t.Fatal(err)
+	}
+	s.demandText(s.AwaitFinding("disk-filling").Fix, "other files")
+	if err := download.Wait(); err != nil {
+		t.Fatal(err)
+	}
 	s.demandText(s.AwaitFinding("disk-filling").Fix, "other files")
 	s.AwaitHealth()
 	s.kctl("config set broker default karst.disk.reserve=8000000")
