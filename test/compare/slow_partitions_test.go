@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -36,7 +37,6 @@ func slowName() string {
 // writes for half a minute, so a short run would leave those to the next program's round.
 func slowWorkloads(prefix string, cpuGoal, bytesGoal float64) func(*testing.T) []workload {
 	return func(t *testing.T) []workload {
-		requireWriteBack(t)
 		lines, rounds := clickEvents(100_000), map[string][]sample{}
 		measure := onNewTopic(*slowPartitions, func(t *testing.T, c target, topic string) sample {
 			rounds[c.addr] = trickle(t, c, topic, lines)
@@ -57,13 +57,14 @@ func slowWorkloads(prefix string, cpuGoal, bytesGoal float64) func(*testing.T) [
 	}
 }
 
-// requireWriteBack fails if the kernel would not write Kafka's pages within a round.
-func requireWriteBack(t *testing.T) {
+// writesBackLate reports whether the kernel leaves pages unwritten for longer than Linux's default
+// of 30 s. It would then not write Kafka's pages within a round.
+func writesBackLate(t *testing.T) bool {
 	text, err := os.ReadFile("/proc/sys/vm/dirty_expire_centisecs")
 	must(t, err)
-	if got := strings.TrimSpace(string(text)); got != "3000" {
-		t.Fatalf("vm.dirty_expire_centisecs is %s: set it to Linux's default of 3000", got)
-	}
+	centiseconds, err := strconv.Atoi(strings.TrimSpace(string(text)))
+	must(t, err)
+	return centiseconds > 3000
 }
 
 // tally counts the bytes that are written to it.
@@ -111,7 +112,12 @@ func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sam
 	for range 1 + c.rounds {
 		began, cpuBefore := time.Now(), c.cpuSeconds(t)
 		writesBefore, bytesBefore, _ := diskCounts(t, os.TempDir())
+		var writeBack sync.WaitGroup
+		if writesBackLate(t) {
+			writeBack.Go(syscall.Sync)
+		}
 		sendUntil(func(after time.Duration) bool { return after >= *slowTime })
+		writeBack.Wait()
 		seconds, cpu := time.Since(began).Seconds(), c.cpuSeconds(t)
 		writes, written, _ := diskCounts(t, os.TempDir())
 		rounds = append(rounds, sample{
