@@ -95,6 +95,7 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 	t.Run("fsync", func(t *testing.T) { c.measureFsync(t, n) })
 	t.Run("one", func(t *testing.T) { c.measureParts(t, n, 1, partsOfOne) })
 	t.Run("three", func(t *testing.T) { c.measureParts(t, n, 3, partsOfThree) })
+	t.Run("volume", func(t *testing.T) { c.measureVolume(t, n) })
 	t.Run("distance", c.measureZones)
 	summarize(t)
 }

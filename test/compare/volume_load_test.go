@@ -57,7 +57,9 @@ func (l *volumeLoad) run(t *testing.T, v volumeCase) sample {
 		probes := []probe{
 			{"transaction", 100 * time.Millisecond, l.transactor},
 			{"small write", 20 * time.Millisecond, l.writer},
-			{"new topic", time.Second, l.creator},
+		}
+		if *volumeTopics {
+			probes = append(probes, probe{"new topic", time.Second, l.creator})
 		}
 		measure := l.measure
 		if v.cold {

@@ -20,6 +20,7 @@ var (
 	volumeBrokers = flag.Int("volume-brokers", 1, "1 or 3, each with a volume and a replica of everything")
 	volumeChoice  = flag.String("volume-cases", "idle,half,burst,synced,spread,replay", "the cases to run")
 	volumeApart   = flag.Bool("volume-apart", false, "karst.data has a volume of its own, apart from log.dirs")
+	volumeTopics  = flag.Bool("volume-topics", true, "a topic is created after each second")
 )
 
 // volumeCase is a load beside which clients are timed.
@@ -69,7 +70,7 @@ func volumeCases(m volumeModel) map[string]volumeCase {
 	}
 }
 
-func TestOnARentedVolume(t *testing.T) {
+func (c comparison) measureVolume(t *testing.T, n *lan) {
 	model, known := volumeModels[*volumeKind]
 	if !known || volumeFormats[*volumeFormat].mkfs == "" || *volumeBrokers != 1 && *volumeBrokers != 3 ||
 		*volumeTime < time.Second {
@@ -87,7 +88,7 @@ func TestOnARentedVolume(t *testing.T) {
 		all, cases[name] = append(all, workload{name: name, gauges: v.gauges}), v
 	}
 
-	c, n, loads := newComparison(t), newPair(t), map[int]*volumeLoad{}
+	loads := map[int]*volumeLoad{}
 	for side, kind := range c.kinds {
 		if kind != nil {
 			s := site{lan: n, zones: *volumeBrokers > 1, volumes: &volumes{format: *volumeFormat}, apart: *volumeApart}
@@ -102,11 +103,11 @@ func TestOnARentedVolume(t *testing.T) {
 	})
 	aimByIdle(results, cases)
 	c.judge(t, results)
-	if !slices.ContainsFunc([]string{"volume-model", "volume-fs", "volume-brokers", "volume-cases", "volume-apart"}, isChanged) {
+	variants := []string{"volume-model", "volume-fs", "volume-brokers", "volume-cases", "volume-apart", "volume-topics"}
+	if !slices.ContainsFunc(variants, isChanged) {
 		table := perfpage.Markdown(resultsTable(results, c.names[sideOurs], c.names[sideRival]))
 		publish(t, "volume", fmt.Sprintf("%s\nRounds: %d, with %.0f s for each case, on %s.\n",
 			table, *benchRounds, volumeTime.Seconds(), time.Now().UTC().Format(time.DateOnly)))
-		summarize(t)
 	}
 }
 
