@@ -92,7 +92,7 @@ func checkHealth(s *ui.Session, c *cli.Context) (v *verdict, err error) {
 }
 
 func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Client) (*verdict, error) {
-	for {
+	look := func() *verdict {
 		sn, err := admin.TakeSnapshot(ctx, l)
 		v := &verdict{err: err}
 		if err == nil {
@@ -109,20 +109,32 @@ func awaitHealth(ctx context.Context, s *ui.Session, c *cli.Context, l *admin.Cl
 				v.findings = findingsAfterWaiting(ctx, s, l, sn)
 			}
 		}
-		if v.healthy {
-			return v, printHealthy(s, v.findings)
-		}
-		if !c.Bool("wait") {
-			return v, unhealthyError(s, v.findings, v.err)
-		}
-		if !tick.Sleep(ctx.Done(), 100*time.Millisecond) {
-			if c.Context.Err() != nil {
-				return nil, c.Context.Err()
-			}
-			err = unhealthyError(s, v.findings, v.err)
-			return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: err}
+		return v
+	}
+	v := look()
+	if c.Bool("wait") {
+		v = untilHealthy(ctx, v, look)
+	}
+	switch {
+	case v.healthy:
+		return v, printHealthy(s, v.findings)
+	case !c.Bool("wait"):
+		return v, unhealthyError(s, v.findings, v.err)
+	case c.Context.Err() != nil:
+		return nil, c.Context.Err()
+	}
+	return v, &exit.Error{Status: exit.Timeout, Text: "not healthy in time", Err: unhealthyError(s, v.findings, v.err)}
+}
+
+// untilHealthy looks again until the cluster is healthy or ctx ends, and returns the last verdict.
+// It drops a look that the end of ctx has cut short, which would blame brokers for their silence.
+func untilHealthy(ctx context.Context, v *verdict, look func() *verdict) *verdict {
+	for !v.healthy && tick.Sleep(ctx.Done(), 100*time.Millisecond) {
+		if next := look(); next.healthy || ctx.Err() == nil {
+			v = next
 		}
 	}
+	return v
 }
 
 // printHealthy keeps the warnings out of the standard output, which scripts compare.

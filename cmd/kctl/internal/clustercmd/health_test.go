@@ -15,3 +15,20 @@ func TestHealthIsUnknownIfTheSecondLookFails(t *testing.T) {
 		t.Errorf("%+v", v)
 	}
 }
+
+func TestWaitingEndsWithTheReasonsOfTheLastWholeLook(t *testing.T) {
+	ctx, timeIsUp := context.WithCancel(t.Context())
+	defer timeIsUp()
+	first, second := &verdict{}, &verdict{findings: []health.Finding{{ID: "broker-down"}}}
+	looks := 0
+	got := untilHealthy(ctx, first, func() *verdict {
+		if looks++; looks == 1 {
+			return second
+		}
+		timeIsUp()
+		return &verdict{err: ctx.Err()}
+	})
+	if got != second {
+		t.Errorf("the verdict is %+v, want %+v", got, second)
+	}
+}
