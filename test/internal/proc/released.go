@@ -34,12 +34,13 @@ func releasedBinary(commit, variable string) func() (string, error) {
 		if path := os.Getenv(variable); path != "" {
 			return path, nil
 		}
-		mod, err := exec.Command("go", "env", "GOMOD").Output()
+		// The module is asked for by name, because test/interop is a module of its own.
+		root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/karstlog/karst").Output()
 		if err != nil {
 			return "", fmt.Errorf("find the module: %w", err)
 		}
 		var stderr strings.Builder
-		cmd := exec.Command(filepath.Join(filepath.Dir(string(mod)), "scripts", "released.sh"), commit)
+		cmd := exec.Command(filepath.Join(strings.TrimSpace(string(root)), "scripts", "released.sh"), commit)
 		cmd.Stderr = &stderr
 		path, err := cmd.Output()
 		if cmd.ProcessState.ExitCode() == 3 {
