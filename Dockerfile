@@ -1,7 +1,7 @@
 # Two images: the default target holds the static binary and certificates; `--target compat` stands
 # in for other Kafka images. See docs/install.md. Use nothing that only BuildKit has: the classic
 # builder must work too.
-FROM golang:1.26 AS build
+FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
@@ -9,7 +9,8 @@ COPY . .
 ARG VERSION=
 ARG COMMIT=unknown
 ARG DATE=unknown
-RUN CGO_ENABLED=0 go build -trimpath -gcflags=all=-dwarf=false \
+# A higher GOGC makes the compiler faster, at the cost of more memory.
+RUN CGO_ENABLED=0 GOGC=400 go build -trimpath -gcflags=all=-dwarf=false \
       -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
 RUN mkdir /out/licenses && cp LICENSE schema/proto/NOTICE /out/licenses && \
       scripts/licenses.sh /out/kctl >/out/licenses/THIRD_PARTY_LICENSES

@@ -69,7 +69,7 @@ func buildBases(t *testing.T) {
 	run(t, buildah("config", "--env", "PATH=/stand-in:/go/root/bin:/usr/bin:/usr/sbin",
 		"--env", "GOMODCACHE=/go/modules", "--env", "GOCACHE=/go/cache", "--env", "GOPROXY=off", id)...)
 	run(t, buildah("commit", "--rm", id, "docker.io/library/"+hostImage)...)
-	run(t, buildah("tag", hostImage, "docker.io/library/golang:1.26")...)
+	run(t, buildah("tag", hostImage, "docker.io/library/golang:1.27")...)
 }
 
 func inspect(t *testing.T, image string) imageConfig {

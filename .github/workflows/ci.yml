@@ -11,7 +11,7 @@ jobs:
     timeout-minutes: 90
     # .ci/run installs Debian's packages, and needs root for network namespaces and loop devices.
     container:
-      image: golang:1.26-bookworm
+      image: golang:1.26-bookworm # the oldest supported Go version
       options: --privileged --init
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
@@ -28,11 +28,12 @@ jobs:
       fail-fast: false
       matrix:
         runner: [macos-15, ubuntu-24.04-arm] # both are arm64
+        go: ["1.26", "1.27"]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 45
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
       - uses: actions/setup-go@44694675825211faa026b3c33043df3e48a5fa00 # v6.0.0
         with:
-          go-version: "1.26"
+          go-version: ${{ matrix.go }}
       - run: make test

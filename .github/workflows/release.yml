@@ -41,7 +41,7 @@ jobs:
           VERSION: ${{ steps.names.outputs.version }}
           IMAGE: ${{ steps.names.outputs.image }}
         run: |
-          docker run --rm -v "$PWD:/src" -w /src -e VERSION -e IMAGE golang:1.26-bookworm \
+          docker run --rm -v "$PWD:/src" -w /src -e VERSION -e IMAGE golang:1.27-bookworm \
             sh -ec 'git config --global --add safe.directory /src; make dist'
       - uses: actions/attest-build-provenance@a2bbfa25375fe432b6a289bc6b6cd05ecd0c4c32 # v4.1.0
         with:

@@ -22,4 +22,4 @@ printf '#!/bin/sh\ncase $1 in build) install -D /kctl /out/kctl ;; env) echo / ;
 chmod +x usr/bin/{apt-get,go}
 echo stand-in >LICENSE
 tar -c . | docker import - debian:12-slim
-docker tag debian:12-slim golang:1.26
+docker tag debian:12-slim golang:1.27
