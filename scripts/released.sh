@@ -1,6 +1,7 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
-#   scripts/released.sh [3b7efb8|603f0a9|eb398c0c|c31f508b|9cf08b46|b934a3fd]     cluster level 1 (the default) to 6
+#   scripts/released.sh [COMMIT]
+# test/internal/proc/released.go lists the commits. The default is that of 0.1.0.
 # The status is 3 if the history is missing.
 set -eu
 commit=${1:-3b7efb8}

@@ -141,7 +141,7 @@ func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
 
 func TestLastReleaseOpensARepairedLog(t *testing.T) {
 	testkit.SlowParallel(t)
-	s, released := newSite(t, 1), proc.ReleasedAt(t, 5)
+	s, released := newSite(t, 1), proc.Release(t, "0.5.0")
 	b := s.Broker(1)
 	b.SetBinary(released)
 	b.Start()

@@ -153,7 +153,7 @@ func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
 	b := s.Broker(1)
-	b.SetBinary(proc.ReleasedAt(t, 2))
+	b.SetBinary(proc.Release(t, "0.2.0"))
 	b.Start()
 	s.kctl("topic create -c max.message.bytes=0 -c retention.ms=0 -c retention.bytes=0 -- -t")
 	s.kctl("config set broker default log.retention.ms=0 log.retention.bytes=0 max.connections.per.ip=0")

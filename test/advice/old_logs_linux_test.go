@@ -64,7 +64,10 @@ func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 
 func TestOldLogThatIsTheLastCopyStaysAlsoWithTheLastRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	_, released := proc.LastRelease(t)
+	proc.EachReleaseFrom(t, 6, keepLastCopyAfterDowngrade)
+}
+
+func keepLastCopyAfterDowngrade(t *testing.T, released string, _ int) {
 	s := startSite(t, 3, "log.cleaner.backoff.ms=50")
 	s.missTombstone(5)
 	leader, follower := s.Broker(1), s.Broker(2)

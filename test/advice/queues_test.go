@@ -104,7 +104,7 @@ func TestRecipeOfTheWorkQueue(t *testing.T) {
 func TestReleaseFinishesWhatWaited(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 1, quickShares...)
-	b, released := s.Broker(1), proc.ReleasedAt(t, 4)
+	b, released := s.Broker(1), proc.Release(t, "0.4.0")
 	b.SetBinary(released)
 	s.Start()
 	s.kctl("topic create jobs -p 1")

@@ -134,7 +134,7 @@ func TestLongSpreadJobsRunOnceInJava(t *testing.T) {
 // Both clusters work at the same time, so a busy machine slows both alike.
 func TestLongSpreadJobsAreAsFastAsInRelease050(t *testing.T) {
 	const batches, size = 180, 100
-	clusters := []*cluster{serveQueues(t, proc.ReleasedAt(t, 5)), serveQueues(t, proc.Binary(t))}
+	clusters := []*cluster{serveQueues(t, proc.Release(t, "0.5.0")), serveQueues(t, proc.Binary(t))}
 	for _, client := range []string{"java", "librdkafka", "franz-go"} {
 		t.Run(client, func(t *testing.T) {
 			var queues [2]*spreadJobs

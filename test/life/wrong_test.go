@@ -144,7 +144,7 @@ func TestWrongBinariesAreRefuted(t *testing.T) {
 // some ways, so each life goes on until the one that it looks for.
 func TestFaultsOfAReleaseAreFound(t *testing.T) {
 	needWrongFlag(t)
-	release := proc.ReleasedAt(t, 4)
+	release := proc.Release(t, "0.4.0")
 	for _, f := range []struct {
 		name, requires string
 		claim          claim

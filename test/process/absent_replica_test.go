@@ -293,7 +293,7 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.ReleasedAt(t, 2)
+	old := proc.Release(t, "0.2.0")
 	a := newAbsence(t, old)
 	a.missEverything()
 	a.c.Broker(3).Start()

@@ -14,7 +14,7 @@ import (
 
 func TestStoreWaitsForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, store := proc.ReleasedAt(t, 2), t.TempDir()
+	released, store := proc.Release(t, "0.2.0"), t.TempDir()
 	aged := newAgedCluster(t, released, "log.retention.check.interval.ms=100")
 	s := mirrorSite{t: t, Cluster: aged.c}
 	s.topic("t", 1, "local.retention.ms=1") // the release stores it and ignores it

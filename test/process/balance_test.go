@@ -268,7 +268,7 @@ func TestBalancingWaitsForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
 	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: c}}
-	g.Broker(3).SetBinary(proc.ReleasedAt(t, 2))
+	g.Broker(3).SetBinary(proc.Release(t, "0.2.0"))
 	g.whole()
 	g.cl = g.client()
 	g.fill("orders", 8, 50)

@@ -30,7 +30,7 @@ import (
 // The release's cleaner leaves a marker that its own coordinator cannot load.
 func TestGroupsLoadFromAnEmptiedMarkerOfTheRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	b := proc.New(t, proc.Options{Binary: proc.ReleasedAt(t, 3), Settings: slices.Concat(eagerCleaner,
+	b := proc.New(t, proc.Options{Binary: proc.Release(t, "0.3.0"), Settings: slices.Concat(eagerCleaner,
 		[]string{"producer.id.expiration.ms=1000", "log.retention.check.interval.ms=100"})})
 	b.Start()
 	h := newHistory(t, b.Addr)

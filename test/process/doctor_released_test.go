@@ -22,7 +22,7 @@ import (
 func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
 	t.Helper()
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options {
-		return proc.Options{Binary: proc.ReleasedAt(t, 2), Settings: settings}
+		return proc.Options{Binary: proc.Release(t, "0.2.0"), Settings: settings}
 	})
 	c.Broker(1).SetFlags("--bootstrap")
 	return c, c.Broker(1)
@@ -69,7 +69,8 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	// Today's broker writes the markers itself while the metadata log has the decision. A snapshot of
 	// the release drops it; recovering the quorum is the quick way to one.
 	b.Stop()
-	if out, err := exec.Command(proc.ReleasedAt(t, 2), "cluster", "recover", "--data", b.Data, "--yes").CombinedOutput(); err != nil {
+	released := proc.Release(t, "0.2.0")
+	if out, err := exec.Command(released, "cluster", "recover", "--data", b.Data, "--yes").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	b.SetBinary(proc.Binary(t))

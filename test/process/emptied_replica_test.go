@@ -86,7 +86,7 @@ func (a oldRecords) expectAllOnThird() {
 }
 
 func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
-	released := proc.ReleasedAt(t, 5) // the last whose followers apply retention by themselves
+	released := proc.Release(t, "0.5.0") // the last whose followers apply retention by themselves
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
 		"it is upgraded first": func(a oldRecords) {
@@ -125,7 +125,7 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 }
 
 func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
-	a := newOldRecords(t, proc.ReleasedAt(t, 5)) // like Kafka, it records no agreed start
+	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed start
 	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
 	for id := 1; id <= 3; id++ {
 		a.upgrade(id)

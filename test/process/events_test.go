@@ -56,7 +56,7 @@ func TestHistoryOutlivesKillsAndNeedsNoQuorum(t *testing.T) {
 
 func TestHistoryBesideAndAfterAReleaseWithoutIt(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.ReleasedAt(t, 5)
+	released := proc.Release(t, "0.5.0")
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: released} })
 	c.Start()
 	c.AwaitHealth()

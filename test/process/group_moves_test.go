@@ -12,7 +12,7 @@ import (
 
 func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.ReleasedAt(t, 5)
+	released := proc.Release(t, "0.5.0")
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	b := c.Broker(1)
 	restart := func(binary string) {

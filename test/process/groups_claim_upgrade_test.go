@@ -16,7 +16,7 @@ import (
 // Groups allow nothing before level 4, and are not relayed to an older broker.
 func TestGroupsWaitForTheLastUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	provider, old := ssotest.Start(t), proc.ReleasedAt(t, 3)
+	provider, old := ssotest.Start(t), proc.Release(t, "0.3.0")
 	shared := []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"}
 	groups := append(provider.Settings(t), "karst.sasl.oauthbearer.groups.claim.name=groups")
 	c := proc.NewClusterOf(t, 2, func(id int) proc.Options {

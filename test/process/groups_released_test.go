@@ -13,8 +13,8 @@ import (
 // Groups store their activity and their losses unasked, so that must not end the way back.
 func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.ReleasedAt(t, 5) // the last that stores neither
-	_, last := proc.LastRelease(t)
+	released := proc.Release(t, "0.5.0") // the last that stores neither
+	withoutHabits := proc.Release(t, "0.6.0")
 	c := proc.NewCluster(t, 1)
 	b := c.Broker(1)
 	b.SetBinary(released) // it founds the cluster
@@ -53,7 +53,7 @@ func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 		}
 	}
 	allSay("Has lost 8 records", "classic", "consumer", "share")
-	restartWith(last) // it stores both, but no habits
+	restartWith(withoutHabits) // it stores both, but no habits
 	allSay("Has lost 8 records", "classic", "consumer", "share")
 	restartWith(released)
 	allSay("nothing to read", "classic", "consumer")

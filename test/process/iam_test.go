@@ -139,7 +139,7 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 
 func TestMirrorLogsInWithAnAccessKeyAfterAnUpgrade(t *testing.T) {
 	s := startMSK(t)
-	target := s.newTarget(proc.ReleasedAt(t, 5), "karst.mirror.key="+strings.Repeat("k", 32))
+	target := s.newTarget(proc.Release(t, "0.5.0"), "karst.mirror.key="+strings.Repeat("k", 32))
 	target.Stop()
 	target.SetBinary(proc.Binary(t))
 	target.Start()

@@ -67,7 +67,7 @@ func TestReleaseOpensAnImportAndChangesMarkedTopics(t *testing.T) {
 		t.Error("doctor does not name a topic without a policy")
 	}
 	b.Stop()
-	b.SetBinary(proc.ReleasedAt(t, 2))
+	b.SetBinary(proc.Release(t, "0.2.0"))
 	b.Start()
 	demandImported(t, b.Addr)
 	demandNewProducerID(t, b.Addr)

@@ -64,7 +64,7 @@ func formLargeGroup(t *testing.T, c *proc.Cluster, subscription []byte) error {
 
 func TestLargeGroupsKeepTheWayBackToTheRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, store := proc.ReleasedAt(t, 5), "karst.store=file://"+t.TempDir()
+	released, store := proc.Release(t, "0.5.0"), "karst.store=file://"+t.TempDir()
 	c := proc.NewCluster(t, 3, store, "karst.backup=true", "offsets.topic.num.partitions=1",
 		fmt.Sprint("group.initial.rebalance.delay.ms=", 500+50**largeGroupMembers), "log.cleaner.backoff.ms=200")
 	run := func(binary string) {

@@ -109,7 +109,7 @@ func TestLogDirsCanBeCordonedButNotAll(t *testing.T) {
 
 func TestLogDirsThatAReleaseHasAllCordonedStillServe(t *testing.T) {
 	c, _, _ := twoRelativeDirs(t)
-	_, released := proc.LastRelease(t)
+	released := proc.Release(t, "0.6.0") // the last release that allows cordoning all log directories
 	b := c.Broker(1)
 	b.SetBinary(released)
 	b.Start()

@@ -21,7 +21,7 @@ func (s mirrorSite) restartAs(binary string, between func()) {
 
 func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, current := proc.ReleasedAt(t, 3), proc.Binary(t)
+	released, current := proc.Release(t, "0.3.0"), proc.Binary(t)
 	main, standby := mirrorSites(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
@@ -64,7 +64,7 @@ func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
 
 func TestMoveGoesOnThroughAnUpgradeAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, current := proc.ReleasedAt(t, 5), proc.Binary(t)
+	released, current := proc.Release(t, "0.5.0"), proc.Binary(t)
 	source, here := mirrorSites(t, 1, 3, proc.Options{Binary: released})
 	source.topic("t", 1)
 	here.mirror(0, "create", "old", "--from", source.address())

@@ -10,7 +10,7 @@ import (
 
 // releasedSource is a broker of level 2 with two records in t.
 func releasedSource(t *testing.T) mirrorSite {
-	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Binary: proc.ReleasedAt(t, 2)} })
+	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Binary: proc.Release(t, "0.2.0")} })
 	source := mirrorSite{Cluster: c, t: t}
 	source.whole()
 	source.topic("t", 1)
@@ -23,7 +23,7 @@ func TestMirrorWaitsForTheLastUpgrade(t *testing.T) {
 	source := releasedSource(t)
 	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 3)}
 	last := local.Broker(3)
-	last.SetBinary(proc.ReleasedAt(t, 2))
+	last.SetBinary(proc.Release(t, "0.2.0"))
 	local.whole()
 	for _, flags := range [][]string{{"--dry-run"}, nil} {
 		out, said, status := local.Kctl(append([]string{"mirror", "create", "old", "--from", source.address()}, flags...)...)
@@ -46,7 +46,7 @@ func TestMirrorWaitsForTheLastUpgrade(t *testing.T) {
 
 func TestOnlyAMirrorThatWasMadeEndsTheWayToTheLastRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	source, released := releasedSource(t), proc.ReleasedAt(t, 2)
+	source, released := releasedSource(t), proc.Release(t, "0.2.0")
 	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := local.Broker(1)
 	restart := func(binary string) {

@@ -127,7 +127,11 @@ func TestABrokerThatKeepsCrashingIsAFinding(t *testing.T) {
 
 func TestAcceptedFindingsOutlastAnUpgradeAndTheWayBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, c := proc.ReleasedAt(t, 6), proc.NewCluster(t, 3)
+	proc.EachReleaseFrom(t, 6, keepAcceptedFindings)
+}
+
+func keepAcceptedFindings(t *testing.T, old string, _ int) {
+	c := proc.NewCluster(t, 3)
 	c.Broker(1).SetBinary(old)
 	c.Broker(2).SetBinary(old)
 	c.Start()

@@ -105,7 +105,7 @@ func TestLoneBrokerRefusesMetadataThatIsOlderThanItsLogs(t *testing.T) {
 // The release gets the directory straight from the recovery, and again after a run of this version.
 func TestReleaseServesARecoveredDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.ReleasedAt(t, 5)
+	released := proc.Release(t, "0.5.0")
 	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := s.Broker(1)
 	b.SetBinary(released)

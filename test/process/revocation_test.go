@@ -155,7 +155,7 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 
 func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
+	old, current := proc.Release(t, "0.2.0"), proc.Binary(t)
 	c := startSecuredCluster(t, current, old)
 	first, second := c.Broker(1), c.Broker(2)
 	c.demand("needs cluster level 3", 2, "user", "revoke", "ann")

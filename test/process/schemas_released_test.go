@@ -20,7 +20,7 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 			testkit.Unable(t, "%v", err)
 		}
 	}
-	released := proc.ReleasedAt(t, 3)
+	released := proc.Release(t, "0.3.0")
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Binary: released} })
 	c.Start()
 	b := c.Broker(1)

@@ -15,7 +15,7 @@ func TestCommitThatNeedsASyncPassesAReleasedLeader(t *testing.T) {
 	testkit.SlowParallel(t)
 	c := proc.NewCluster(t, 3)
 	old := c.Broker(3)
-	old.SetBinary(proc.ReleasedAt(t, 2))
+	old.SetBinary(proc.Release(t, "0.2.0"))
 	c.Start()
 	c.AwaitHealth()
 	for controller(t, c) == 3 {

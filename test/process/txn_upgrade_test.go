@@ -19,7 +19,7 @@ import (
 // decisions whose markers old leaders wrote, and none of those may end the open transaction.
 func TestTransactionsOfOneEpochDuringAnUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := proc.ReleasedAt(t, 2), proc.Binary(t)
+	old, current := proc.Release(t, "0.2.0"), proc.Binary(t)
 	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: old} })
 	c.Start()
 	c.AwaitHealth()

@@ -212,7 +212,7 @@ func TestRollingUpgradeAndDowngrade(t *testing.T) {
 func TestTheSettingForImpairedBrokersBarsAReleaseWhileItIsSet(t *testing.T) {
 	testkit.SlowParallel(t)
 	const setting = "karst.impaired.avoid.enable"
-	old, c := proc.ReleasedAt(t, 4), proc.NewCluster(t, 3)
+	old, c := proc.Release(t, "0.4.0"), proc.NewCluster(t, 3)
 	c.Start()
 	c.AwaitHealth()
 	awaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")

@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -13,19 +14,30 @@ import (
 	"github.com/karstlog/karst/internal/testkit"
 )
 
-// releases are all released versions, oldest first. A variable can name a binary, for a checkout
-// without git history.
-var releases = []struct {
+// release is a released version of Karst. Several releases can have the same cluster level.
+type release struct {
 	version, commit string
-	path            func() (string, error)
-}{
-	{"0.1.0", "3b7efb8", releasedBinary("3b7efb8", "KCTL_RELEASED")},
-	{"0.2.0", "603f0a9", releasedBinary("603f0a9", "KCTL_RELEASED_LEVEL_2")},
-	{"0.3.0", "eb398c0c", releasedBinary("eb398c0c", "KCTL_RELEASED_LEVEL_3")},
-	{"0.4.0", "c31f508b", releasedBinary("c31f508b", "KCTL_RELEASED_LEVEL_4")},
-	{"0.5.0", "9cf08b46", releasedBinary("9cf08b46", "KCTL_RELEASED_LEVEL_5")},
-	{"0.6.0", "b934a3fd", releasedBinary("b934a3fd", "KCTL_RELEASED_LEVEL_6")},
+	level           int                    // the highest cluster level that it supports
+	path            func() (string, error) // builds its kctl on first use
 }
+
+// releases are all released versions, oldest first. The environment variable can name an existing
+// binary, for a checkout without git history.
+var releases = []release{
+	newRelease("0.1.0", "3b7efb8", 1, "KCTL_RELEASED"),
+	newRelease("0.2.0", "603f0a9", 2, "KCTL_RELEASED_LEVEL_2"),
+	newRelease("0.3.0", "eb398c0c", 3, "KCTL_RELEASED_LEVEL_3"),
+	newRelease("0.4.0", "c31f508b", 4, "KCTL_RELEASED_LEVEL_4"),
+	newRelease("0.5.0", "9cf08b46", 5, "KCTL_RELEASED_LEVEL_5"),
+	newRelease("0.6.0", "b934a3fd", 6, "KCTL_RELEASED_LEVEL_6"),
+	newRelease("0.7.0", "bd831148", 6, "KCTL_RELEASED_0_7_0"),
+}
+
+func newRelease(version, commit string, level int, variable string) release {
+	return release{version, commit, level, releasedBinary(commit, variable)}
+}
+
+func newestVersion() string { return releases[len(releases)-1].version }
 
 var errNoHistory = errors.New("this test builds a release from git history, which is missing")
 
@@ -55,24 +67,29 @@ func releasedBinary(commit, variable string) func() (string, error) {
 // Released is the path of the first release's kctl, which has cluster level 1.
 func Released(t testing.TB) string {
 	t.Helper()
-	return ReleasedAt(t, 1)
+	return Release(t, "0.1.0")
 }
 
-// ReleasedAt is the path of the kctl that was released with a cluster level. scripts/released.sh
-// builds it, which takes minutes, so the test is a slow one.
+// Release returns the path of the kctl of a released version, such as "0.6.0". Use it for a test
+// that depends on the behaviour of that version. scripts/released.sh builds the binary, which takes
+// minutes, so the test is a slow one.
 //
-// Only the newest release judges every change. With NEWEST_RELEASE_ONLY=1 a test of an older one is
-// skipped, and `make test-releases` runs it. That target finds it by its name.
-func ReleasedAt(t testing.TB, level int) string {
+// With NEWEST_RELEASE_ONLY=1, a test that asks for any release but the newest is skipped. It runs
+// in `make test-releases`, which selects tests by name.
+func Release(t testing.TB, version string) string {
 	t.Helper()
 	if name, _, _ := strings.Cut(t.Name(), "/"); !strings.Contains(name, "Release") && !strings.Contains(name, "Upgrade") {
 		t.Fatal("the name of a test that runs a release must contain Release or Upgrade")
 	}
+	i := slices.IndexFunc(releases, func(r release) bool { return r.version == version })
+	if i < 0 {
+		t.Fatalf("%q is not a released version", version)
+	}
 	testkit.Slow(t)
-	if level < len(releases) && os.Getenv("NEWEST_RELEASE_ONLY") == "1" {
+	if version != newestVersion() && os.Getenv("NEWEST_RELEASE_ONLY") == "1" {
 		t.Skip("slow: `make test-releases` runs it")
 	}
-	path, err := releases[level-1].path()
+	path, err := releases[i].path()
 	if errors.Is(err, errNoHistory) {
 		testkit.Unable(t, "%v", err)
 	} else if err != nil {
@@ -84,7 +101,7 @@ func ReleasedAt(t testing.TB, level int) string {
 // LastRelease returns the version of the newest release, and the path of its kctl.
 func LastRelease(t testing.TB) (version, path string) {
 	t.Helper()
-	return releases[len(releases)-1].version, ReleasedAt(t, len(releases))
+	return newestVersion(), Release(t, newestVersion())
 }
 
 // IsReleased reports whether `kctl version` has printed the number of a release. A suffix does not
@@ -104,10 +121,13 @@ func EachRelease(t *testing.T, test func(t *testing.T, released string)) {
 	EachReleaseFrom(t, 1, func(t *testing.T, released string, _ int) { test(t, released) })
 }
 
-// EachReleaseFrom is EachRelease from the cluster level first on. The test gets the level too.
+// EachReleaseFrom runs a subtest for each release whose cluster level is at least first. The test
+// also gets the release's level.
 func EachReleaseFrom(t *testing.T, first int, test func(t *testing.T, released string, level int)) {
-	for level := first; level <= len(releases); level++ {
-		t.Run(releases[level-1].commit, func(t *testing.T) { test(t, ReleasedAt(t, level), level) })
+	for _, r := range releases {
+		if r.level >= first {
+			t.Run(r.commit, func(t *testing.T) { test(t, Release(t, r.version), r.level) })
+		}
 	}
 }
 
