@@ -214,7 +214,11 @@ func TestLoginsAndRightsAreToldOnlyToThoseWhoMaySeeThem(t *testing.T) {
 	r.Must(has(all, "salaries", "User:app lacks the Describe permission", "!mallory", "HTTP_401", "!hunter2"))
 	r.Must(has(all, "before the SASL login", "password", "new connections of User:app"))
 	r.Must(testkit.Unless(strings.Count(all, "connections-refused") == 3, "want app, strangers and HTTP: %s", all))
-	testkit.AwaitCostly(t, func() error { return has(r.mustKctl("events"), "User:app") })
+	// The findings can enter the history in different examinations. Wait for each one whose names
+	// must be hidden below.
+	testkit.AwaitCostly(t, func() error {
+		return has(r.mustKctl("events"), "clients-refused", "salaries", "new connections of User:app")
+	})
 	file := filepath.Join(t.TempDir(), "bundle")
 	r.Must(exec.Command(proc.Binary(t), append([]string{"doctor", "-b", r.addr, "--bundle", file}, r.login...)...).Run())
 	packed, err := os.ReadFile(file)
