@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -361,11 +362,24 @@ func TestLagStaysTrueUnderTheRateLimit(t *testing.T) {
 
 func TestLagStaysTrueUnderTheSourcesQuota(t *testing.T) {
 	r := newRig(t, nil, nil)
+	var throttled atomic.Bool
 	linktest.Script(r.source, func(_ int32, resp *kmsg.FetchResponse) {
 		resp.ThrottleMillis, resp.Topics = 600_000, nil
+		throttled.Store(true)
+	})
+	testkit.Eventually(t, "a throttled fetch", throttled.Load)
+
+	// While that response is in transit, the fetcher expects it to report new records, and does
+	// not ask for the end offsets. One ListOffsets request may have begun before the fetch, but a
+	// second one shows that the response has arrived.
+	listings := func() int { return len(linktest.Requests[*kmsg.ListOffsetsRequest](r.source)) }
+	before := listings()
+	testkit.Eventually(t, "the fetcher to notice the quota", func() bool {
+		r.Progress("t", 0)
+		return listings() >= before+2
 	})
 	r.source.Write("t", 0, "d")
-	testkit.Eventually(t, "the lag to show", func() bool { return r.Progress("t", 0).LagRecords == 1 })
+	r.wantLag("t", 1)
 	r.source.Write("t", 0, "e")
 	r.wantLag("t", 2)
 }
