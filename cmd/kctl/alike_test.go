@@ -574,7 +574,7 @@ func startOtherRegistry(s *stage) {
 
 // openTransactions leaves one open in orders-0, and one that hangs in orders-1.
 func openTransactions(s *stage) {
-	cl := s.client(kgo.TransactionalID("pay"))
+	cl := s.client(kgo.TransactionalID("pay"), kgo.TransactionTimeout(15*time.Minute))
 	s.check(cl.BeginTransaction())
 	s.check(cl.ProduceSync(s.Context(), &kgo.Record{Topic: "orders"}).FirstErr())
 	hang(s.T, s.addr, "orders", 1)
