@@ -39,8 +39,12 @@ func TestCompletionOfNames(t *testing.T) {
 		"topic describe o": "orders", "partition list o": "orders", "group reset billing --topic o": "orders",
 	} {
 		// A lookup that takes long gives nothing, so a busy machine may need several.
-		w.until(line+" gives anything", func() bool { return complete(line) != "" })
-		if got := complete(line); got != want {
+		var got string
+		w.until(line+" gives anything", func() bool {
+			got = complete(line)
+			return got != ""
+		})
+		if got != want {
 			t.Errorf("%q completes to %q, want %q", line, got, want)
 		}
 	}
