@@ -422,7 +422,12 @@ func TestReassignmentCompletesWhenTheNewReplicaIsIn(t *testing.T) {
 	}
 	begin([]metadata.BrokerID{2, 3})
 	lead := s.members[0]
-	s.until(lead, "the reassignment", func(im *metadata.Image) bool { p := partition(im, 0); return controller.Reassigning(&p) })
+	// The leader may still see the cancelled reassignment, so compare the partition epoch too.
+	epoch := partition(by.Image(), 0).PartitionEpoch
+	s.until(lead, "the reassignment", func(im *metadata.Image) bool {
+		p := partition(im, 0)
+		return p.PartitionEpoch >= epoch && controller.Reassigning(&p)
+	})
 	p := partition(lead.Image(), 0)
 	errs := lead.ChangeISR(s.within(), []controller.ISRChange{{
 		TopicID: topic.ID, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
