@@ -90,5 +90,6 @@ func connect(t *testing.T, b *karsttest.Broker, opts ...kgo.Opt) *kgo.Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	t.Cleanup(cl.Close)
 	return cl
 }
