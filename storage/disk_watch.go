@@ -5,7 +5,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"os"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -369,14 +368,9 @@ func (f *watchedFile) Map(n int64) (vfs.Mapping, error) {
 	return m, f.w.failOnDiskFault(err)
 }
 
-func (f *watchedFile) Sendfile() *os.File {
-	if f.w.noSendfile.Load() {
-		return nil
-	}
-	return f.File.Sendfile()
-}
-
 var _ commitlog.SendfileDisabler = (*watchedFile)(nil)
+
+func (f *watchedFile) SendfileDisabled() bool { return f.w.noSendfile.Load() }
 
 // DisableSendfile makes all readers of the directory copy through a buffer.
 func (f *watchedFile) DisableSendfile(err error) {

@@ -84,6 +84,11 @@ func TestVanishedLogDirectoryGoesOffline(t *testing.T) {
 
 // A copy has the right size, but appends would not reach it.
 func TestFilesThatAreReplacedByCopies(t *testing.T) {
+	t.Run("with sendfile", func(t *testing.T) { testFilesThatAreReplacedByCopies(t, false) })
+	t.Run("without sendfile", func(t *testing.T) { testFilesThatAreReplacedByCopies(t, true) })
+}
+
+func testFilesThatAreReplacedByCopies(t *testing.T, noSendfile bool) {
 	root := join(t.TempDir(), "log")
 	r := newRig(t, 1, root)
 	d := r.startOn(vfs.OS())
@@ -91,6 +96,7 @@ func TestFilesThatAreReplacedByCopies(t *testing.T) {
 	l := r.log(d, orders, 1)
 	defer l.Abandon()
 	r.fill(l, 3)
+	d.dirs[0].watch.noSendfile.Store(noSendfile)
 	l.CheckFiles()
 	r.must(l.Err(), d.dirs[0].checkRoot())
 	r.must(os.Rename(root, root+".old"), os.CopyFS(root, os.DirFS(root+".old")))

@@ -87,6 +87,8 @@ type osFile struct {
 	raw syscall.RawConn
 }
 
+func (f *osFile) Sendfile() *os.File { return f.File }
+
 func (f *osFile) Size() (int64, error) {
 	i, err := f.Stat()
 	if err != nil {

@@ -14,8 +14,6 @@ import (
 // blockSize is the unit of the block counts. Bsize is only the preferred size of a transfer: 1 MiB on virtiofs.
 func blockSize(s *unix.Statfs_t) int64 { return int64(cmp.Or(s.Frsize, s.Bsize)) }
 
-func (f *osFile) Sendfile() *os.File { return f.File }
-
 // Sync is fdatasync, which syncs data and size but not timestamps.
 func (f *osFile) Sync() error {
 	return f.control("fdatasync", func(fd int) error { return ignoringEINTR(func() error { return unix.Fdatasync(fd) }) })

@@ -5,7 +5,6 @@ package vfs
 import (
 	"errors"
 	"io/fs"
-	"os"
 )
 
 // Outside Linux, files use only what package os offers. Sync is os.File's, which on macOS is F_FULLFSYNC: a plain fsync
@@ -17,8 +16,6 @@ import (
 func (osFS) OpenDisk(name string) (Disk, error) {
 	return nil, &fs.PathError{Op: "syncfs", Path: name, Err: errors.ErrUnsupported}
 }
-
-func (*osFile) Sendfile() *os.File { return nil }
 
 func (*osFile) SyncPrefix(int64) (bool, error) { return false, nil }
 

@@ -93,7 +93,8 @@ type File interface {
 	Name() string
 	// Map maps the first n bytes, read only. Loading mapped bytes can fault: see Guard. n 0 gives an empty mapping.
 	Map(n int64) (Mapping, error)
-	// Sendfile is the descriptor for sendfile, or nil when there is none (memory). It is closed with the File.
+	// Sendfile returns the operating system's file, also on systems without sendfile, or nil for a
+	// file in memory. It is closed with the File.
 	Sendfile() *os.File
 }
 

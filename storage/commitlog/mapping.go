@@ -92,7 +92,7 @@ func (all *mappings) acquire(file *resource[vfs.File], pos int64, n int) *mappin
 
 // create maps a file that has at least end bytes, or returns nil. The caller releases the mapping.
 func (all *mappings) create(file *resource[vfs.File], end int64) *mapping {
-	f := file.v.Sendfile()
+	f := zeroCopyFile(file.v)
 	if f == nil || all.refused.Load() || all.open.Load() >= maxMappings {
 		return nil
 	}

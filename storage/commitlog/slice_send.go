@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"sync"
 	"syscall"
 
@@ -59,12 +60,24 @@ func (s *Slice) WriteTo(w io.Writer) (sent int64, err error) {
 }
 
 // SendfileDisabler is a vfs.File that is told when its file system refuses sendfile.
-type SendfileDisabler interface{ DisableSendfile(cause error) }
+type SendfileDisabler interface {
+	DisableSendfile(cause error)
+	SendfileDisabled() bool
+}
+
+// zeroCopyFile returns the file to use with sendfile or a mapping, or nil if its bytes must be
+// copied through a buffer.
+func zeroCopyFile(f vfs.File) *os.File {
+	if d, ok := f.(SendfileDisabler); ok && d.SendfileDisabled() {
+		return nil
+	}
+	return f.Sendfile()
+}
 
 // writeTCP sends the bytes with sendfile. If it returns early without an error, the caller must
 // send the rest through a buffer.
 func (s *Slice) writeTCP(c *net.TCPConn) (int64, error) {
-	f := s.file.v.Sendfile()
+	f := zeroCopyFile(s.file.v)
 	if f == nil {
 		return 0, nil
 	}
