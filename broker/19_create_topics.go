@@ -115,6 +115,7 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 	layers.Topic = a.admin.View().WithChosenMinISR(asked, int(out.ReplicationFactor), layers.Topic)
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := layers.TopicValue(o.Name)
+		o.Sensitive = o.Sensitive || isOversized(v.Text)
 		s := kmsg.NewCreateTopicsResponseTopicConfig()
 		s.Name, s.Value, s.Source, s.IsSensitive = o.Name, visibleConfigValue(o, v), int8(v.Source), o.Sensitive
 		out.Configs = append(out.Configs, s)

@@ -41,7 +41,11 @@ func (a *adminAPI) describeConfigs(c *protocol.Call, req *kmsg.DescribeConfigsRe
 			out.Configs, err = a.configs(&r, req)
 		}
 		out.ErrorCode, out.ErrorMessage = codeOf(err), errorMessage(err)
-		size := resp.add(out)
+		size, err := resp.add(out)
+		if err != nil {
+			c.Fail(err)
+			return
+		}
 		again.countAnswerSize(0, size)
 		if defaults {
 			resp.defaults += size
@@ -152,7 +156,7 @@ func configEntries(options []config.Option, names []string, req *kmsg.DescribeCo
 		if !ok || v.Source == config.SourceDefault && slices.Contains(config.ThrottleRates(), o.Name) {
 			continue
 		}
-		o.Sensitive = o.Sensitive || v.Option.Sensitive
+		o.Sensitive = o.Sensitive || v.Option.Sensitive || isOversized(v.Text)
 		e := newConfigEntry(o, req)
 		e.Value, e.Source, e.IsDefault = visibleConfigValue(o, v), kmsg.ConfigSource(v.Source),
 			v.Source == config.SourceDefault
@@ -191,11 +195,16 @@ func newConfigEntry(o config.Option, req *kmsg.DescribeConfigsRequest) configEnt
 func synonym(o config.Option, s config.Synonym) kmsg.DescribeConfigsResponseResourceConfigConfigSynonym {
 	out := kmsg.NewDescribeConfigsResponseResourceConfigConfigSynonym()
 	out.Name, out.Source = s.Name, kmsg.ConfigSource(s.Source)
-	if !s.Null && !o.Sensitive {
+	if !s.Null && !o.Sensitive && !isOversized(s.Value) {
 		out.Value = &s.Value
 	}
 	return out
 }
+
+// isOversized reports whether a value is too long for a response. It can come from the broker's
+// file or from an earlier release. Such a value is described as sensitive, which is how the protocol
+// says that a value is set but withheld. A client might write a truncated value back.
+func isOversized(value string) bool { return len(value) > config.MaxValueBytes }
 
 // visibleConfigValue returns the value to send: null if it is unset, or a secret that is not empty.
 func visibleConfigValue(o config.Option, v config.Value) *string {

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol"
 )
 
 // maxDefaultsBytes limits how much of a response may describe groups and subscriptions that have no
@@ -33,18 +34,20 @@ func hasOnlyDefaultConfigs(im *metadata.Image, r metadata.Resource) bool {
 }
 
 // add encodes a resource and returns its size.
-func (r *encodedConfigsResponse) add(resource kmsg.DescribeConfigsResponseResource) int {
+func (r *encodedConfigsResponse) add(resource kmsg.DescribeConfigsResponseResource) (size int, err error) {
 	if resource.ErrorCode != 0 {
 		r.Resources = append(r.Resources, resource)
 	}
 	one := kmsg.DescribeConfigsResponse{Version: r.Version, Resources: []kmsg.DescribeConfigsResponseResource{resource}}
-	r.scratch = one.AppendTo(r.scratch[:0])
+	if r.scratch, err = protocol.AppendResponse(r.scratch[:0], &one); err != nil {
+		return 0, err
+	}
 	row := r.scratch[4+4:] // after the throttle time and the count
 	if r.IsFlexible() {
 		row = r.scratch[4+1 : len(r.scratch)-1] // and before the tagged fields
 	}
 	r.rows = append(r.rows, append([]byte(nil), row...))
-	return len(row)
+	return len(row), nil
 }
 
 // Failed implements protocol.EncodedResponse.

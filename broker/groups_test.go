@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/longstring"
 	"github.com/karstlog/karst/karsttest"
 )
 
@@ -472,9 +473,7 @@ func TestLargeJoinIsRefusedAndLongNamesEndTheConnection(t *testing.T) {
 	if got := ask[*kmsg.JoinGroupResponse](w, 5, req); got.ErrorCode != 10 {
 		t.Errorf("ten megabytes of metadata: %d", got.ErrorCode)
 	}
-	req = joinReq(strings.Repeat("g", 1_000_000), "", nil)
-	req.SetVersion(6)
-	w.send(req)
+	w.sendWithString(joinReq(longstring.Placeholder, "", nil), strings.Repeat("g", 1_000_000))
 	var one [1]byte
 	if n, err := w.conn.Read(one[:]); err == nil {
 		t.Errorf("a group id of a megabyte was answered: %d bytes", n)

@@ -28,11 +28,19 @@ func dial(t testing.TB, b *karsttest.Broker) *wire {
 	return &wire{t: t, conn: conn}
 }
 
-func (w *wire) send(req kmsg.Request) {
+func (w *wire) frame(req kmsg.Request) []byte {
 	w.t.Helper()
 	w.corr++
-	f := kmsg.NewRequestFormatter(kmsg.FormatterClientID("wire"))
-	if _, err := w.conn.Write(f.AppendRequest(nil, req, w.corr)); err != nil {
+	frame := kmsg.NewRequestFormatter(kmsg.FormatterClientID("wire")).AppendRequest(nil, req, w.corr)
+	if frame == nil {
+		w.t.Fatal("the request has a string that is too long to encode: use sendWithString")
+	}
+	return frame
+}
+
+func (w *wire) send(req kmsg.Request) {
+	w.t.Helper()
+	if _, err := w.conn.Write(w.frame(req)); err != nil {
 		w.t.Fatal(err)
 	}
 }

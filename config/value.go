@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"math"
 	"slices"
 	"strconv"
@@ -12,6 +13,20 @@ import (
 	"github.com/karstlog/karst/internal/javanum"
 	"github.com/karstlog/karst/internal/timetext"
 )
+
+// MaxValueBytes is the size of the longest string in Kafka's protocol. A client can neither send
+// nor receive a longer value.
+const MaxValueBytes = 1<<15 - 1
+
+// CheckSize rejects a new value that is longer than MaxValueBytes. It is not part of Option.Check,
+// because values that earlier releases stored, and those in a broker's file, remain valid.
+func CheckSize(name, value string) error {
+	if len(value) <= MaxValueBytes {
+		return nil
+	}
+	return fmt.Errorf("the value of %.256s has %d bytes, which exceeds the maximum value size of %d bytes",
+		name, len(value), MaxValueBytes)
+}
 
 // Check validates a value for the option; the error is a *ValueError in the words of Kafka's ConfigDef. Numbers may carry a
 // unit where the option has one ("7d", "512MiB").
@@ -178,9 +193,10 @@ func SplitList(v string) []string {
 // AppendList is IncrementalAlterConfigs' APPEND: existing elements are not added again.
 func AppendList(current, add string) string {
 	list := SplitList(current)
+	has := setOf(list)
 	for _, a := range SplitList(add) {
-		if !slices.Contains(list, a) {
-			list = append(list, a)
+		if !has[a] {
+			list, has[a] = append(list, a), true
 		}
 	}
 	return strings.Join(list, ",")
@@ -189,14 +205,16 @@ func AppendList(current, add string) string {
 // SubtractList is IncrementalAlterConfigs' SUBTRACT: missing elements are ignored, and removing all leaves the empty value,
 // not the default.
 func SubtractList(current, remove string) string {
-	gone := SplitList(remove)
-	var left []string
-	for _, c := range SplitList(current) {
-		if !slices.Contains(gone, c) {
-			left = append(left, c)
-		}
+	gone := setOf(SplitList(remove))
+	return strings.Join(slices.DeleteFunc(SplitList(current), func(c string) bool { return gone[c] }), ",")
+}
+
+func setOf(list []string) map[string]bool {
+	set := make(map[string]bool, len(list))
+	for _, e := range list {
+		set[e] = true
 	}
-	return strings.Join(left, ",")
+	return set
 }
 
 // century stands for "never" where durations are added or compared.

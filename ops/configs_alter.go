@@ -74,11 +74,25 @@ func (r Resource) Unset(keys ...string) (changes []Alteration) {
 	return changes
 }
 
+// CheckValueSizes returns INVALID_CONFIG for a value that is too long. A broker would return the
+// same error, but the client library cannot send it such a value.
+func CheckValueSizes(changes []Alteration) error {
+	return fault.Each(changes, func(a Alteration) error {
+		if err := config.CheckSize(a.Key, *cmp.Or(a.To, new(""))); err != nil {
+			return fault.About(a.Resource.String(), fault.WithMessage(kerr.InvalidConfig, err.Error()))
+		}
+		return nil
+	})
+}
+
 // AlterOptions control AlterConfigs. Dry only validates. NoWait returns before the change is visible on all brokers.
 type AlterOptions struct{ Dry, NoWait bool }
 
 // AlterConfigs changes settings. It returns the changes of the resources that were not refused.
 func AlterConfigs(ctx context.Context, c Client, changes []Alteration, o AlterOptions) ([]Alteration, error) {
+	if err := CheckValueSizes(changes); err != nil {
+		return nil, err
+	}
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	req.ValidateOnly = o.Dry
 	wanted, pending := wantedValues(changes), map[Resource][]Alteration{}

@@ -27,6 +27,15 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 	topics ...kmsg.CreateTopicsRequestTopic,
 ) ([]TopicOutcome, error) {
 	type topic = kmsg.CreateTopicsRequestTopic
+	var settings []Alteration
+	for _, t := range topics {
+		for _, s := range t.Configs {
+			settings = append(settings, Alteration{Resource: TopicResource(t.Topic), Key: s.Name, To: s.Value})
+		}
+	}
+	if err := CheckValueSizes(settings); err != nil {
+		return nil, err
+	}
 	size := func(t topic) int {
 		return TopicSize(t.Topic, int(t.NumPartitions)+len(t.ReplicaAssignment)+len(t.Configs))
 	}

@@ -219,7 +219,7 @@ func (c Client) WaitForConfigs(ctx context.Context, r Resource, want map[string]
 				return false, nil
 			}
 			for _, c := range res.Configs {
-				if v, asked := want[c.Name]; asked && !c.IsSensitive && !configMatches(c, v, r) {
+				if v, asked := want[c.Name]; asked && (v == nil || !c.IsSensitive) && !configMatches(c, v, r) {
 					return false, nil
 				}
 			}

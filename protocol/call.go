@@ -93,7 +93,13 @@ func (c *Call) Reply(resp kmsg.Response) {
 // replyEncoded answers with r in r's own version.
 func (c *Call) replyEncoded(r kmsg.Response) {
 	p := NewParts()
-	p.buf = r.AppendTo(p.buf)
+	body, err := AppendResponse(p.buf, r)
+	if err != nil {
+		p.Discard()
+		c.Fail(err)
+		return
+	}
+	p.buf = body
 	c.ReplyParts(p)
 }
 

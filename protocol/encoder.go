@@ -25,6 +25,7 @@ func appendArrayLen(dst []byte, n int, flexible bool) []byte {
 }
 
 func appendString(dst []byte, s string, flexible bool) []byte {
+	s = truncateString(s)
 	if flexible {
 		return append(appendUvarint(dst, len(s)+1), s...)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/internal/testkit/longstring"
 )
 
 // anybody serves a listener on which a handshake v0 and one message log in.
@@ -61,7 +62,8 @@ func TestWhatAConnectionKeepsCountsUntilItsLogin(t *testing.T) {
 	t.Parallel()
 	s, addr := anybody(t, ServerOptions{})
 	p, name := dial(t, addr), strings.Repeat("x", 100<<10)
-	p.send(request(1, &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: name, ClientSoftwareVersion: "1"}))
+	hello := &kmsg.ApiVersionsRequest{Version: 3, ClientSoftwareName: longstring.Placeholder, ClientSoftwareVersion: "1"}
+	p.send(longstring.Insert(request(1, hello), name))
 	if _, err := p.Read(make([]byte, 1)); err != nil {
 		t.Fatal(err)
 	}

@@ -237,6 +237,12 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		}
 		value = appendOrSubtract(op.Op, v.effectiveListValue(scope, option, set), value)
 	}
+	// An oversized value that an earlier release stored may stay as it is, or lose elements.
+	if op.Op != OpSubtract && value != v.Image.Configs(r)[op.Name] {
+		if err := checkSize(op.Name, value); err != nil {
+			return err
+		}
+	}
 	if scope == config.ScopeBroker {
 		// Like Kafka, report a bad value as INVALID_REQUEST for a broker setting, and as
 		// INVALID_CONFIG for a topic setting.
@@ -252,6 +258,13 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		return err
 	}
 	set[op.Name] = stored
+	return nil
+}
+
+func checkSize(name, value string) error {
+	if err := config.CheckSize(name, value); err != nil {
+		return &ConfigError{Name: name, Reason: err.Error(), Err: err}
+	}
 	return nil
 }
 
@@ -288,7 +301,7 @@ func (v View) effectiveListValue(scope config.Scope, o config.Option, set map[st
 func storedText(scope config.Scope, name, value string) (string, error) {
 	o, ok := config.Lookup(scope, name)
 	if !ok {
-		if scope == config.ScopeBroker && name != "" {
+		if scope == config.ScopeBroker && name != "" && len(name) <= config.MaxValueBytes {
 			return value, nil
 		}
 		return "", unknownOption(scope, name)

@@ -221,6 +221,9 @@ func (v View) topicConfigs(values []ConfigValue) (map[string]string, error) {
 		if c.Value == nil {
 			return nil, &ConfigError{Name: c.Name, Reason: fmt.Sprintf("Null value is not allowed for the setting %q of a new topic.", c.Name)}
 		}
+		if err := checkSize(c.Name, *c.Value); err != nil {
+			return nil, err
+		}
 		stored, err := storedText(config.ScopeTopic, c.Name, *c.Value)
 		if err != nil {
 			return nil, err

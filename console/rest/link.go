@@ -60,6 +60,10 @@ func askBroker[R kmsg.Response](c *call, broker metadata.BrokerID, req kmsg.Requ
 // request for the duration wait. After an error, the broker has not received the whole request.
 func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Request, wait time.Duration,
 ) (*brokerConn, error) {
+	frame := (&rawconn.Conn{ClientID: clientID}).AppendRequest(frameFor(req), req)
+	if frame == nil {
+		return nil, invalid("%v", protocol.ErrFieldTooLong)
+	}
 	key := brokerConnKey{c.user.Principal, c.user.Host, to, strings.Join(c.user.Groups, "\x00")}
 	l, ok := c.s.links.take(key)
 	if !ok {
@@ -70,7 +74,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 		if err != nil {
 			return nil, unreachable{fmt.Errorf("broker %d cannot be reached: %w", to, err)}
 		}
-		l = &brokerConn{conn: rawconn.Conn{Conn: conn, ClientID: clientID}, key: key}
+		l = &brokerConn{conn: rawconn.Conn{Conn: conn}, key: key}
 	}
 	if err := cmp.Or(ctx.Err(), c.loginRevoked()); err != nil { // after Dial, as package relay asks
 		l.drop()
@@ -78,7 +82,7 @@ func (c *call) request(ctx context.Context, to metadata.BrokerID, req kmsg.Reque
 	}
 	l.stopWatching = context.AfterFunc(ctx, l.drop)
 	_ = l.conn.SetDeadline(time.Now().Add(wait + brokerTimeout)) // the write reports a closed connection
-	_, err := l.conn.Write(l.conn.AppendRequest(frameFor(req), req))
+	_, err := l.conn.Write(frame)
 	return l, c.closeOnError(l, err)
 }
 

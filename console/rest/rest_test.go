@@ -265,3 +265,9 @@ func FuzzCursor(f *testing.F) {
 		}
 	})
 }
+
+func TestGroupNameThatIsTooLongToEncodeIsABadRequest(t *testing.T) {
+	withRig(t, func(r *rig) {
+		r.expect("GET /v1/topics/t/records?group="+strings.Repeat("g", 40_000), "", 400, "at most 32767 bytes")
+	})
+}

@@ -17,6 +17,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kbin"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
 )
 
 // Conn is a connection to a broker. One goroutine may send while another receives.
@@ -29,13 +31,18 @@ type Conn struct {
 }
 
 // AppendRequest appends the frame of a request to dst, which must be empty but may have capacity.
+// It returns nil if a field is too long to encode.
 func (c *Conn) AppendRequest(dst []byte, req kmsg.Request) []byte {
 	return kmsg.NewRequestFormatter(kmsg.FormatterClientID(c.ClientID)).AppendRequest(dst, req, 0)
 }
 
 // Call sends a request and reads its response into resp, as Receive does.
 func (c *Conn) Call(req kmsg.Request, resp kmsg.Response) error {
-	if _, err := c.Write(c.AppendRequest(nil, req)); err != nil {
+	frame := c.AppendRequest(nil, req)
+	if frame == nil {
+		return protocol.ErrFieldTooLong
+	}
+	if _, err := c.Write(frame); err != nil {
 		return err
 	}
 	resp.SetVersion(req.GetVersion())

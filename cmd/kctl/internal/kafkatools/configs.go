@@ -240,6 +240,9 @@ func alterEntity(ctx context.Context, a *aliasCall, l *admin.Client, e entity) e
 		changes = append(changes, ops.Alteration{Resource: r, Key: k, Op: kmsg.IncrementalAlterConfigOpDelete})
 		want[k] = nil
 	}
+	if err := ops.CheckValueSizes(changes); err != nil {
+		return err
+	}
 	for _, loss := range configops.Losses(ctx, l.Ops(), changes) { // Kafka's tool does not ask
 		a.s.Warn("%s", loss)
 	}
