@@ -95,12 +95,29 @@ func copyBrokersOf(p *metadata.Partition) (c partitionops.Copy) {
 	return c
 }
 
+// largeTopic is the number of partitions from which a list of throttled replicas can be too long for
+// a config value. The console then sets the list to *, so it also removes a * from such a topic. On a
+// smaller topic a * is the operator's own setting, and stays.
+const largeTopic = 500
+
+func (v *visit) isLargeTopic(name string) bool {
+	t, ok := v.Image().Topic(name)
+	return ok && len(t.Partitions) >= largeTopic
+}
+
 // addThrottledReplicas adds to a topic's lists of throttled replicas. A list that is * covers them
 // already.
 func addThrottledReplicas(v *visit, topic string, copies partitionops.Copies) error {
-	changes := slices.DeleteFunc(copies.Lists(kmsg.IncrementalAlterConfigOpAppend), func(a ops.Alteration) bool {
-		return v.topicSetting(topic, a.Key) == "*"
-	})
+	var changes []ops.Alteration
+	for _, change := range copies.Lists(kmsg.IncrementalAlterConfigOpAppend) {
+		switch current := v.topicSetting(topic, change.Key); {
+		case current == partitionops.AllReplicas:
+		case v.isLargeTopic(topic):
+			changes = append(changes, partitionops.WidenIfTooLong(change, current))
+		default:
+			changes = append(changes, change)
+		}
+	}
 	if len(changes) > 0 && !v.seesTopic(topic) {
 		return refuse(http.StatusForbidden, "You may not describe the topic.")
 	}
@@ -135,7 +152,9 @@ func throttleForms(v *visit) {
 		}, nil
 	})
 	v.action(page.Form{
-		Title: "Remove throttle", Help: "This removes the cluster's rate, and every topic's list of throttled replicas unless it is *.",
+		Title: "Remove throttle",
+		Help: fmt.Sprintf("This removes the cluster's rate and every topic's lists of throttled replicas. "+
+			"A topic with fewer than %d partitions keeps a list that is *.", largeTopic),
 	}, func() (ops.Change, error) {
 		return ops.Change{
 			Apply: func(context.Context) error { return removeThrottle(v) }, Confirm: v.ops().WaitForMetadata,
@@ -176,7 +195,8 @@ func removeThrottle(v *visit) error {
 	var changes []ops.Alteration
 	for t := range v.Image().Topics() {
 		for _, name := range []string{partitionops.LeaderReplicas, partitionops.FollowerReplicas} {
-			if list := v.topicSetting(t.Name, name); list != "" && list != "*" && v.seesTopic(t.Name) {
+			list := v.topicSetting(t.Name, name)
+			if list != "" && (list != partitionops.AllReplicas || v.isLargeTopic(t.Name)) && v.seesTopic(t.Name) {
 				changes = append(changes, ops.TopicResource(t.Name).Unset(name)...)
 			}
 		}

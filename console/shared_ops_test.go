@@ -3,11 +3,13 @@ package console_test
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
@@ -60,4 +62,43 @@ func TestConsoleStartsNoMoveThatItCannotThrottle(t *testing.T) {
 	if err != nil || len(topics["t"].Partitions[0].Replicas) > 1 {
 		t.Errorf("%+v, %v", topics, err)
 	}
+}
+
+// A list of this topic's replicas would exceed the size limit of a config value.
+func TestConsoleThrottlesATopicWithThousandsOfPartitions(t *testing.T) {
+	testkit.Slow(t)
+	const partitions = 2700
+	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
+	client, u := connect(t, c.Bootstrap()), newUser(t, c.Broker(1))
+	large := kmsg.CreateTopicsRequestTopic{Topic: "large", NumPartitions: -1, ReplicationFactor: -1}
+	var moves kadm.AlterPartitionAssignmentsReq
+	for p := range int32(partitions) {
+		large.ReplicaAssignment = append(large.ReplicaAssignment,
+			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: p, Replicas: []int32{1, 2}})
+		moves.Assign("large", p, []int32{1, 3})
+	}
+	small := kmsg.CreateTopicsRequestTopic{
+		Topic: "small", NumPartitions: 1, ReplicationFactor: 1,
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "leader.replication.throttled.replicas", Value: new("*")}},
+	}
+	create := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{large, small}, TimeoutMillis: 60_000}
+	if r, err := create.RequestWith(t.Context(), client); err != nil || r.Topics[0].ErrorCode+r.Topics[1].ErrorCode != 0 {
+		t.Fatal(r, err)
+	}
+	awaitVoters(t, u)
+	c.Broker(3).Stop() // so that the moves cannot finish
+	retry(t, func() error {
+		started, err := kadm.NewClient(client).AlterPartitionAssignments(t.Context(), moves)
+		return cmp.Or(err, started.Error())
+	})
+	u.await(200, "/moves?format=json", fmt.Sprintf(`"moving_partitions":%d`, partitions))
+
+	const lists = "/topic/settings?format=csv&name="
+	changeMoves(t, u, "do=Set throttle&rate=2")
+	u.await(200, lists+"large", "leader.replication.throttled.replicas,*,")
+	u.await(200, lists+"large", `follower.replication.throttled.replicas,"0:3,`)
+	changeMoves(t, u, "do=Remove throttle")
+	u.await(200, lists+"large", "leader.replication.throttled.replicas,,default")
+	u.await(200, lists+"large", "follower.replication.throttled.replicas,,default")
+	u.await(200, lists+"small", "leader.replication.throttled.replicas,*,")
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -70,6 +71,19 @@ func (all Copies) Lists(op kmsg.IncrementalAlterConfigOp) (changes []ops.Alterat
 		changes = append(changes, list(LeaderReplicas, leaders[topic]), list(FollowerReplicas, followers[topic]))
 	}
 	return changes
+}
+
+// AllReplicas is the list of throttled replicas that covers a whole topic.
+const AllReplicas = "*"
+
+// WidenIfTooLong returns a change from Lists, unless the resulting list would exceed the size limit
+// of a config value. In that case it returns a change that throttles all replicas of the topic,
+// which still delays only those outside the ISR. current is the list that the change appends to.
+func WidenIfTooLong(change ops.Alteration, current string) ops.Alteration {
+	if len(config.AppendList(current, *change.To)) > config.MaxValueBytes {
+		return change.Resource.Set(AllReplicas, change.Key)[0]
+	}
+	return change
 }
 
 // Rates returns the changes that limit a broker's throttled replication in both directions.

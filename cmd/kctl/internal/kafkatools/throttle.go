@@ -44,8 +44,10 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving par
 }
 
 // throttleSettings limits replication on the brokers that take part, as Kafka's tool does.
-func throttleSettings(moving partitionops.Copies, rate int64) []ops.Alteration {
-	changes := moving.Lists(kmsg.IncrementalAlterConfigOpSet)
+func throttleSettings(moving partitionops.Copies, rate int64) (changes []ops.Alteration) {
+	for _, list := range moving.Lists(kmsg.IncrementalAlterConfigOpSet) {
+		changes = append(changes, partitionops.WidenIfTooLong(list, ""))
+	}
 	for _, id := range moving.Brokers() {
 		changes = append(changes, partitionops.Rates(ops.BrokerResource(id), rate)...)
 	}
