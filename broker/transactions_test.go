@@ -296,15 +296,20 @@ func TestOffsetsOfAGroupThatNobodyAskedFor(t *testing.T) {
 
 // TestOverdueTransactionIsAborted: its producer finds out, and may go on with a new epoch.
 func TestOverdueTransactionIsAborted(t *testing.T) {
-	b := karsttest.Start(t, karsttest.Topic("t", 1),
-		karsttest.Setting("transaction.abort.timed.out.transaction.cleanup.interval.ms", "20"),
-		karsttest.Setting("transaction.max.timeout.ms", "60000"))
+	// The broker looks for timeouts only after a restart, so that it cannot abort the transaction
+	// before its first record is written.
+	const interval = "transaction.abort.timed.out.transaction.cleanup.interval.ms"
+	disk := karsttest.OnDisk(t.TempDir())
+	b := karsttest.Start(t, disk, karsttest.Topic("t", 1), karsttest.Setting(interval, "3600000"))
 	p := newTxnProducer(dial(t, b), "x")
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis, req.ProducerID, req.ProducerEpoch = &p.id, 50, p.pid, p.epoch
 	r := ask[*kmsg.InitProducerIDResponse](p.wire, 5, req)
 	p.epoch = r.ProducerEpoch
 	want(t, "write", p.write(12, 0, "overdue"), 0)
+	b.Stop()
+	b = karsttest.Start(t, disk, karsttest.Setting(interval, "20"))
+	p.wire = dial(t, b)
 	testkit.Eventually(t, "the abort", func() bool { return lastOffset(p.wire, 0, 1) == 2 })
 	want(t, "late write", p.write(12, 0, "late"), 47)
 	old := *p
