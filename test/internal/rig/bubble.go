@@ -8,6 +8,7 @@ import (
 	"go/version"
 	"runtime"
 	"runtime/debug"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -54,7 +55,8 @@ func watch(ctx context.Context, seconds *atomic.Int64) {
 }
 
 // These are the first elements of two private arrays of the runtime, so the linker needs
-// -checklinkname=0. Before you raise knownGo, check their types and lengths in package runtime.
+// -checklinkname=0. Before you add a version to knownGo, check their types and lengths in its
+// package runtime.
 var (
 	//go:linkname waitReasons runtime.waitReasonStrings
 	waitReasons string
@@ -62,15 +64,17 @@ var (
 	isIdle bool
 )
 
-const knownGo, knownReasons = "go1.26", 32
+const knownReasons = 32
+
+var knownGo = []string{"go1.26", "go1.27"}
 
 // letClockPassMutexes makes a goroutine that waits for a mutex count as idle. Otherwise the clock
 // would stop for good when the mutex's holder sleeps, as a log does on a slow disk, and franz-go
 // while it gets a producer id (go.dev/issue/77687). That is right only while nothing outside the
 // bubble holds a mutex.
 var letClockPassMutexes = sync.OnceValue(func() error {
-	if version.Lang(runtime.Version()) != knownGo {
-		return fmt.Errorf("the tag virtualclock knows the runtime of %s, and not that of %s", knownGo, runtime.Version())
+	if !slices.Contains(knownGo, version.Lang(runtime.Version())) {
+		return fmt.Errorf("the virtual clock supports %s, but not %s", strings.Join(knownGo, " and "), runtime.Version())
 	}
 	found := 0
 	for i, reason := range unsafe.Slice(&waitReasons, knownReasons) {
