@@ -30,7 +30,7 @@ build: bin/kctl
 
 bin/kctl: FORCE
 	@test -x $@ || echo "compiling kctl: the first build takes some minutes" >&2
-	@go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
+	@GOGC=800 go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
 FORCE:
 
 run: build ## a broker on 127.0.0.1:9092, data in ./karst-data
