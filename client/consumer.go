@@ -70,7 +70,8 @@ type ConsumerOptions struct {
 	Extra []kgo.Opt // franz-go options, which override those above
 
 	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
-	// or the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss), or the brokers
+	// keep closing or rejecting new connections.
 	Report func(error)
 }
 
@@ -285,11 +286,13 @@ func (c *Consumer) fetch(ctx context.Context, limit int) (records []*Record, err
 			delete(c.mu.starts[r.Topic], r.Partition)
 		}
 		c.mu.Unlock()
-		fetches.EachError(func(topic string, partition int32, err error) {
-			if interrupted == nil || !errors.Is(err, interrupted) {
-				errs = append(errs, fmt.Errorf("%s-%d: %w", topic, partition, err))
+		for _, e := range fetches.Errors() {
+			if transient.Metadata(e) {
+				c.report(e.Err)
+			} else if interrupted == nil || !errors.Is(e.Err, interrupted) {
+				errs = append(errs, fmt.Errorf("%s-%d: %w", e.Topic, e.Partition, e.Err))
 			}
-		})
+		}
 		if len(records) > 0 || len(errs) > 0 || ctx.Err() != nil {
 			return records, errs
 		}

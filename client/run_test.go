@@ -3,7 +3,10 @@ package client_test
 import (
 	"context"
 	"errors"
+	"net"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -65,5 +68,33 @@ func TestRunHandlesRecordsThatComeWithAnError(t *testing.T) {
 		if !errors.Is(err, kerr.OffsetOutOfRange) {
 			t.Fatalf("at offset %d Run returned %v", next, err)
 		}
+	}
+}
+
+// A port that Docker publishes accepts connections and closes them until the broker listens.
+func TestRunWaitsWhileAProxyClosesConnections(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	if err := producer(t, client.ProducerOptions{Bootstrap: b.Bootstrap()}).Send(limited(t), numbers("t", 0, 1)...); err != nil {
+		t.Fatal(err)
+	}
+	var reported atomic.Bool
+	dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+		if reported.Load() {
+			return new(net.Dialer).DialContext(ctx, network, addr)
+		}
+		near, far := net.Pipe()
+		go func() {
+			defer far.Close()
+			_, _ = far.Read(make([]byte, 1024)) // the first request
+		}()
+		return near, nil
+	}
+	c := consumer(t, client.ConsumerOptions{
+		Bootstrap: b.Bootstrap(), Topics: []string{"t"}, Report: func(error) { reported.Store(true) },
+		Extra: []kgo.Opt{kgo.Dialer(dial), kgo.MetadataMinAge(10 * time.Millisecond)},
+	})
+	err := c.Run(limited(t), func(context.Context, []*client.Record) error { return errHandler })
+	if !errors.Is(err, errHandler) {
+		t.Errorf("Run ended before it had handled the record: %v", err)
 	}
 }

@@ -61,7 +61,8 @@ type Options struct {
 	MaxRecords int
 	Extra      []kgo.Opt // more options of franz-go
 	// Report, if set, gets the errors that do not end Run: the member was dropped and joins again,
-	// or the log was truncated and reading continues at its new end (kgo.ErrDataLoss).
+	// the log was truncated and reading continues at its new end (kgo.ErrDataLoss), or the brokers
+	// keep closing or rejecting new connections.
 	Report func(error)
 }
 
@@ -158,7 +159,7 @@ func (s *Sink) Run(ctx context.Context) error {
 			if claim, ok := errors.AsType[claimError](e.Err); ok {
 				return claim.error
 			}
-			if !transient.Poll(e.Err) {
+			if !transient.Poll(e.Err) && !transient.Metadata(e) {
 				return fmt.Errorf("sqlsink: read %s-%d: %w", e.Topic, e.Partition, e.Err)
 			}
 			if s.o.Report != nil {

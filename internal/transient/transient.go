@@ -7,6 +7,7 @@
 package transient
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 
@@ -29,6 +30,15 @@ func Poll(err error) bool {
 	}
 	_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
 	return !untrusted
+}
+
+// Metadata reports whether an error of a poll says that franz-go cannot load the cluster's metadata.
+// It keeps trying, and the cause is often temporary although it looks like a wrong TLS or SASL
+// setting: a proxy or a port that Docker publishes closes new connections while the broker is down.
+func Metadata(e kgo.FetchError) bool {
+	ended := errors.Is(e.Err, kgo.ErrClientClosed) || errors.Is(e.Err, context.Canceled) ||
+		errors.Is(e.Err, context.DeadlineExceeded)
+	return e.Topic == "" && e.Partition == -1 && !ended
 }
 
 // Commit reports whether a commit failed because the group has rebalanced or dropped the member.

@@ -31,17 +31,17 @@ func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, er
 // PollError returns the first error of a poll that should end the consumer, and prints a warning
 // for temporary errors. It ignores the end of the poll's context, which the caller must check.
 func PollError(s *ui.Session, fetches kgo.Fetches) (first error) {
-	fetches.EachError(func(topic string, partition int32, err error) {
+	for _, e := range fetches.Errors() {
 		switch {
-		case transient.Poll(err):
-			s.Warn("%s; going on", exit.Text(err))
-		case first == nil && !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, context.Canceled):
-			first = err
-			if topic != "" { // an error of the group has no partition
-				first = exit.About(fmt.Sprintf("%s-%d", topic, partition), err)
+		case transient.Poll(e.Err) || transient.Metadata(e):
+			s.Warn("%s; going on", exit.Text(e.Err))
+		case first == nil && !errors.Is(e.Err, context.DeadlineExceeded) && !errors.Is(e.Err, context.Canceled):
+			first = e.Err
+			if e.Topic != "" { // an error of the group has no partition
+				first = exit.About(fmt.Sprintf("%s-%d", e.Topic, e.Partition), e.Err)
 			}
 		}
-	})
+	}
 	return first
 }
 
