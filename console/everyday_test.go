@@ -66,6 +66,7 @@ func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 	u.await(200, "/", "bootstrap.servers="+b.Bootstrap()[0])
 	u.await(200, "/users", "Security is off")
 	u.expect(404, "/users?format=json", "")
+	u.answers(400, "/topics", "do=Create topic&topic="+strings.Repeat("t", 40_000), "longer than 32767 bytes")
 	u.answers(400, "/topics", "do=Create topic&topic=t&retention=7", "such as 7 days")
 	u.answers(400, "/topics", "do=Create topic&topic=t&retention=1h&settings=retention.ms=5", "given twice")
 	u.answers(200, "/", "do=Create topic&topic=t&retention=30 days&compact=1", "Topic t was created.", "<bdi>t</bdi>")

@@ -78,6 +78,8 @@ func statusOf(err error) int {
 		return r.status
 	}
 	switch k, ok := errors.AsType[*kerr.Error](err); {
+	case fault.IsTooLong(err):
+		return http.StatusBadRequest
 	case !ok || k.Retriable:
 		return http.StatusServiceUnavailable
 	case strings.HasSuffix(k.Message, "AUTHORIZATION_FAILED"):

@@ -34,7 +34,15 @@ func TestEveryCommandReadsSettingsByOneRule(t *testing.T) {
 		}
 		w.says(line, status, "180d for months or 6m for minutes")
 	}
-	w.says("topic list", 0, "!months")
+	for _, line := range commands("leader.replication.throttled.replicas="+strings.Repeat("0", 40_000)+":1", "long") {
+		status := exit.Usage
+		if strings.HasPrefix(line, "kafka-") {
+			status = exit.Failed
+		}
+		w.says(line, status, "INVALID_CONFIG|InvalidConfiguration", "maximum value size of 32767 bytes")
+	}
+	w.says("topic create "+strings.Repeat("t", 40_000), exit.Usage, "longer than 32767 bytes")
+	w.says("topic list", 0, "!months", "!long")
 	for i, line := range commands("min.cleanable.dirty.ratio=0.50", "ratio") {
 		w.says(line, 0)
 		topic := "t"

@@ -14,6 +14,7 @@ import (
 const (
 	clientLacksRequest = "broker is too old; the broker has already indicated it will not know how to handle the request"
 	clientLacksKey     = "request key is unknown"
+	clientCannotEncode = "request has a field too long to encode"
 )
 
 // Plain replaces the error phrases of Go and franz-go in a text by plain words.
@@ -21,6 +22,7 @@ func Plain(text string) string {
 	return strings.NewReplacer(
 		clientLacksController, "the cluster has no controller",
 		clientLacksRequest, "the broker does not have this request",
+		clientCannotEncode, "a name or value is longer than 32767 bytes, the limit of Kafka's protocol",
 		"context deadline exceeded", "no answer in time",
 		"context canceled", "no answer until the request was given up",
 		"i/o timeout", "no answer in time",
@@ -39,4 +41,9 @@ func Plain(text string) string {
 func IsUnsupported(err error) bool {
 	return err != nil && (errors.Is(err, kerr.UnsupportedVersion) ||
 		strings.Contains(err.Error(), clientLacksRequest) || strings.Contains(err.Error(), clientLacksKey))
+}
+
+// IsTooLong reports whether a request was not sent because one of its strings is too long.
+func IsTooLong(err error) bool {
+	return err != nil && strings.Contains(err.Error(), clientCannotEncode)
 }

@@ -118,6 +118,8 @@ func ClassifyCause(err error) (status int, advice string) {
 		return c.status, c.Advice
 	case errors.Is(err, fault.ErrDenied):
 		return Denied, ""
+	case fault.IsTooLong(err):
+		return Usage, ""
 	case fault.LacksController(err):
 		return Timeout, StartVoters
 	case errors.Is(err, context.Canceled):
