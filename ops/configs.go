@@ -201,11 +201,14 @@ func ConfigText(scope config.Scope, name, value string) string {
 	return value
 }
 
+// Hidden is printed in place of a value that is secret, or that the brokers withhold.
+const Hidden = "[hidden]"
+
 // Shown returns a setting's value for printing, with secrets hidden.
 func (r Resource) Shown(key string, value *string) *string {
 	o, known := config.Lookup(r.Scope(), key)
 	if value != nil && *value != "" && (known && o.Sensitive || !known && LooksSecret(key)) {
-		return new("[hidden]")
+		return new(Hidden)
 	}
 	return value
 }

@@ -224,7 +224,7 @@ func FillPrevious(ctx context.Context, c Client, r Resource, changes []Alteratio
 	for i := range changes {
 		for _, row := range rows {
 			if changes[i].Resource == r && row.Key == changes[i].Key && row.Source == r.Source() {
-				changes[i].From = row.Value
+				changes[i].From = cmp.Or(row.Value, new(Hidden))
 			}
 		}
 	}

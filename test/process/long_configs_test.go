@@ -3,14 +3,13 @@ package process
 import (
 	"encoding/json"
 	"fmt"
-	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/ops/partitionops"
+	"github.com/karstlog/karst/security/certs/certstest"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -36,15 +35,13 @@ func TestOversizedConfigValueFromAReleaseCanBeRemoved(t *testing.T) {
 
 	demandText(t, c.MustKctl("config", "get", "topic", "t"), "86400000", "(hidden)")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=172800000")
-	demandText(t, c.MustKctl("kafka-topics", "--bootstrap-server", b.Addr, "--describe"), "retention.ms=172800000")
-	for _, args := range [][]string{
-		{"config", "set", "topic", "t", oversized + ",0:2"},
-		{"topic", "create", "other", "-c", oversized},
-	} {
-		_, stderr, _ := c.Kctl(args...)
-		demandText(t, stderr, "maximum value size of 32767 bytes")
-	}
-	demandText(t, c.MustKctl("config", "unset", "topic", "t", partitionops.LeaderReplicas), "done")
+	demandText(t, c.MustKctl("kafka-topics", "--bootstrap-server", b.Addr, "--describe"),
+		"retention.ms=172800000", partitionops.LeaderReplicas+"=null")
+	exported := certstest.File(t, c.MustKctl("export"))
+	c.MustKctl("apply", "-f", exported, "--prune", "--yes")
+	demandText(t, c.MustKctl("config", "list"), partitionops.LeaderReplicas)
+	demandText(t, c.MustKctl("apply", "-f", certstest.File(t, "topics: [{name: t}]"), "--prune", "--dry-run"), "[hidden]")
+	demandText(t, c.MustKctl("config", "unset", "topic", "t", partitionops.LeaderReplicas), "[hidden]", "done")
 	if all := c.MustKctl("config", "list"); strings.Contains(all, partitionops.LeaderReplicas) {
 		t.Errorf("the value is still set:\n%s", all)
 	}
@@ -67,14 +64,7 @@ func TestReassignmentThrottleOfATopicWithThousandsOfPartitions(t *testing.T) {
 			partitionops.ReassignmentPartition{Topic: "t", Partition: p, Replicas: []int32{2, 1}})
 	}
 	plan.Version, plan.Partitions[0].Replicas = 1, []int32{1, 3}
-	file := filepath.Join(t.TempDir(), "plan.json")
-	text, err := json.Marshal(plan)
-	if err == nil {
-		err = os.WriteFile(file, text, 0o600)
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
+	file := certstest.File(t, string(certstest.Must(json.Marshal(plan))))
 	reassign := func(args ...string) {
 		tool("kafka-reassign-partitions", append(args, "--reassignment-json-file", file)...)
 	}

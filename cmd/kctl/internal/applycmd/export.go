@@ -122,8 +122,12 @@ func (e *exporter) addTopics(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if ok && c.Set[config.RegistryOwner].Value != "true" {
-			e.m.Topics = append(e.m.Topics, manifestTopic{name, t.partitions, int16(t.replicas), c.Set})
+		if !ok || c.Set[config.RegistryOwner].Value == "true" {
+			continue
+		}
+		e.m.Topics = append(e.m.Topics, manifestTopic{name, t.partitions, int16(t.replicas), c.Set})
+		if len(c.Keep) > 0 { // a topic's own entry cannot name settings without their values
+			e.m.Configs = append(e.m.Configs, manifestConfig{Resource: c.Resource, Keep: c.Keep})
 		}
 	}
 	if unknown != nil {

@@ -165,22 +165,24 @@ func (p *topicPlan) planSettings(r ops.Resource) error {
 	}
 	for _, k := range slices.Sorted(maps.Keys(want)) {
 		if own[k] == nil || ops.Canonical(r.Scope(), k, *own[k]) != ops.Canonical(r.Scope(), k, want[k]) {
-			p.alter("set", r.Set(want[k], k)[0], own[k])
+			p.alter("set", r.Set(want[k], k)[0], own)
 		}
 	}
 	for _, a := range r.Unset(pruned...) {
 		if _, stays := want[a.Key]; !stays {
-			p.alter("unset", a, own[a.Key])
+			p.alter("unset", a, own)
 		}
 	}
 	return nil
 }
 
-func (p *topicPlan) alter(action string, a ops.Alteration, from *string) {
-	a.From = from
+func (p *topicPlan) alter(action string, a ops.Alteration, own map[string]*string) {
+	if value, set := own[a.Key]; set {
+		a.From = cmp.Or(value, new(ops.Hidden))
+	}
 	p.changes = append(p.changes, a)
 	p.steps = append(p.steps, step{
-		resource: a.Resource.String(), action: action, key: a.Key, from: from, to: a.Resource.Shown(a.Key, a.To),
+		resource: a.Resource.String(), action: action, key: a.Key, from: a.From, to: a.Resource.Shown(a.Key, a.To),
 		part: &p.altering,
 	})
 }

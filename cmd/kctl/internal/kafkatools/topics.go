@@ -292,14 +292,11 @@ func topicOverrides(ctx context.Context, l *admin.Client, topics []kmsg.Metadata
 			l.Session.Warn("the settings of topic %s are not known: %s", r.ResourceName, exit.Text(err))
 		}
 		for _, c := range r.Configs {
-			if c.Value == nil {
-				continue
-			}
 			if c.Name == "min.insync.replicas" {
-				minISR[r.ResourceName], _ = strconv.Atoi(strings.TrimSpace(*c.Value))
+				minISR[r.ResourceName], _ = strconv.Atoi(strings.TrimSpace(orNull(c.Value)))
 			}
 			if c.Source != kmsg.ConfigSourceDefaultConfig {
-				own[r.ResourceName] = append(own[r.ResourceName], c.Name+"="+*c.Value)
+				own[r.ResourceName] = append(own[r.ResourceName], c.Name+"="+orNull(c.Value))
 			}
 		}
 	}
