@@ -28,7 +28,7 @@ func TestDirectoryOfARunningKafkaIsRejected(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer lock.Close()
+	defer func() { _ = lock.Close() }()
 	if err := refuseRunning(vfs.OS(), []string{dir}); err != nil {
 		t.Fatalf("the directory of a stopped Kafka: %v", err)
 	}
