@@ -34,28 +34,6 @@ func send(t *testing.T, client *kgo.Client, partition int32, value string) {
 	})
 }
 
-// awaitVoters waits until a cluster of three brokers can lose one of them.
-func awaitVoters(t *testing.T, u user) {
-	t.Helper()
-	retry(t, func() error {
-		if body := u.await(200, "/quorum?format=json", `"cluster_level":6`); strings.Count(body, `"voter"`) < 2 {
-			return errors.New(body)
-		}
-		return nil
-	})
-}
-
-// changeMoves submits a form of the page of moves, which fails while there is no controller.
-func changeMoves(t *testing.T, u user, form string) {
-	t.Helper()
-	retry(t, func() error {
-		if status, body := u.send("/moves?format=json", u.signed(form)); status != 200 {
-			return errors.New(body)
-		}
-		return nil
-	})
-}
-
 func TestConsoleWithABrokerAway(t *testing.T) {
 	testkit.Slow(t)
 	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
@@ -74,7 +52,12 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 		return kerr.ErrorForCode(r.Topics[0].ErrorCode)
 	})
 	send(t, client, 0, "reachable")
-	awaitVoters(t, u)
+	retry(t, func() error {
+		if body := u.await(200, "/quorum?format=json", `"cluster_level":6`); strings.Count(body, `"voter"`) < 2 {
+			return errors.New(body)
+		}
+		return nil
+	})
 	c.Broker(3).Stop()
 	u.await(200, "/topics", "leaderless")
 	for _, path := range []string{"/", "/brokers", "/broker?id=3", "/quorum", "/storage", "/config", "/doctor", "/transactions"} {
@@ -89,21 +72,30 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 
 	// A move to the stopped broker cannot finish.
 	const lists = "/topic/settings?name=t&format=csv"
-	changeMoves(t, u, "do=Move partition&topic=t&partition=0&brokers=1,3")
+	change := func(form string) {
+		t.Helper()
+		retry(t, func() error {
+			if status, body := u.send("/moves?format=json", u.signed(form)); status != 200 {
+				return errors.New(body)
+			}
+			return nil
+		})
+	}
+	change("do=Move partition&topic=t&partition=0&brokers=1,3")
 	u.await(200, "/moves?format=csv", `t,0,"1, 3",3,`)
 	u.post(400, "/moves", "do=Set throttle&rate=0")
-	changeMoves(t, u, "do=Set throttle&rate=2")
+	change("do=Set throttle&rate=2")
 	u.await(200, "/moves", "2.0 MiB/s")
 	u.await(200, "/config?format=csv", "follower.replication.throttled.rate,2097152")
-	changeMoves(t, u, "do=Move partition&topic=t&partition=1&brokers=2,3")
+	change("do=Move partition&topic=t&partition=1&brokers=2,3")
 	u.await(200, lists, `follower.replication.throttled.replicas,"0:3,1:3"`)
 	u.await(200, lists, `leader.replication.throttled.replicas,"0:1,1:2"`)
-	changeMoves(t, u, "do=Cancel move&topic=t&partition=0")
-	changeMoves(t, u, "do=Cancel move&topic=t&partition=1")
+	change("do=Cancel move&topic=t&partition=0")
+	change("do=Cancel move&topic=t&partition=1")
 	u.await(200, "/moves", "Nothing is moving")
 	u.await(200, "/topic?name=t&format=csv", "\n0,1,1,1,")
 	u.answers(200, "/moves", "do=Cancel move&topic=t&partition=0", "nothing to change")
-	changeMoves(t, u, "do=Remove throttle")
+	change("do=Remove throttle")
 	for _, side := range []string{"leader", "follower"} {
 		u.await(200, lists, side+".replication.throttled.replicas,,default")
 	}

@@ -3,14 +3,13 @@ package console_test
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
 )
@@ -64,41 +63,27 @@ func TestConsoleStartsNoMoveThatItCannotThrottle(t *testing.T) {
 	}
 }
 
-// A list of this topic's replicas would exceed the size limit of a config value.
-func TestConsoleThrottlesATopicWithThousandsOfPartitions(t *testing.T) {
+func TestConsoleThrottlesAWholeLargeTopicIfItsListWouldBeTooLong(t *testing.T) {
 	testkit.Slow(t)
-	const partitions = 2700
-	c := karsttest.StartCluster(t, 3, settings(on, loopback)...)
-	client, u := connect(t, c.Bootstrap()), newUser(t, c.Broker(1))
-	large := kmsg.CreateTopicsRequestTopic{Topic: "large", NumPartitions: -1, ReplicationFactor: -1}
-	var moves kadm.AlterPartitionAssignmentsReq
-	for p := range int32(partitions) {
-		large.ReplicaAssignment = append(large.ReplicaAssignment,
-			kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: p, Replicas: []int32{1, 2}})
-		moves.Assign("large", p, []int32{1, 3})
+	const leaders, followers = "leader.replication.throttled.replicas", "follower.replication.throttled.replicas"
+	c := karsttest.StartCluster(t, 2, settings(on, loopback)...)
+	admin, u := kadm.NewClient(connect(t, c.Bootstrap())), newUser(t, c.Broker(1))
+	longest := strings.Repeat("0", config.MaxValueBytes-2) + ":1"
+	_, err1 := admin.CreateTopic(t.Context(), 500, 1, map[string]*string{leaders: &longest}, "large")
+	_, err2 := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{leaders: new("*")}, "small")
+	if err := errors.Join(err1, err2); err != nil {
+		t.Fatal(err)
 	}
-	small := kmsg.CreateTopicsRequestTopic{
-		Topic: "small", NumPartitions: 1, ReplicationFactor: 1,
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "leader.replication.throttled.replicas", Value: new("*")}},
-	}
-	create := &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{large, small}, TimeoutMillis: 60_000}
-	if r, err := create.RequestWith(t.Context(), client); err != nil || r.Topics[0].ErrorCode+r.Topics[1].ErrorCode != 0 {
-		t.Fatal(r, err)
-	}
-	awaitVoters(t, u)
-	c.Broker(3).Stop() // so that the moves cannot finish
-	retry(t, func() error {
-		started, err := kadm.NewClient(client).AlterPartitionAssignments(t.Context(), moves)
-		return cmp.Or(err, started.Error())
-	})
-	u.await(200, "/moves?format=json", fmt.Sprintf(`"moving_partitions":%d`, partitions))
-
 	const lists = "/topic/settings?format=csv&name="
-	changeMoves(t, u, "do=Set throttle&rate=2")
-	u.await(200, lists+"large", "leader.replication.throttled.replicas,*,")
-	u.await(200, lists+"large", `follower.replication.throttled.replicas,"0:3,`)
-	changeMoves(t, u, "do=Remove throttle")
-	u.await(200, lists+"large", "leader.replication.throttled.replicas,,default")
-	u.await(200, lists+"large", "follower.replication.throttled.replicas,,default")
-	u.await(200, lists+"small", "leader.replication.throttled.replicas,*,")
+	u.await(200, lists+"small", leaders+",*,")
+	u.post(200, "/moves", "do=Set throttle&rate=2")
+	u.await(200, "/moves", "2.0 MiB/s")
+	u.post(200, "/moves", "do=Move partition&topic=large&partition=1&brokers=1,2")
+	u.await(200, lists+"large", leaders+",*,")
+	u.await(200, lists+"large", followers+",1:")
+
+	u.post(200, "/moves", "do=Remove throttle")
+	u.await(200, lists+"large", leaders+",,default")
+	u.await(200, lists+"large", followers+",,default")
+	u.await(200, lists+"small", leaders+",*,")
 }
