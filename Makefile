@@ -28,6 +28,7 @@ all: build
 
 build: bin/kctl
 
+# Compiling and linking take about a fifth less CPU time with a higher GOGC.
 bin/kctl: FORCE
 	@test -x $@ || echo "compiling kctl: the first build takes some minutes" >&2
 	@GOGC=800 go build -ldflags '$(LDFLAGS)' -o $@ ./cmd/kctl
@@ -59,7 +60,6 @@ with-tests-that = $(call with-files-that,$(1),*_test.go)
 BROKERS = ./test/advice ./test/background ./test/chaos ./test/crash ./test/disks ./test/powercut ./test/process
 SLOW = $(filter-out $(BROKERS) ./test/life,$(call with-tests-that,testkit.Slow|testing.Short))
 
-# Most of the time goes to compiling and linking, which a higher GOGC makes a fifth cheaper.
 test: build ## the quick tests of every package; they need Go and make alone
 	@echo "compiling and running the quick tests: a few minutes the first time" >&2
 	@GOGC=800 $(TALLY) -short ./...
@@ -117,14 +117,19 @@ COSTLY = ./cmd/kctl ./storage ./storage/commitlog ./protocol/batch
 STARTS = (^|[{;])[[:space:]]*go |\.(AfterFunc|Parallel|Context)|SlowParallel|testkit\.Run
 CONCURRENT = $(call with-files-that,$(STARTS)|"(sync|net|unsafe)["/]|/(kgo|karsttest|tasks|synctest)",*.go)
 CLUSTERS = ./test/mirror ./test/archive ./test/schemas
-# Tests of whole processes would run a binary that is built without it.
-RACED = $(CLUSTERS) $(filter-out ./test/% $(COSTLY),$(CONCURRENT))
+# Tests of whole processes would run a binary that is built without it, and internal/tidy only reads
+# the source.
+RACED = $(CLUSTERS) $(filter-out ./test/% ./internal/tidy $(COSTLY),$(CONCURRENT))
 # Without inlining, Karst's packages compile in a fifth less time. These quick tests count
 # allocations that only inlining avoids, so they are left to `make test`.
 NEED_INLINING = DoesNotAllocate|TestABatchParsesEachSchemaOnce
+# These quick tests print the help of every command, which takes over a minute under the race
+# detector. `make race-costly` runs them.
+ALL_HELP = TestHelpShowsExamplesOfEveryCommand|TestHelpFitsEightyColumns
+UNFIT_FOR_RACE = $(ENUMERATIONS)|$(NEED_INLINING)
 # By default each kctl that a script runs would sleep 1 s at its exit.
 RACE = GORACE=atexit_sleep_ms=0 CGO_ENABLED=1 go test -race -gcflags='$(shell go list -m)/...=-l -dwarf=false' \
-	-timeout 30m -skip '$(ENUMERATIONS)|$(NEED_INLINING)'
+	-timeout 30m -skip '$(UNFIT_FOR_RACE)'
 
 race: ## the tests under the race detector (needs a C compiler)
 	@$(EACH) race-clusters race-full race-quick
@@ -133,7 +138,7 @@ race-clusters:
 race-full:
 	@$(RACE) $(filter-out $(CLUSTERS),$(RACED))
 race-quick:
-	@$(RACE) -short $(COSTLY)
+	@$(RACE) -short -skip '$(UNFIT_FOR_RACE)|$(ALL_HELP)' $(COSTLY)
 
 race-costly: ## the rest of them
 	@$(RACE) -timeout 60m $(COSTLY)
