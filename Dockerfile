@@ -10,7 +10,7 @@ ARG VERSION=
 ARG COMMIT=unknown
 ARG DATE=unknown
 # A higher GOGC makes the compiler faster, at the cost of more memory.
-RUN CGO_ENABLED=0 GOGC=400 go build -trimpath -gcflags=all=-dwarf=false \
+RUN CGO_ENABLED=0 GOGC=800 go build -trimpath -gcflags=all=-dwarf=false \
       -ldflags "-s -w -X main.version=$VERSION -X main.commit=$COMMIT -X main.date=$DATE" -o /out/kctl ./cmd/kctl
 RUN mkdir /out/licenses && cp LICENSE schema/proto/NOTICE /out/licenses && \
       scripts/licenses.sh /out/kctl >/out/licenses/THIRD_PARTY_LICENSES
