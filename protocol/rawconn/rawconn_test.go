@@ -3,10 +3,14 @@ package rawconn
 import (
 	"bytes"
 	"encoding/binary"
+	"errors"
 	"net"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/protocol"
 )
 
 // scripted is a connection that answers with fixed bytes, and records what is written to it.
@@ -61,5 +65,12 @@ func TestResponsesOfAWrongSizeAreRefused(t *testing.T) {
 		if err := c.Receive(&kmsg.HeartbeatResponse{Version: 4}); err == nil || cap(c.buffer) > 100 {
 			t.Errorf("%d bytes: %v, with a buffer of %d", size, err, cap(c.buffer))
 		}
+	}
+}
+
+func TestCallRejectsAStringThatIsTooLong(t *testing.T) {
+	req := &kmsg.FindCoordinatorRequest{CoordinatorKey: strings.Repeat("g", 40_000)}
+	if err := new(Conn).Call(req, req.ResponseKind()); !errors.Is(err, protocol.ErrFieldTooLong) {
+		t.Errorf("got %v, want %v", err, protocol.ErrFieldTooLong)
 	}
 }
