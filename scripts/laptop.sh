@@ -19,6 +19,7 @@ trap 'rm -rf "$work"' EXIT
 # files that it would compile on macOS. Tests that read the source still see the real files.
 nonlinux_overlay() (
   cd "$1"
+  mkdir "$2"
   # The counterparts of these files need system calls of macOS, so the Linux ones stay.
   local kept='^(storage/system|storage/dirstate/boot|internal/vanish/vanish)_' file
   local mentions='(//go:build .*|runtime\.GOOS [!=]= ")linux'
