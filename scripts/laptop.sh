@@ -29,8 +29,9 @@ nonlinux_overlay() (
     printf '%s\t%s\n' internal/vfs/os_mac.go "$PWD/internal/vfs/os_darwin.go"
     for file in $(sources ! -name '*_linux.go' ! -name '*_linux_test.go' | xargs grep -lE "$mentions"); do
       mkdir -p "$2/$(dirname "$file")"
-      # FIONREAD has another number on Linux.
-      sed -E "s#$mentions#\\1anotheros#; s/^(const ioctlQueued =).*/\\1 unix.TIOCINQ/" "$file" >"$2/$file"
+      # TIOCINQ and POLLRDHUP mean on Linux what FIONREAD and POLLHUP mean on macOS.
+      sed -E -e "s#$mentions#\\1anotheros#" -e 's/(ioctlQueued =).*/\1 unix.TIOCINQ/' \
+        -e 's/(pollPeerClosed =).*/\1 unix.POLLRDHUP/' "$file" >"$2/$file"
       printf '%s\t%s\n' "$file" "$2/$file"
     done
   } | jq -Rn '{Replace: [inputs | split("\t") | {key: "\(env.PWD)/\(.[0])", value: .[1]}] | from_entries}' >"$2/overlay.json"
