@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
@@ -169,7 +170,7 @@ func (p *Partition) readForFollower(c *cursor, lane partition.Lane, maxBytes int
 	if !reads {
 		return res, ok
 	}
-	next := p.readSliceForFollower(r, &res, maxBytes)
+	next := p.readSliceForFollower(r, c.session.follower.Broker, &res, maxBytes)
 	if n := res.Slice.Len(); n > 0 {
 		p.topic.replicated.Add(int64(n))
 		p.countBacklog(c.session.follower.Broker, n)
@@ -255,9 +256,11 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 }
 
 // readSliceForFollower puts records or an error into res, and returns the offset after the records.
-func (p *Partition) readSliceForFollower(r *role, res *FollowerRead, maxBytes int) (next int64) {
+func (p *Partition) readSliceForFollower(r *role, follower metadata.BrokerID, res *FollowerRead, maxBytes int) (next int64) {
 	from, end := res.Position.From, res.LogEnd
-	slice, err := p.log.Read(commitlog.ReadOptions{From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true})
+	slice, err := p.log.Read(commitlog.ReadOptions{
+		From: from, Before: end, MaxBytes: maxBytes, WholeFirst: true, Reader: commitlog.FollowerReader(int32(follower)),
+	})
 	next, known := p.log.TrimToBatches(&slice, from, end)
 	switch now := p.role.Load(); {
 	case now.meta.LeaderEpoch != r.meta.LeaderEpoch: // another leader may have written what was read

@@ -9,9 +9,9 @@ import (
 )
 
 const (
-	// readerTimeout is how long a reader counts as active after its last read. A consumer (a reader
-	// with a non-zero ReadOptions.Reader) gets consumerTimeout, which is enough for a restart or a
-	// rebalance: the default of max.poll.interval.ms.
+	// readerTimeout is how long a reader counts as active after its last read. A consumer gets
+	// consumerTimeout, which is enough for a restart or a rebalance: the default of
+	// max.poll.interval.ms.
 	readerTimeout, consumerTimeout = time.Minute, 5 * time.Minute
 	// maxTrackedReaders limits the readers that a log tracks. It keeps those that are furthest
 	// behind.
@@ -25,6 +25,15 @@ const (
 	// first reader evicts no pages and leaves that to the second.
 	handOverBytes = 128 << 20
 )
+
+// firstFollowerReader is the lowest ReadOptions.Reader of a follower. Lower values, except for 0,
+// identify consumers.
+const firstFollowerReader = 1 << 63
+
+// FollowerReader returns the ReadOptions.Reader for a follower on the given broker. Followers must
+// not read anonymously: their reads overlap, so one could be mistaken for another, whose abandoned
+// position would then prevent eviction until it expires.
+func FollowerReader(broker int32) uint64 { return firstFollowerReader + uint64(broker) }
 
 // readerTracker knows where the active readers of a log are, for two decisions about the page
 // cache. A Window evicts only pages that all active readers have passed. And a reader evicts behind
@@ -54,7 +63,8 @@ type trackedReader struct {
 
 func (p *trackedReader) active(nowMillis int64) bool {
 	idle := (time.Duration(nowMillis-p.readAt) * time.Millisecond).Abs()
-	return idle < readerTimeout || p.reader != 0 && idle < consumerTimeout
+	isConsumer := p.reader != 0 && p.reader < firstFollowerReader
+	return idle < readerTimeout || isConsumer && idle < consumerTimeout
 }
 
 // limitToSlowest returns the position of the slowest active reader, or the given position if that

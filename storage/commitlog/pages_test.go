@@ -211,6 +211,7 @@ func TestWindowWaitsForAConsumerThatStopped(t *testing.T) {
 func TestDeadFollowerHoldsNoPages(t *testing.T) {
 	r := newPagesRig(t, 64)
 	r.write(9)
+	r.reader = FollowerReader(2)
 	r.read(0, 3)
 	r.trimsTo(2)
 	r.now = r.now.Add(readerTimeout)
