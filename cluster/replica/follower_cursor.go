@@ -99,11 +99,13 @@ func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
 	switch {
 	case c.paused || c.waitsLocked(end):
 	case c.failsLocked() || from != end || from < start || c.syncNow:
-		if c.session.enqueue(c, c.unsentLocked(end), true, w == nil) {
+		if c.session.enqueue(c, c.unsentLocked(end), noDelay, w == nil) {
 			w.add(c.session)
 		}
-	case hw > c.sentHW || start > c.sentStart:
-		c.session.enqueueAndWake(c, false)
+	case start > c.sentStart || hw > c.sentHW && c.p.env.rackOf != nil:
+		c.session.enqueueAndWake(c, awaitedOffsetDelay)
+	case hw > c.sentHW:
+		c.session.enqueueAndWake(c, highWatermarkDelay)
 	}
 }
 
@@ -111,7 +113,7 @@ func (c *cursor) queueIfChangedLocked(end, hw int64, w *Wakeups) {
 func (c *cursor) requeueLocked() {
 	switch {
 	case c.err != nil:
-		c.session.enqueueAndWake(c, true)
+		c.session.enqueueAndWake(c, noDelay)
 	case c.kept && c.p.mu.lead != nil:
 		c.queueIfChangedLocked(c.p.log.End(), c.p.log.HighWatermark(), nil)
 	}
@@ -215,7 +217,7 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 		return res, true
 	}
 	if unsent := c.unsentLocked(end); lane == partition.MainLane && c.session.laneFor(unsent) != lane {
-		c.session.enqueue(c, unsent, true, true)
+		c.session.enqueue(c, unsent, noDelay, true)
 		return res, false
 	}
 	from, hw := res.Position.From, p.log.HighWatermark()

@@ -7,9 +7,17 @@ import (
 	"github.com/karstlog/karst/cluster/partition"
 )
 
-// offsetUpdateDelay is how long a new high watermark or log start offset is held back, so that it
-// can be sent together with records.
-const offsetUpdateDelay = 3 * time.Millisecond
+// How long a queued cursor may wait for its response. New offsets are held back so that they can be
+// sent together with records, because a response of their own costs almost as much as a small write.
+const (
+	noDelay time.Duration = 0 // records and errors
+	// awaitedOffsetDelay applies if a client may be waiting for the offset: a log start offset, or a
+	// high watermark if consumers fetch from followers.
+	awaitedOffsetDelay = 3 * time.Millisecond
+	// highWatermarkDelay applies to any other high watermark. It stays within the range of a
+	// network delay, because a follower uses its high watermark to protect committed records.
+	highWatermarkDelay = 20 * time.Millisecond
+)
 
 // maxResponseSlices bounds the partitions with records in one response. Each holds a file open until it is sent.
 const maxResponseSlices = 512
@@ -18,7 +26,7 @@ const maxResponseSlices = 512
 type followerLane struct {
 	pipeline  partition.Pipeline
 	ready     cursorList
-	since     time.Time       // when ready got its first cursor, if that was not urgent
+	updateAt  time.Time       // when the first delay of a cursor in ready ends
 	urgent    int             // how many cursors in ready have records or an error
 	solicited bool            // the next response leaves at once, even if it is empty
 	wake      func(time.Time) // see Wait; nil if no fetch waits
@@ -34,7 +42,7 @@ func (l *followerLane) due(deadline time.Time) time.Time {
 	case l.urgent > 0:
 		at = l.pipeline.NextAt()
 	case l.ready.head != nil:
-		at = l.since.Add(offsetUpdateDelay)
+		at = l.updateAt
 	}
 	if deadline.Before(at) {
 		return deadline
@@ -128,26 +136,30 @@ func (f *FollowerSession) laneForLocked(unsent int64) partition.Lane {
 
 // enqueueAndWake queues a cursor that has no records to send, and notifies the waiting fetch. It
 // never blocks.
-func (f *FollowerSession) enqueueAndWake(c *cursor, urgent bool) { f.enqueue(c, 0, urgent, true) }
+func (f *FollowerSession) enqueueAndWake(c *cursor, delay time.Duration) {
+	f.enqueue(c, 0, delay, true)
+}
 
-// enqueue queues a cursor for the next response, unless it is queued already. With wake, it also
-// notifies the waiting fetch. It reports whether a fetch waits.
-func (f *FollowerSession) enqueue(c *cursor, unsent int64, urgent, wake bool) (waits bool) {
+// enqueue queues a cursor for the next response, which is due after delay at the latest. With wake,
+// it also notifies the waiting fetch. It reports whether a fetch waits.
+func (f *FollowerSession) enqueue(c *cursor, unsent int64, delay time.Duration, wake bool) (waits bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.mu.ended {
 		return false
 	}
 	if !c.listed {
-		c.listed, c.listedOn = true, f.laneForLocked(unsent)
-		l := &f.mu.lanes[c.listedOn]
-		if l.ready.head == nil && !urgent {
-			l.since = time.Now()
-		}
-		l.ready.push(c)
+		c.listedOn = f.laneForLocked(unsent)
 	}
 	l := &f.mu.lanes[c.listedOn]
-	if urgent && !c.urgent {
+	if at := time.Now().Add(delay); l.ready.head == nil || at.Before(l.updateAt) {
+		l.updateAt = at
+	}
+	if !c.listed {
+		c.listed = true
+		l.ready.push(c)
+	}
+	if delay == noDelay && !c.urgent {
 		c.urgent = true
 		l.urgent++
 	}

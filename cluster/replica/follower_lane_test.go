@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -140,5 +141,40 @@ func TestFetchThatWasSentAheadConfirmsNothingLater(t *testing.T) {
 	f.feed.Touch(long, true)
 	if got := f.feed.LastContact(); !got.Received.Equal(long) {
 		t.Errorf("it confirms the leadership for %s longer", got.Received.Sub(long))
+	}
+}
+
+func TestHighWatermarkWaitsLongerUnlessAClientNeedsAnOffset(t *testing.T) {
+	for name, c := range map[string]struct {
+		rackAware, trim bool
+		want            time.Duration
+	}{
+		"high watermark":                 {want: highWatermarkDelay},
+		"consumers fetch from followers": {rackAware: true, want: awaitedOffsetDelay},
+		"the log start moves too":        {trim: true, want: awaitedOffsetDelay},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := newFlow(t)
+				if c.rackAware {
+					f.env.rackOf = f.rackOf
+				}
+				size := f.write(0, 10)
+				f.wantSent(partition.MainLane, 0, 0)
+				f.fetch(0, 1, size)
+				if c.trim {
+					if err := f.get("t", 0).raiseLogStart(1); err != nil {
+						t.Fatal(err)
+					}
+					f.fetch(0, 1, size)
+				}
+				var delay time.Duration
+				f.feed.Wait(partition.MainLane, time.Now().Add(time.Hour), func(due time.Time) { delay = time.Until(due) })
+				if delay != c.want {
+					t.Errorf("the response is due in %s, want %s", delay, c.want)
+				}
+				f.wantSent(partition.MainLane, 0, 1)
+			})
+		})
 	}
 }

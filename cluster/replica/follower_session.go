@@ -215,7 +215,7 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 	if p == nil {
 		c.err = err
 		c.sender.Fetched(q.From, q.Grant)
-		f.enqueueAndWake(c, true)
+		f.enqueueAndWake(c, noDelay)
 		return
 	}
 	err = p.handleFetch(c, fetchPosition{
@@ -228,7 +228,7 @@ func (f *FollowerSession) Fetch(q FollowerFetch) {
 		c.err, c.awaitsFetch = err, false
 		p.followerLeftLocked(c) // the follower may have moved on to a newer epoch
 		p.mu.Unlock()
-		f.enqueueAndWake(c, true)
+		f.enqueueAndWake(c, noDelay)
 	}
 }
 

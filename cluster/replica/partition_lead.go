@@ -259,7 +259,7 @@ func (p *Partition) followerLeftLocked(c *cursor) {
 func (p *Partition) dropCursorsLocked(err error) {
 	for _, c := range p.mu.cursors {
 		c.kept, c.err = false, err
-		c.session.enqueueAndWake(c, true)
+		c.session.enqueueAndWake(c, noDelay)
 	}
 	p.mu.cursors = nil
 }
