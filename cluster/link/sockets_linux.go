@@ -15,6 +15,7 @@ func readSendState(fd uintptr) sendState {
 		known:      true,
 		ended:      info.State != unix.BPF_TCP_ESTABLISHED,
 		waiting:    info.Unacked > 0 || info.Probes > 1,
+		drained:    info.Unacked == 0 && info.Notsent_bytes == 0,
 		acked:      info.Bytes_acked,
 		resent:     info.Total_retrans,
 		windowOpen: info.Unacked > 0 && info.Snd_wnd > 0,

@@ -67,6 +67,28 @@ func TestStreamsEndWithAVanishedPeerButNotWithAPausedOne(t *testing.T) {
 	}
 }
 
+func TestStreamIsDrainedOnlyWhenThePeerHasAllItsBytes(t *testing.T) {
+	w := &world{}
+	near, far := streamBetween(t, w.start(t, setup{id: 1}), w.start(t, setup{id: 2}))
+	stream := near.(*monitoredConn)
+	if state, err := stream.socket.state(); err != nil || !state.known {
+		testkit.Unable(t, "the kernel does not report the state of a socket: %v", err)
+	}
+	const size = 64 << 20 // more than the buffers hold
+	go func() { _, _ = near.Write(make([]byte, size)) }()
+	testkit.Eventually(t, "the peer's receive window is full", func() bool {
+		state, _ := stream.socket.state()
+		return state.acked > 16<<10 && !state.waiting && !state.drained
+	})
+	if stream.Drained() {
+		t.Error("the stream is drained although the peer does not read")
+	}
+	if _, err := io.CopyN(io.Discard, far, size); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, "the stream is drained", stream.Drained)
+}
+
 func TestADialFollowsItsBrokerToANewAddress(t *testing.T) {
 	w := &world{}
 	var plain net.ListenConfig

@@ -3,7 +3,12 @@ package replica
 import (
 	"context"
 	"encoding/binary"
+	"errors"
+	"io"
 	"net"
+	"os"
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,14 +28,24 @@ type aheadLeader struct {
 	*site
 	main, bulk fakeLeader
 	grant      partition.Grant // the last one
+	drained    atomic.Bool     // what the follower's connections report
 }
+
+// followerConn is the follower's end of a pipe. A write blocks until the leader reads it.
+type followerConn struct {
+	net.Conn
+	drained *atomic.Bool
+}
+
+func (c followerConn) Drained() bool { return c.drained.Load() }
 
 func followsAhead(t *testing.T) *aheadLeader {
 	dials := make(chan fakeLeader)
-	l := &aheadLeader{site: follows(t, FetchSettings{Timeout: time.Hour}, func(ctx context.Context) (net.Conn, error) {
+	l := &aheadLeader{}
+	l.site = follows(t, FetchSettings{Timeout: time.Hour}, func(ctx context.Context) (net.Conn, error) {
 		here, there := net.Pipe()
-		return here, hand(ctx, dials, fakeLeader{t, there})
-	})}
+		return followerConn{here, &l.drained}, hand(ctx, dials, fakeLeader{t, there})
+	})
 	l.main = <-dials
 	l.nextGrant()
 	l.main.answer(0, aheadAnswer(0))
@@ -63,6 +78,13 @@ func (l *aheadLeader) nextGrant() int64 {
 	}
 }
 
+// discardRequests reads the main lane's requests until the follower has no more.
+func (l *aheadLeader) discardRequests() {
+	_ = l.main.conn.SetReadDeadline(time.Now().Add(time.Second))
+	_, _ = io.Copy(io.Discard, l.main.conn)
+	_ = l.main.conn.SetReadDeadline(time.Time{})
+}
+
 // send answers with one record at an offset, and returns the end of the follower's log afterwards.
 func (l *aheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
 	p, resp := kmsg.NewFetchResponseTopicPartition(), aheadAnswer(after)
@@ -84,6 +106,39 @@ func TestBulkResponseWaitsForTheSmallOnesBeforeIt(t *testing.T) {
 			t.Errorf("the log ends at %d, want 2", end)
 		}
 	})
+}
+
+// A pipe has no buffer, so a follower that acknowledges on its receiving goroutine does not read
+// the next response until the leader has read the acknowledgement.
+func TestReceiverAcknowledgesOnlyIfTheWriteCannotBlock(t *testing.T) {
+	for name, c := range map[string]struct {
+		drained    bool
+		partitions int // of a second topic, which the request names too
+		want       bool
+	}{
+		"empty socket":  {true, 1, true},
+		"unsent bytes":  {false, 1, false},
+		"large request": {true, 100, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				l := followsAhead(t)
+				l.apply(metadata.CreateTopic{ID: newID(), Name: "u", Partitions: slices.Repeat([][]metadata.BrokerID{{2, 1}}, c.partitions)})
+				l.discardRequests()
+				l.drained.Store(c.drained)
+				l.fetchers.mu.of[l.get("t", 0)].f.markAllDirty()
+				l.main.answer(0, aheadAnswer(0))
+				_ = l.main.conn.SetWriteDeadline(time.Now().Add(time.Second))
+				_, err := l.main.conn.Write([]byte{0})
+				if got := errors.Is(err, os.ErrDeadlineExceeded); got != c.want {
+					t.Errorf("the receiver was writing: %t, want %t (%v)", got, c.want, err)
+				}
+				if req, _ := l.main.next(); len(req.Topics) == 0 {
+					t.Error("the next request names no partition")
+				}
+			})
+		})
+	}
 }
 
 // A follower appends only what continues its log, whatever is lost or overtaken in flight.

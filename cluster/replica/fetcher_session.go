@@ -20,7 +20,8 @@ import (
 
 // session is a fetcher's two connections to the leading broker; see partition.Lane. On each, one
 // goroutine handles responses and another keeps fetches waiting at the leader, so that neither side
-// can block the other with a full socket. A leader of an earlier release gets only the main lane.
+// can block the other with a full socket; see sendIfNonBlocking for the exception. A leader of an
+// earlier release gets only the main lane.
 type session struct {
 	f          *fetcher
 	main, bulk fetchLane
@@ -35,7 +36,9 @@ type session struct {
 	unproven     map[*followedPartition]bool // see runProofs; guarded by f.mu
 	moreUnproven chan struct{}
 
-	// Only the main lane's sender uses these.
+	// sending is held while the main lane's requests are built and written. It also guards the
+	// fields below.
+	sending  sync.Mutex
 	building []*followedPartition // partitions of the request being built
 	parts    []protocol.FetchPartition
 }
@@ -122,30 +125,20 @@ func (f *fetcher) markAllDirty() {
 	}
 }
 
-// sendFetches sends the requests of the main lane. It keeps as many waiting as the leader lets
-// wait, and up to as many again if there is something to report.
+// sendFetches sends the requests of the main lane, except for those that sendIfNonBlocking sends.
 func (s *session) sendFetches(ctx context.Context) error {
 	s.f.markAllDirty()
 	t := time.NewTimer(time.Hour)
 	defer t.Stop()
-	for l := &s.main; !s.f.idle(); {
+	for !s.f.idle() {
 		if next := s.f.resumeDuePartitions(time.Now()); next > 0 {
 			t.Reset(next)
 		}
-		least, most := int64(1), int64(1) // the first request only gets the session's id
-		if l.handled.Load() > 0 {
-			if s.ahead {
-				least = protocol.FetchesAhead
-			}
-			most = 2 * least
-		}
-		for n := l.waiting(); n < most && (n < least || s.f.hasNews()); n++ {
-			s.beginRequest(l)
-			if named := s.buildRequest(); named || n < least {
-				l.queueRequest()
-			}
-		}
-		if err := s.write(l); err != nil {
+		s.sending.Lock()
+		s.queueFetchesLocked()
+		err := s.write(&s.main)
+		s.sending.Unlock()
+		if err != nil {
 			return err
 		}
 		select {
@@ -156,6 +149,49 @@ func (s *session) sendFetches(ctx context.Context) error {
 		}
 	}
 	return errNothingToFollow
+}
+
+// drainReporter is a connection that reports whether the peer has received all that was written.
+type drainReporter interface{ Drained() bool }
+
+// nonBlockingBytes is the size of a write that fits into any empty socket buffer.
+const nonBlockingBytes = 2 << 10
+
+// sendIfNonBlocking sends the main lane's next requests from a goroutine that receives responses.
+// Waking sendFetches instead would wake another thread, which is a large part of the cost of a small
+// write. A receiver must never wait for the leader to read, because the leader may be waiting for
+// it to read. So any write that could block is left to sendFetches.
+func (s *session) sendIfNonBlocking() error {
+	l := &s.main
+	if c, ok := l.conn.(drainReporter); ok && s.sending.TryLock() {
+		defer s.sending.Unlock()
+		if c.Drained() {
+			if s.queueFetchesLocked(); len(l.buf) <= nonBlockingBytes {
+				return s.write(l)
+			}
+		}
+	}
+	tick.Wake(s.f.wake)
+	return nil
+}
+
+// queueFetchesLocked queues requests on the main lane. It keeps as many waiting as the leader lets
+// wait, and up to as many again if there is something to report.
+func (s *session) queueFetchesLocked() {
+	l := &s.main
+	least, most := int64(1), int64(1) // the first request only gets the session's id
+	if l.handled.Load() > 0 {
+		if s.ahead {
+			least = protocol.FetchesAhead
+		}
+		most = 2 * least
+	}
+	for n := l.waiting(); n < most && (n < least || s.f.hasNews()); n++ {
+		s.beginRequest(l)
+		if named := s.buildRequest(); named || n < least {
+			l.queueRequest()
+		}
+	}
 }
 
 // sendBulkFetches keeps fetches waiting on the bulk lane. They name no partition.
@@ -359,6 +395,8 @@ func (s *session) receive(ctx context.Context, l *fetchLane) error {
 		} else {
 			tick.Wake(s.bulkHandled)
 		}
-		tick.Wake(s.f.wake)
+		if err := s.sendIfNonBlocking(); err != nil {
+			return err
+		}
 	}
 }
