@@ -166,7 +166,8 @@ func (s *session) sendIfNonBlocking() error {
 	if c, ok := l.conn.(drainReporter); ok && s.sending.TryLock() {
 		defer s.sending.Unlock()
 		if c.Drained() {
-			if s.queueFetchesLocked(); len(l.buf) <= nonBlockingBytes {
+			s.queueFetchesLocked()
+			if len(l.buf) <= nonBlockingBytes {
 				return s.write(l)
 			}
 		}
