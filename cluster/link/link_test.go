@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
 )
@@ -156,7 +157,9 @@ func TestCallsShareOneConnection(t *testing.T) {
 		})
 	}
 	calls.Wait()
-	if n := counter(t, registry, "karst_link_control_connections_total"); n != 1 {
+	const metric = "karst_link_control_connections_total"
+	testkit.Eventually(t, "Run has registered the metrics", func() bool { return counter(t, registry, metric) >= 0 })
+	if n := counter(t, registry, metric); n != 1 {
 		t.Errorf("%v connections", n)
 	}
 }
