@@ -207,7 +207,7 @@ func distinct(ps []Protocol) []Protocol {
 
 // replaceStaticMember handles a static member that returns without its member id. It replaces the
 // old member, whose waiting calls are fenced (KIP-345). A Stable group does not rebalance if the
-// subscription is unchanged.
+// subscription is unchanged and the old member was not revoking partitions.
 func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
 	c := &g.class
 	wasLeader, leaderBefore := c.leader == old.id, c.leader
@@ -223,7 +223,7 @@ func (g *Group) replaceStaticMember(s *step, r *Join, old *member, id string) {
 	}
 	c.renewSession(&m, s.now)
 	same := c.chooseProtocol() == c.protocol && c.sameTopics(old, &m)
-	if c.state != Stable || !same {
+	if c.state != Stable || !same || c.isRevoking(old) {
 		g.parkJoin(s, &m, r)
 		g.rebalance(s, rebalanceCause{g.staticRejoinCause(same), id, r.Reason})
 		return
@@ -242,6 +242,20 @@ func (g *Group) staticRejoinCause(same bool) Cause {
 		return CauseReturned
 	}
 	return CauseChanged
+}
+
+// isRevoking reports whether a cooperative member joined with partitions that it was not assigned.
+// Those partitions have no owner until the member revokes them and rejoins (KIP-429). A member that
+// restarts before then has forgotten them, so the coordinator must start the second rebalance.
+func (c *classic) isRevoking(m *member) bool {
+	if c.protocolType != consumerType {
+		return false
+	}
+	assigned := map[TopicPartition]bool{}
+	for _, tp := range assignedPartitions(m.assignment) {
+		assigned[tp] = true
+	}
+	return slices.ContainsFunc(ownedPartitions(m.metadata(c.protocol)), func(tp TopicPartition) bool { return !assigned[tp] })
 }
 
 // sameTopics reports whether a returning static member subscribes to the same topics as its

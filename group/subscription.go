@@ -31,18 +31,30 @@ func SubscribedTopics(metadata []byte) ([]string, error) {
 }
 
 // ownedPartitions reads the partitions that a subscription claims, which it can from version 1 on.
-func ownedPartitions(metadata []byte) (owned []TopicPartition) {
+func ownedPartitions(metadata []byte) []TopicPartition {
 	r := codec.Reader{Rest: metadata}
 	if r.Int16() < 1 {
 		return nil
 	}
 	r.Strings() // the topics
 	r.Bytes()   // the assignor's data
+	return readPartitions(&r)
+}
+
+// assignedPartitions reads the partitions of a ConsumerProtocolAssignment of any version.
+func assignedPartitions(assignment []byte) []TopicPartition {
+	r := codec.Reader{Rest: assignment}
+	r.Int16() // the version
+	return readPartitions(&r)
+}
+
+// readPartitions reads a list of topic names with their partitions.
+func readPartitions(r *codec.Reader) (partitions []TopicPartition) {
 	for range r.Count(6) {
 		topic := r.String()
 		for _, p := range r.Int32s() {
-			owned = append(owned, TopicPartition{topic, p})
+			partitions = append(partitions, TopicPartition{topic, p})
 		}
 	}
-	return owned
+	return partitions
 }
