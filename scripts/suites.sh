@@ -46,6 +46,14 @@ else
   done
 fi
 "$KCTL" cluster health --wait --brokers "$REPLICAS" --timeout 60s -b "$BOOTSTRAP" >"$DIR/health" 2>&1 || { cat "$DIR/health" "$DIR"/log*; exit 1; }
+# The suites do not retry COORDINATOR_LOAD_IN_PROGRESS, which Karst, like Kafka, returns while it loads a new
+# __consumer_offsets. A Metadata request creates that topic, and `group list` waits until it is loaded.
+tries=0
+until kcat -b "$BOOTSTRAP" -L -t __consumer_offsets -X allow.auto.create.topics=true | grep -q 'partition 3, leader [0-9]'; do
+  ((++tries < 300)) || { echo "__consumer_offsets was not created"; exit 1; }
+  sleep 0.1
+done
+"$KCTL" group list -b "$BOOTSTRAP" >/dev/null || exit 1
 REGISTRY=$(for n in $(seq "$REPLICAS"); do echo "http://$(at "$n" 1)/registry"; done | paste -sd,)
 export BOOTSTRAP REGISTRY SERVER_PID=${pids[0]}
 if secured; then
