@@ -185,7 +185,7 @@ func TestOtherModulesBuildWithIt(t *testing.T) {
 	check(t, err)
 	dir := t.TempDir()
 	write(t, dir+"/go.sum", read(t, "../go.sum"))
-	write(t, dir+"/go.mod", "module example.org/outside\n\ngo 1.26.0\n\n"+
+	write(t, dir+"/go.mod", "module example.org/outside\n\ngo 1.27.0\n\n"+
 		"require github.com/karstlog/karst v1.2.3\n\nreplace github.com/karstlog/karst => "+tree+"\n")
 	write(t, dir+"/outside_test.go", `package outside
 

@@ -66,7 +66,7 @@ var (
 
 const knownReasons = 32
 
-var knownGo = []string{"go1.26", "go1.27"}
+var knownGo = []string{"go1.27"}
 
 // letClockPassMutexes makes a goroutine that waits for a mutex count as idle. Otherwise the clock
 // would stop for good when the mutex's holder sleeps, as a log does on a slow disk, and franz-go
