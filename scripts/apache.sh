@@ -16,7 +16,7 @@
 set -eu -o pipefail
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
-need javac openjdk-17-jdk-headless
+need_java
 need ip iproute2
 
 filter=${1:-}

@@ -9,9 +9,10 @@ cd "$(dirname "$0")/.."
 
 need dockerd docker.io
 # The last five go into the -compat image.
-need_packages iproute2 kcat python3-venv busybox-static ca-certificates curl netcat-openbsd procps
+need_packages iproute2 kcat busybox-static ca-certificates curl netcat-openbsd procps
+need_python
 
-compose=docker-compose=5.5.1 library=testcontainers==4.15.0 prefix=$TOOLS/docker
+compose=docker-compose=5.5.1 library=testcontainers==4.16.0 prefix=$TOOLS/docker
 if [ "$(cat "$prefix/versions" 2>/dev/null)" != "$compose $library" ]; then
   command -v micromamba >/dev/null || { echo "install micromamba: Compose comes from conda-forge"; exit 1; }
   rm -rf "$prefix"

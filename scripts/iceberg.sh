@@ -8,12 +8,11 @@ BUILD=$(mkdir -p "${BUILD:-build/iceberg}" && cd "${BUILD:-build/iceberg}" && pw
 
 . scripts/tools.sh
 need ip iproute2
-need_packages python3-venv
+need_python
 
 need_page_jars "$BUILD" docs/iceberg.md
 from_page "$BUILD/venv.sh" docs/iceberg.md '/^python3 -m venv/,/pip install/'
-# Debian's Python, because the test's machines hide /usr/local/bin.
 [ "$BUILD/venv/.complete" -nt "$BUILD/venv.sh" ] ||
-  (cd "$BUILD" && PATH=/usr/bin:$PATH bash -e venv.sh && touch venv/.complete)
+  (cd "$BUILD" && bash -e venv.sh && touch venv/.complete)
 
 go test -count=1 -timeout 30m -v -run TestIcebergPage ./test/process -args -iceberg="$BUILD"

@@ -15,12 +15,11 @@ export KCTL=${KCTL:-$PWD/bin/kctl}
 need kcat kcat
 need ip iproute2
 need gcc gcc libc6-dev
-need javac openjdk-17-jdk-headless
-need mvn maven
-need node nodejs npm
+need_java
+need_runtime node nodejs 26
+need_python
 need chromium chromium fonts-dejavu-core
 export CHROMIUM=$(command -v chromium)
-need python3 python3 python3-venv
 export KCAT=$(command -v kcat)
 need_seaweed
 # Database servers for the SQL sink, which the tests start themselves. Debian's PostgreSQL would start its own, too.
@@ -38,9 +37,9 @@ need_prometheus
 
 if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"
-  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.12 \
-    'confluent-kafka[avro,json,protobuf]==2.16.1' fastavro==1.14.0 jsonschema==4.26.0 protobuf==7.37.1 \
-    grpcio-tools==1.86.0 && touch "$BUILD/venv/.complete"
+  "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.13 \
+    'confluent-kafka[avro,json,protobuf]==2.16.2' fastavro==1.16.0 jsonschema==4.26.0 protobuf==7.37.1 \
+    grpcio-tools==1.86.1 && touch "$BUILD/venv/.complete"
 fi
 export PYTHON=$BUILD/venv/bin/python
 if [ ! -e "$BUILD/old-venv/.complete" ]; then
@@ -58,7 +57,7 @@ mkdir -p "$BUILD/node"
 cp test/interop/clients/*.js test/interop/clients/package.json "$BUILD/node/"
 # The date pins the indirect dependencies. Move it when package.json gets a newer version.
 cmp -s "$BUILD/node/package.json" "$BUILD/node/.complete" ||
-  (cd "$BUILD/node" && npm install --before=2026-12-08 --loglevel=error --no-audit --no-fund &&
+  (cd "$BUILD/node" && npm install --before=2027-01-08 --loglevel=error --no-audit --no-fund &&
     cp package.json .complete)
 export NODE_CLIENTS=$BUILD/node
 

@@ -29,6 +29,43 @@ need_go() {
   fi
 }
 
+# has_version COMMAND VERSION reports whether the command is of that release series.
+has_version() {
+  [[ $("$1" --version 2>/dev/null) =~ ^[^0-9]*"$2"([^0-9]|$) ]]
+}
+
+# need_runtime COMMAND CONDA_PACKAGE VERSION puts conda-forge's build first on the PATH, unless the command
+# already has that version. Debian's builds are too old.
+need_runtime() {
+  has_version "$1" "$3" && return
+  local prefix=$TOOLS/$2-$3
+  if [ ! -x "$prefix/bin/$1" ]; then
+    command -v micromamba >/dev/null || { echo "install micromamba, or put $1 $3 on the PATH"; return 1; }
+    micromamba create -q -y -p "$prefix" -c conda-forge "$2=$3" >/dev/null
+  fi
+  PATH=$prefix/bin:$PATH
+}
+
+need_python() {
+  need_runtime python3 python "$(cat .python-version)"
+}
+
+# need_java provides a JDK and Maven. Neither Debian nor conda-forge has this release of Maven.
+need_java() {
+  need_runtime javac openjdk 25
+  has_version mvn 3.10 && return
+  local version=3.10.3 sha256=b1700e1b386c37af31b844749c33b478b7074646af6bd7f399eede47538176a1
+  local prefix=$TOOLS/apache-maven-$version
+  if [ ! -x "$prefix/bin/mvn" ]; then
+    need curl curl
+    curl -fsS --create-dirs -o "$prefix.tar.gz" \
+      "https://repo.maven.apache.org/maven2/org/apache/maven/apache-maven/$version/apache-maven-$version-bin.tar.gz"
+    sha256sum --check --quiet <<<"$sha256  $prefix.tar.gz"
+    tar -xzf "$prefix.tar.gz" -C "$TOOLS"
+  fi
+  PATH=$prefix/bin:$PATH
+}
+
 # need_prometheus sets PROMETHEUS. The package is only unpacked, because installing it would start a server.
 need_prometheus() {
   export PROMETHEUS=$TOOLS/prometheus/usr/bin/prometheus
@@ -51,8 +88,7 @@ need_seaweed() {
 
 # need_jars DIR POM downloads the libraries that a file names, given its path from test/compare.
 need_jars() {
-  need java openjdk-17-jdk-headless
-  need mvn maven
+  need_java
   [ "$1/.complete" -nt "test/compare/$2" ] && return
   rm -rf "$1"
   mvn -q -B -f "test/compare/$2" dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$1"
@@ -75,7 +111,7 @@ need_page_jars() {
 need_release_tools() {
   need_go helm helm.sh/helm/v4/cmd/helm 4.2.0 kubernetes-helm
   need_go syft github.com/anchore/syft/cmd/syft 1.44.0 syft
-  need_go nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm 2.43.0
+  need_go nfpm github.com/goreleaser/nfpm/v2/cmd/nfpm 2.49.1
 }
 
 # build_for OS/ARCH DIR ARGS... is `go build` in DIR. CROSS_GCFLAGS applies to other systems.

@@ -8,7 +8,8 @@ BUILD=$(mkdir -p "${BUILD:-build/compare}" && cd "${BUILD:-build/compare}" && pw
 . scripts/tools.sh
 export KAFKA_JARS=$BUILD/kafka PYTHON=$BUILD/venv/bin/python
 need_jars "$KAFKA_JARS" kafka/pom.xml
+need_python
 [ -x "$BUILD/venv/bin/pip" ] || python3 -m venv "$BUILD/venv"
-"$BUILD/venv/bin/pip" install -q --disable-pip-version-check confluent-kafka==2.16.1
+"$BUILD/venv/bin/pip" install -q --disable-pip-version-check confluent-kafka==2.16.2
 unset GOGC GOMEMLIMIT # the brokers run with their defaults
 exec "$@"

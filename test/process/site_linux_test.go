@@ -148,9 +148,15 @@ func (s *site) startService(host string, settings ...string) {
 }
 
 // prepareJava lets the administrator run JVMs that start quickly and keep their files in the site.
+// It uses the real path of the test's own JDK, because the site hides /usr/local/bin.
 func (s *site) prepareJava() {
 	s.t.Helper()
+	java, err := exec.LookPath("java")
+	s.check(err)
+	java, err = filepath.EvalSymlinks(java)
+	s.check(err)
 	s.sh(`echo "127.0.1.1 $HOSTNAME" >>etc/admin/hosts
+		export PATH="` + filepath.Dir(java) + `:$PATH"
 		export JAVA_TOOL_OPTIONS="-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:-UsePerfData"
 		JAVA_TOOL_OPTIONS+=" -Duser.home=$HOME -Djava.io.tmpdir=$HOME"`)
 }

@@ -53,8 +53,7 @@ func runOurs(spec *toolSpec, args []string, stdin string) (int, string, string) 
 // startKafkasTools starts the JVM that serves all lines.
 func startKafkasTools(t *testing.T) runner {
 	cmd := exec.CommandContext(t.Context(), "java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx1g",
-		"-Xlog:disable", "-Djava.security.manager=allow",
-		"-cp", os.Getenv("KAFKA_JARS")+"/*", refereeDir+"Tools.java")
+		"-Xlog:disable", "-cp", os.Getenv("KAFKA_JARS")+"/*", refereeDir+"Tools.java")
 	cmd.Stderr = os.Stderr
 	calls, answers := json.NewEncoder(must(cmd.StdinPipe())), json.NewDecoder(must(cmd.StdoutPipe()))
 	check(cmd.Start())

@@ -5,10 +5,13 @@ import java.lang.reflect.*;
 import java.nio.charset.StandardCharsets;
 import java.util.*;
 import java.util.concurrent.*;
+import java.util.logging.*;
 import org.apache.kafka.common.utils.internals.Exit;
 
 /** Runs Kafka's tools in one JVM. Each line of stdin is a call, and each line of stdout its answer. */
 public class Tools {
+    static final Logger EXITS = Logger.getLogger("java.lang.Runtime");
+
     public static void main(String[] unused) throws Exception {
         var json = new ObjectMapper();
         var calls = new BufferedReader(new InputStreamReader(System.in, StandardCharsets.UTF_8));
@@ -28,24 +31,22 @@ public class Tools {
     }
 
     /** A tool that exits is parked for good: an exception would run its handlers, which an exit does not. */
-    @SuppressWarnings("removal")
     static int run(String tool, String[] args) throws Exception {
         Method main = Class.forName(tool).getMethod("main", String[].class);
         var status = new CompletableFuture<Integer>();
         var hooks = new ArrayList<Runnable>();
         Exit.setShutdownHookAdder((name, hook) -> hooks.add(hook));
-        Thread caller = Thread.currentThread();
-        System.setSecurityManager(new SecurityManager() { // some tools call System.exit directly
-            public void checkPermission(java.security.Permission any) {}
-
-            public void checkPermission(java.security.Permission any, Object context) {}
-
-            public void checkExit(int code) {
-                if (Thread.currentThread() != caller) {
-                    status.complete(code);
-                    new Semaphore(0).acquireUninterruptibly();
-                }
-            }
+        Exit.Procedure park = (code, _) -> {
+            status.complete(code);
+            new Semaphore(0).acquireUninterruptibly();
+        };
+        Exit.setExitProcedure(park);
+        Exit.setHaltProcedure(park);
+        // Some tools call System.exit directly, which first logs the status on the calling thread.
+        EXITS.setLevel(Level.FINE);
+        EXITS.setFilter(entry -> {
+            park.execute(Integer.parseInt(entry.getMessage().replaceFirst(".*: ", "")), null);
+            return false;
         });
         new Thread(() -> {
             try {
