@@ -39,6 +39,7 @@ func TestStoresOfOpenSSLAndKeytool(t *testing.T) {
 		{"empty.p12", "", "", ""},
 		{"two-keys.p12", "secret", "", ""},
 		{"store.jks", "secret", "key-secret", ""},
+		{"store.jks", "", "key-secret", ""},
 		{"key-aes.pem cert.pem", "", "", "ssl.key.password"},
 		{"store.jks", "secret", "", "ssl.key.password"},
 		{"store.jks", "wrong", "key-secret", "store's password"},
@@ -55,6 +56,7 @@ func TestStoresOfOpenSSLAndKeytool(t *testing.T) {
 	for _, c := range [][2]string{
 		{"trust.jks", "secret"},
 		{"trust.jks", ""},
+		{"trust.jks generate.sh", ""}, // Java ignores what follows the digest
 		{"trust.p12", "secret"},
 		{"trust-openssl.p12", "secret"},
 		{"trust-empty.p12", ""},

@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto"
+	"crypto/sha1"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/base64"
@@ -178,14 +179,29 @@ func (c *storeContents) readPEM(text string) error {
 	return nil
 }
 
-func (c *storeContents) readJKS(data []byte) error {
+// loadJKS decodes a JKS file. Like Java, it skips the integrity check if there is no password.
+func loadJKS(data []byte, password string) (keystore.KeyStore, error) {
 	store := keystore.New(keystore.WithOrderedAliases(), keystore.WithCaseExactAliases())
-	switch err := store.Load(bytes.NewReader(data), []byte(c.password)); {
+	r := bytes.NewReader(data)
+	switch err := store.Load(r, []byte(password)); {
 	case err == nil:
+		return store, nil
 	case err.Error() != "got invalid digest": // the library has no error value for it
-		return fmt.Errorf("corrupt JKS file: %w", err)
-	case c.password != "": // Java skips the integrity check without a password
-		return errStorePassword
+		return store, fmt.Errorf("corrupt JKS file: %w", err)
+	case password != "":
+		return store, errStorePassword
+	}
+	// The library cannot skip the check, so give it the digest that an empty password would produce.
+	// JKS hashes the password, a fixed salt and the entries.
+	entries := data[:len(data)-r.Len()-sha1.Size]
+	digest := sha1.Sum(slices.Concat([]byte("Mighty Aphrodite"), entries))
+	return store, store.Load(bytes.NewReader(slices.Concat(entries, digest[:])), nil)
+}
+
+func (c *storeContents) readJKS(data []byte) error {
+	store, err := loadJKS(data, c.password)
+	if err != nil {
+		return err
 	}
 	for _, alias := range store.Aliases() {
 		chain, _ := store.GetPrivateKeyEntryCertificateChain(alias) // fails for entries of the other kind
