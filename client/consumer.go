@@ -122,6 +122,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
 		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // the default skips records if an offset is beyond the end of the log
 		kgo.FetchMinBytes(int32(cmp.Or(o.MinBytes, 1))), kgo.FetchMaxWait(cmp.Or(o.MaxWait, 500*time.Millisecond)),
 	}
 	if o.ReadCommitted {

@@ -147,6 +147,13 @@ func TestConsumerBeginsANewPartitionAtItsTrimmedStart(t *testing.T) {
 	}
 }
 
+func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fill("t", "unread", 3)
+	w.commit("g", "t", 100)
+	w.says("consume t -g g -n 3", 0, "unread")
+}
+
 func TestLagCountsPartitionsWithoutAnOffset(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 3))
 	w.fill("t", "v", 200, 200, 200)

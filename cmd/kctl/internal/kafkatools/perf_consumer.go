@@ -99,13 +99,14 @@ func runConsumerPerf(a *aliasCall) error {
 }
 
 func (p *consumerPerf) clientOptions(q recordio.Subscription) []kgo.Opt {
+	reset := kgo.NewOffset().AtStart()
+	if p.has("from-latest") {
+		reset = kgo.NewOffset().AtEnd()
+	}
 	opts := []kgo.Opt{
-		kgo.FetchIsolationLevel(q.Isolation), kgo.AllowAutoTopicCreation(),
+		kgo.FetchIsolationLevel(q.Isolation), kgo.AllowAutoTopicCreation(), kgo.ConsumeResetOffset(reset),
 		kgo.ConsumerGroup(cmp.Or(p.value("group"), fmt.Sprint("perf-consumer-", rand.Int32()))),
 		kgo.OnPartitionsAssigned(func(context.Context, *kgo.Client, map[string][]int32) { p.joined.CompareAndSwap(nil, new(time.Now())) }),
-	}
-	if p.has("from-latest") {
-		opts = append(opts, kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
 	}
 	commitStarts := func(ctx context.Context, cl *kgo.Client, starts groupstart.Offsets, err error) {
 		recordio.CommitStarts(ctx, p.s, cl, starts, err)

@@ -49,8 +49,9 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 	}
 	defer out.warnOfMissedRecords()
 	member := recordio.Subscription{
-		Options: []kgo.Opt{kgo.ConsumeTopics(q.topics...)}, Group: q.group, Commit: c.String("commit"),
-		Start: kgo.NewOffset().AtStart(), Isolation: q.isolation,
+		// The default reset skips records if the committed offset is beyond the end of the log.
+		Options: []kgo.Opt{kgo.ConsumeTopics(q.topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())},
+		Group:   q.group, Commit: c.String("commit"), Start: kgo.NewOffset().AtStart(), Isolation: q.isolation,
 	}
 	if q.start != nil && q.start.Kind == ops.AtEnd {
 		member.Start = kgo.NewOffset().AtEnd()
