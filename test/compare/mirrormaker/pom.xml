@@ -4,7 +4,6 @@
   <artifactId>compare-mirrormaker</artifactId>
   <version>1</version>
   <dependencies>
-    <!-- Maven Central has no connect-mirror 4.4.0. -->
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-mirror</artifactId><version>4.4.0</version></dependency>
     <dependency><groupId>org.apache.kafka</groupId><artifactId>connect-runtime</artifactId><version>4.4.0</version></dependency>
     <dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
