@@ -121,8 +121,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	start := o.Start.offset()
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
-		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), // the default skips records if an offset is beyond the end of the log
+		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(resetOffset(o.Extra)),
 		kgo.FetchMinBytes(int32(cmp.Or(o.MinBytes, 1))), kgo.FetchMaxWait(cmp.Or(o.MaxWait, 500*time.Millisecond)),
 	}
 	if o.ReadCommitted {

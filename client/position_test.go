@@ -2,10 +2,12 @@ package client_test
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/client"
@@ -45,7 +47,9 @@ func TestHeldRecordsOfARevokedPartitionAreNotDelivered(t *testing.T) {
 	}
 }
 
-func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
+// groupBeyondTheEnd starts a broker whose topic t has three records, and whose group g has committed offset 100.
+func groupBeyondTheEnd(t *testing.T) (bootstrap []string) {
+	t.Helper()
 	b := karsttest.Start(t, karsttest.Topic("t", 1), atOnce)
 	cl, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...))
 	if err != nil {
@@ -60,10 +64,38 @@ func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
 	if err := kadm.NewClient(cl).CommitAllOffsets(limited(t), "g", beyond); err != nil {
 		t.Fatal(err)
 	}
-	for _, o := range []client.ConsumerOptions{{Group: "g", Start: client.Latest()}, {Start: client.Offset(100)}} {
-		o.Bootstrap, o.Topics = b.Bootstrap(), []string{"t"}
-		if got := poll(t, consumer(t, o), 3); !slices.Equal(got, texts(0, 3)) {
-			t.Errorf("the consumer with group %q read %v", o.Group, got)
-		}
+	return b.Bootstrap()
+}
+
+func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
+	for name, o := range map[string]client.ConsumerOptions{
+		"committed offset": {Group: "g", Start: client.Latest()},
+		"start offset":     {Start: client.Offset(100)},
+		"start in Extra":   {Group: "g", Extra: []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtEnd().Relative(2))}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			o.Bootstrap, o.Topics = groupBeyondTheEnd(t), []string{"t"}
+			if got := poll(t, consumer(t, o), 3); !slices.Equal(got, texts(0, 3)) {
+				t.Errorf("the consumer read %v", got)
+			}
+		})
+	}
+}
+
+func TestExtraCanMakeAnOffsetOutOfRangeAnError(t *testing.T) {
+	for name, option := range map[string]kgo.Opt{
+		"committed start": kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted()),
+		"no-reset start":  kgo.ConsumeStartOffset(kgo.NoResetOffset().AtEnd()),
+		"no reset":        kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+	} {
+		t.Run(name, func(t *testing.T) {
+			c := consumer(t, client.ConsumerOptions{
+				Bootstrap: groupBeyondTheEnd(t), Topics: []string{"t"}, Group: "g",
+				Extra: []kgo.Opt{option, kgo.FetchMaxBytes(1 << 20)},
+			})
+			if got, err := c.Poll(limited(t), 0); len(got) > 0 || !errors.Is(err, kerr.OffsetOutOfRange) {
+				t.Errorf("polled %d records and %v; want OFFSET_OUT_OF_RANGE", len(got), err)
+			}
+		})
 	}
 }
