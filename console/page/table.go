@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // Size is the number of rows that a table shows at once. Exports have all rows.
@@ -186,25 +188,9 @@ func (t *Table) writeCSV(w io.Writer) error {
 	for _, row := range t.Rows {
 		line := make([]string, len(t.Heads))
 		for i := range line {
-			line[i] = withoutFormula(textOf(exportValue(row[i])))
+			line[i] = textfile.WithoutFormula(textOf(exportValue(row[i])))
 		}
 		lines = append(lines, line)
 	}
 	return csv.NewWriter(w).WriteAll(lines)
-}
-
-// withoutFormula puts an apostrophe wherever a spreadsheet could read the text as a formula. That
-// includes the positions after a semicolon, tab or line break, where a spreadsheet that expects
-// another separator starts a new cell.
-func withoutFormula(text string) string {
-	var b strings.Builder
-	start := true
-	for _, r := range text {
-		if start && strings.ContainsRune("=+-@＝＋－＠", r) {
-			b.WriteByte('\'')
-		}
-		start = strings.ContainsRune(";\t\r\n", r) || start && (r <= ' ' || r == '"')
-		b.WriteRune(r)
-	}
-	return b.String()
 }

@@ -23,7 +23,8 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "GROUP...",
 		Description: cmdline.Describe("Prints the committed offsets of groups, by default as one line of JSON per "+
 			"partition. Restore them with kctl group import.\n\n"+
-			"kctl group import and kctl kafka-consumer-groups --from-file also accept the output of -o json and -o csv.",
+			"kctl group import and kctl kafka-consumer-groups --from-file also accept the output of -o json and -o csv. "+
+			"This CSV therefore does not escape text that a spreadsheet would read as a formula.",
 			"kctl group export billing > offsets.jsonl",
 			"kctl group export billing -o csv --no-headers"),
 		Flags: cmdline.FlagSet(nil, output.Flags(), admin.Flags()),
@@ -40,8 +41,8 @@ func groupExportCommand(s *ui.Session) *cli.Command {
 
 func offsetColumns() []output.Column[groupops.SavedOffset] {
 	return []output.Column[groupops.SavedOffset]{
-		{Key: "group", Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
-		{Key: "topic", Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
+		{Key: "group", Exact: true, Doc: "the group", Value: func(o groupops.SavedOffset) any { return o.Group }},
+		{Key: "topic", Exact: true, Doc: "the topic", Value: func(o groupops.SavedOffset) any { return o.Topic }},
 		{
 			Key: "partition", Head: "P", Right: true, Doc: "the partition",
 			Value: func(o groupops.SavedOffset) any { return o.Partition },
@@ -55,7 +56,7 @@ func offsetColumns() []output.Column[groupops.SavedOffset] {
 			Value: func(o groupops.SavedOffset) any { return o.LeaderEpoch },
 		},
 		{
-			Key: "metadata", Doc: "metadata that the consumer committed with the offset",
+			Key: "metadata", Exact: true, Doc: "metadata that the consumer committed with the offset",
 			Value: func(o groupops.SavedOffset) any { return o.Metadata },
 		},
 	}

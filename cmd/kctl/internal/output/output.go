@@ -19,6 +19,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -30,6 +31,7 @@ type Column[T any] struct {
 	Head  string // of the table; "" is the key in capitals, "-" is not in tables
 	Wide  bool   // only in -o wide
 	Right bool   // align to the right, as for numbers
+	Exact bool   // a command imports the CSV, so text that looks like a formula is not escaped
 	Doc   string // for -o schema and docs/kctl.md
 	Value func(T) any
 	Text  func(T) string // in tables; nil: the value as it is
@@ -156,7 +158,7 @@ type sheet struct {
 func indexed[T any](cols []Column[T], rows []T) sheet {
 	s := sheet{make([]Column[int], len(cols)), make([]int, len(rows))}
 	for i, c := range cols {
-		s.cols[i] = Column[int]{Key: c.Key, Head: c.Head, Wide: c.Wide, Right: c.Right, Doc: c.Doc}
+		s.cols[i] = Column[int]{Key: c.Key, Head: c.Head, Wide: c.Wide, Right: c.Right, Exact: c.Exact, Doc: c.Doc}
 		s.cols[i].Value = func(row int) any { return c.Value(rows[row]) }
 		if c.Text != nil {
 			s.cols[i].Text = func(row int) string { return c.Text(rows[row]) }
@@ -382,7 +384,11 @@ func (p *Printer) printCSV(s sheet) error {
 	for _, r := range s.rows {
 		var cells []string
 		for _, c := range s.cols {
-			cells = append(cells, p.forTerminal(PlainText(c.Value(r))))
+			cell := p.forTerminal(PlainText(c.Value(r)))
+			if !c.Exact {
+				cell = textfile.WithoutFormula(cell)
+			}
+			cells = append(cells, cell)
 		}
 		w.Write(cells)
 	}
