@@ -43,6 +43,10 @@ func parseSource(format string, r io.Reader, warn textfile.Warn) (source, error)
 		return nil, exit.Usagef("--parse does not support the {json} modifier; use --input jsonl")
 	}
 	shape := regexpVerb().ReplaceAllString(withoutLiterals.Replace(lineEnds.Replace(plain)), "_")
+	if _, rest, sized := strings.Cut(shape, "%T"); sized && !strings.Contains(rest, "%t") {
+		return nil, exit.Usagef("--parse: %%T is the length of the topic name and must be followed by %%t; " +
+			"use %%d for a timestamp")
+	}
 	if last := endlessFormat().FindString(shape); last != "" && !strings.Contains(shape, strings.ToUpper(last[:2])) {
 		warn(`the format has no terminator, so the rest of the input is read as one record; ` +
 			`end the format with \n to read lines`)
