@@ -49,6 +49,9 @@ type Change struct {
 	// Ordered says that the command itself spells the loss out, as a shorter retention does. A script
 	// is then warned, and needs no agreement.
 	Ordered bool
+	// Implied returns the losses of an ordered change that the command does not spell out. A script
+	// must agree to those. It may be nil.
+	Implied func(context.Context) []string
 	// Counted says that the losses count records, which the user is told even after agreeing.
 	Counted bool
 	// Rehearse takes the place of Apply in a dry run, and fails where Apply would.

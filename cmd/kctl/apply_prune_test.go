@@ -142,7 +142,7 @@ func TestRemovingAProtectionWarns(t *testing.T) {
 		{"broker 1", "listener.name.plaintext.max.connections", "500", "more connections"},
 		{"broker 1", "log.flush.interval.messages", "1", "synced to disk later"},
 		{"topic t", "karst.backup", "true", "no backups"},
-		{"group g", "share.isolation.level", "read_committed", "aborted transactions"},
+		{"group g", "share.isolation.level", "read_uncommitted", "!unsetting"},
 		{"group g", "errors.deadletterqueue.topic.name", "dlq.g", "to no value, so .*dead-letter topic"},
 		{"broker default", "karst.backup", "false", "!unsetting"},
 		{"broker default", "unclean.leader.election.enable", "true", "!unsetting"},
@@ -155,4 +155,37 @@ func TestRemovingAProtectionWarns(t *testing.T) {
 	w = witnessOfOne(t, karsttest.Setting("log.flush.interval.messages", "1"))
 	w.says("config set broker default log.flush.interval.messages=1", 0)
 	w.says("config unset broker default log.flush.interval.messages", 0, "!unsetting") // the broker's file still has it
+}
+
+func TestPruningThatDeletesRecordsNeedsYesInAScript(t *testing.T) {
+	w := witnessOfOne(t)
+	w.says("config set broker default log.retention.ms=90d", 0)
+	w.says("topic create forever young -c retention.ms=-1", 0)
+	w.says("topic create table -c cleanup.policy=compact", 0)
+	w.says("topic create month -c retention.ms=30d", 0)
+	w.says("topic create plain -c segment.ms=1d", 0)
+	for topic, days := range map[string]int{"forever": 100, "young": 0, "table": 100, "month": 20, "plain": 20} {
+		w.fillAged(topic, days, 0)
+	}
+	const shortDefault = "configs: [{resource: broker default, set: {log.retention.ms: 10d}}]\n"
+	for manifest, topic := range map[string]string{
+		"topics: [{name: new}, {name: forever}]":               "forever",
+		"topics: [{name: table, configs: {retention.ms: 1d}}]": "table",
+		"configs: [{resource: broker default}]":                "plain",
+		shortDefault + "topics: [{name: month}]":               "month",
+	} {
+		before, file := w.says("export", 0), w.file(manifest)
+		for _, prune := range []string{"apply --prune -f ", pruneAccess} {
+			w.says(prune+file+asCheck, exit.Changes, topic+" will lose")
+			w.says(prune+file, exit.Usage, topic+" will lose", "--yes", "!done")
+		}
+		if after := w.says("export", 0); after != before {
+			t.Fatalf("%s has changed the cluster:\n%s", manifest, after)
+		}
+	}
+	w.says("apply --prune -f "+w.file("topics: [{name: young}]"), 0, "unset +retention.ms .*done")
+	// The manifest states this loss, and the pruned setting does not add to it.
+	w.says("apply --prune -f "+w.file("topics: [{name: plain, configs: {retention.ms: 1d}}, {name: month}]"), 0,
+		"plain will lose", "month +unset +retention.ms .*done")
+	w.says("apply --prune --yes -f "+w.file("topics: [{name: forever}]"), 0, "forever will lose", "done")
 }

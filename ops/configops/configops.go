@@ -104,11 +104,14 @@ const (
 
 // Losses says what the changes would delete now, with a line for each topic.
 func Losses(ctx context.Context, c ops.Client, changes []ops.Alteration) []string {
-	return append(topicLosses(ctx, c, changes), keptLosses(ctx, c, changes)...)
+	return append(topicLosses(ctx, c, changes, nil), keptLosses(ctx, c, changes)...)
 }
 
-func topicLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (lines []string) {
-	changes = slices.DeleteFunc(slices.Clone(changes), func(a ops.Alteration) bool { return !mayShorten(a) })
+// topicLosses leaves out what accepted, a subset of the changes, would delete by itself.
+func topicLosses(ctx context.Context, c ops.Client, changes, accepted []ops.Alteration) (lines []string) {
+	harmless := func(a ops.Alteration) bool { return !mayShorten(a) }
+	changes = slices.DeleteFunc(slices.Clone(changes), harmless)
+	accepted = slices.DeleteFunc(slices.Clone(accepted), harmless)
 	if len(changes) == 0 {
 		return nil
 	}
@@ -116,13 +119,17 @@ func topicLosses(ctx context.Context, c ops.Client, changes []ops.Alteration) (l
 	defer cancel()
 	p := planner{Client: c, changes: changes}
 	cuts, unseen, err := p.cuts(ctx)
+	var acceptedCuts map[string]cut
+	if err == nil && len(accepted) > 0 {
+		acceptedCuts, _, err = (&planner{Client: c, changes: accepted}).cuts(ctx)
+	}
 	if err != nil {
 		return []string{"cannot determine which records this deletes: " + fault.Text(err)}
 	}
 	var losses []*loss
 	for _, topic := range slices.Sorted(maps.Keys(cuts)) {
-		if cuts[topic] != (cut{}) {
-			losses = append(losses, &loss{cut: cuts[topic], topic: topic})
+		if rest := cuts[topic].beyond(acceptedCuts[topic]); rest != (cut{}) {
+			losses = append(losses, &loss{cut: rest, topic: topic})
 		}
 	}
 	losses = p.measure(ctx, losses)

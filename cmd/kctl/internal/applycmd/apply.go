@@ -75,7 +75,8 @@ const manifestHelp = "Creates and updates topics, settings, users, ACLs and quot
 	"is still created and updated, but nothing is pruned and the command fails.\n\n" +
 	"With --prune, a setting that the files omit is reset to the value that a new topic would get. If the files have " +
 	"an acls or quotas section, the principals in the files also lose any ACLs or quotas that are not listed. " +
-	"--prune never deletes a topic or user, and warns about principals and quotas that no file mentions.\n\n" +
+	"--prune never deletes a topic or user, and warns about principals and quotas that no file mentions. If " +
+	"resetting a setting would delete records, a script must specify --yes; otherwise nothing is changed.\n\n" +
 	"Use --prune-access only with files that describe the whole cluster. It also removes all users, ACLs and quotas " +
 	"that are not in the files, but never your own access, a super user or the last admin."
 

@@ -8,6 +8,7 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/configops"
 )
 
 // cluster is a client with the command's context, which has no deadline.
@@ -33,9 +34,10 @@ type plan struct {
 	// missing is the error for the users that do not exist and have no password in the files.
 	missing error
 
-	steps []step
-	parts []*part  // in the order in which they run
-	risks []string // losses of the parts together
+	steps   []step
+	changes []ops.Alteration // of settings
+	parts   []*part          // in the order in which they run
+	risks   []string         // losses of the parts together
 }
 
 // part is the change that makes some of the steps.
@@ -55,12 +57,23 @@ func (p *part) statusOf(s step) string {
 	return p.status
 }
 
-// change joins the parts. The files spell out what is lost, so a script is warned and not asked.
+// prunedRecords says which records are deleted because the files omit a setting.
+func (p *plan) prunedRecords(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, p.Timeout)
+	defer cancel()
+	return configops.ImpliedLosses(ctx, p.Client, p.changes, func(a ops.Alteration) bool {
+		_, stated := p.want.settings[a.Resource][a.Key]
+		return stated
+	})
+}
+
+// change joins the parts. A script is warned of the losses that the files state, and not asked.
 func (p *plan) change(noWait bool) ops.Change {
 	all := ops.Validated(func(ctx context.Context, dry bool) error {
 		return p.run(ctx, ops.Runner{DryRun: dry, NoWait: noWait, Timeout: p.Timeout})
 	}, func(context.Context) error { return nil }) // each part has been confirmed
 	all.Losses, all.Word, all.Ordered, all.Unbounded = p.losses, cmp.Or(p.parts[0].Word, "delete"), true, true
+	all.Implied = p.prunedRecords
 	if slices.ContainsFunc(p.parts, func(x *part) bool { return x.access }) {
 		all.Word = "apply"
 	}

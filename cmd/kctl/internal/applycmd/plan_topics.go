@@ -67,7 +67,6 @@ type topicPlan struct {
 	have                        map[string]topicState
 	create                      []kmsg.CreateTopicsRequestTopic
 	grow                        []kmsg.CreatePartitionsRequestTopic
-	changes                     []ops.Alteration
 	creating, growing, altering part
 }
 

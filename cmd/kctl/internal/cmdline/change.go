@@ -29,6 +29,12 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 			}
 		},
 	}
+	if ch.Implied != nil && r.Agreed && !r.DryRun && !c.Bool("yes") {
+		if losses := ch.Implied(c.Context); len(losses) > 0 {
+			r.Show(losses)
+			r.Agreed, ch.Losses = false, ops.Loses(losses...)
+		}
+	}
 	status, err := r.Run(c.Context, ch)
 	switch {
 	case status == ops.Planned && byDefault:
