@@ -66,7 +66,9 @@ type ConsumerOptions struct {
 	MinBytes int
 	MaxWait  time.Duration
 
-	ReadCommitted bool // hold back records of open transactions, leave out aborted ones (isolation.level)
+	// Deprecated: ReadCommitted has no effect, because read_committed is the default. For
+	// read_uncommitted, put kgo.FetchIsolationLevel(kgo.ReadUncommitted()) in Extra.
+	ReadCommitted bool
 
 	Extra []kgo.Opt // franz-go options, which override those above
 
@@ -81,7 +83,9 @@ type ConsumerOptions struct {
 	Report func(error)
 }
 
-// Consumer reads records. Poll, Run, Commit and the rewinding methods are for one goroutine; Close may come from another.
+// Consumer reads records. It skips those of aborted transactions, and waits for open transactions
+// to end. Poll, Run, Commit and the rewinding methods are for one goroutine; Close may come from
+// another.
 type Consumer struct {
 	cl       *kgo.Client
 	group    string
@@ -123,9 +127,7 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
 		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(resetOffset(o.Extra)),
 		kgo.FetchMinBytes(int32(cmp.Or(o.MinBytes, 1))), kgo.FetchMaxWait(cmp.Or(o.MaxWait, 500*time.Millisecond)),
-	}
-	if o.ReadCommitted {
-		opts = append(opts, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	}
 	if len(o.Partitions) > 0 {
 		offsets := map[string]map[int32]kgo.Offset{}

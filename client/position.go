@@ -55,7 +55,7 @@ func (p Position) offset() kgo.Offset {
 }
 
 // Rewind makes Poll continue at a position in all assigned partitions: back to an hour ago, to the
-// start, or forward to the end. With ReadCommitted the end is where the first open transaction
+// start, or forward to the end. With read_committed the end is where the first open transaction
 // begins. A member of a group waits for its partitions first.
 func (c *Consumer) Rewind(ctx context.Context, to Position) error {
 	if to.kind == offset && to.value < 0 {

@@ -52,7 +52,7 @@ func TestRewindToTheEndKeepsAnOpenTransactionWhole(t *testing.T) {
 	}
 	defer tx.Close()
 	for i, end := range []client.Position{client.Latest(), client.At(time.Now().Add(time.Hour))} {
-		c := consumer(t, client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}, ReadCommitted: true})
+		c := consumer(t, client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}})
 		for _, step := range []func() error{
 			tx.BeginTransaction,
 			func() error { return tx.ProduceSync(ctx, numbers("t", 4*i, 4*i+2)...).FirstErr() },
@@ -67,6 +67,31 @@ func TestRewindToTheEndKeepsAnOpenTransactionWhole(t *testing.T) {
 		if got := poll(t, c, 2); !slices.Equal(got, texts(4*i, 4*i+2)) {
 			t.Errorf("after Rewind(%v): %v", end, got)
 		}
+	}
+}
+
+func TestConsumerSkipsAbortedRecordsByDefault(t *testing.T) {
+	b := karsttest.Start(t, karsttest.Topic("t", 1))
+	ctx := limited(t)
+	tx, err := kgo.NewClient(kgo.SeedBrokers(b.Bootstrap()...), kgo.TransactionalID("tx"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tx.Close()
+	for i, end := range []kgo.TransactionEndTry{kgo.TryAbort, kgo.TryCommit} {
+		err := errors.Join(
+			tx.BeginTransaction(), tx.ProduceSync(ctx, numbers("t", i, i+1)...).FirstErr(), tx.EndTransaction(ctx, end))
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	o := client.ConsumerOptions{Bootstrap: b.Bootstrap(), Topics: []string{"t"}}
+	if got := poll(t, consumer(t, o), 1); !slices.Equal(got, texts(1, 2)) {
+		t.Errorf("by default: %v", got)
+	}
+	o.Extra = []kgo.Opt{kgo.FetchIsolationLevel(kgo.ReadUncommitted())}
+	if got := poll(t, consumer(t, o), 2); !slices.Equal(got, texts(0, 2)) {
+		t.Errorf("with read_uncommitted: %v", got)
 	}
 }
 

@@ -86,7 +86,7 @@ func waitForRecords(t testing.TB, bootstrap []string, topic string, n int, limit
 	t.Helper()
 	var problem error
 	c, err := client.NewConsumer(client.ConsumerOptions{
-		Bootstrap: requireAddrs(t, bootstrap), Topics: []string{topic}, ReadCommitted: true,
+		Bootstrap: requireAddrs(t, bootstrap), Topics: []string{topic},
 		Report: func(err error) { problem = err }, Extra: []kgo.Opt{kgo.MetadataMinAge(metadataPause)},
 	})
 	if err != nil {
