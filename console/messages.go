@@ -188,7 +188,7 @@ func (s *search) summary() string {
 
 func (s *search) show(failed bool) error {
 	v := s.v
-	v.Command = s.kctlCommand(s.start)
+	v.Command = s.kctlCommand(s.start, s.wantsUncommitted())
 	if len(s.rest) > 0 {
 		v.More = v.With("cursor", s.rest.String()+cursorTopic+s.ID.String())
 	}
@@ -289,7 +289,7 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if r.State != "" {
 		v.Tile("State", badge(page.Warn, string(r.State)))
 	}
-	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1", offset))
+	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1", offset), r.State != "")
 	view := b.codec.View(v.ctx, &r.Record)
 	if v.Format() != "" {
 		b.exportRecord(view)

@@ -11,7 +11,7 @@ import (
 )
 
 // kctlCommand returns the kctl command line that reads the records which the page shows.
-func (b browser) kctlCommand(start string) string {
+func (b browser) kctlCommand(start string, uncommitted bool) string {
 	words := []string{"kctl consume", start}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
 		words = append(words, "-b", humanize.ShellWord(address(self.Endpoints[0])))
@@ -36,8 +36,8 @@ func (b browser) kctlCommand(start string) string {
 	if message := b.style.Proto.Get(recordview.ProtoMessage); message != "" {
 		words = append(words, "--message", humanize.ShellWord(message))
 	}
-	if b.Committed {
-		words = append(words, "--isolation read_committed")
+	if uncommitted {
+		words = append(words, "--isolation read_uncommitted")
 	}
 	if strings.HasPrefix(b.Name, "-") {
 		words = append(words, "--")

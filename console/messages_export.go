@@ -13,8 +13,16 @@ import (
 )
 
 // exportMessages adds the table of records for the JSON and CSV exports. Its columns Key and Value
-// always hold the stored bytes, and not the decoded ones.
+// always hold the stored bytes, and not the decoded ones. Programs read exports, so records that
+// the page labels as aborted or pending are exported only on request.
 func (b browser) exportMessages(found []*records.Record) {
+	if !b.wantsUncommitted() {
+		if slices.ContainsFunc(found, func(r *records.Record) bool { return r.State == records.Pending }) {
+			b.v.Incomplete("Records that may belong to an open transaction are omitted. To include them, add " +
+				"isolation=uncommitted.")
+		}
+		found = slices.DeleteFunc(slices.Clone(found), func(r *records.Record) bool { return r.State != "" })
+	}
 	var rows [][]any
 	for _, r := range found {
 		view := b.codec.View(b.v.ctx, &r.Record)
@@ -25,6 +33,8 @@ func (b browser) exportMessages(found []*records.Record) {
 	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, "+
 		"Key schema id, Key decoded, Key error, Value schema id, Value decoded, Value error", rows)
 }
+
+func (b browser) wantsUncommitted() bool { return b.v.param("isolation") == "uncommitted" }
 
 func (b browser) exportRecord(view *recordops.View) {
 	var rows [][]any

@@ -124,10 +124,14 @@ func TestAbortedRecordsAreMarked(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	u.showsRecords(messages+"&format=csv", ",abort,[],utf-8,aborted,", ",commit,[],utf-8,,", ",open,[],utf-8,pending,")
+	u.showsRecords(messages+"&isolation=uncommitted&format=csv",
+		",abort,[],utf-8,aborted,", ",commit,[],utf-8,,", ",open,[],utf-8,pending,")
+	u.showsRecords(messages+"&format=csv", ",commit,", "!,abort,", "!,open,")
+	u.showsRecords(messages+"&format=json", `"commit"`, `!"abort"`, `!"open"`, `"incomplete":true`)
 	u.showsRecords(messages+"&isolation=committed&format=csv", ",commit,", "!,abort,", "!,open,")
-	u.showsRecords(messages, `class="pill bad">aborted<`)
-	u.showsRecords("/topic/record?name=t&partition=0&offset=0", "belongs to an aborted transaction")
+	u.showsRecords(messages, `class="pill bad">aborted<`, "!--isolation")
+	u.showsRecords("/topic/record?name=t&partition=0&offset=0", "belongs to an aborted transaction",
+		"--isolation read_uncommitted")
 }
 
 func TestNextPageSaysWhatHasBecomeOfItsRecords(t *testing.T) {

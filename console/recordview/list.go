@@ -55,7 +55,7 @@ func Search(p *page.Page, protoMessages []string) error {
 		field("partition", "Partition", "0, or all"),
 		field("columns", "Columns", "status, customer.id"),
 		field("filter", "Regular expression", ""),
-		field("isolation", "Isolation", "", "uncommitted", "committed"),
+		field("isolation", "Isolation", "", "default", "committed", "uncommitted"),
 		field("as", "Show as", "", "json", "text", "hex"),
 	}
 	return include(p, "search", struct {
