@@ -82,7 +82,7 @@ func shownForGroups(o Option, named map[string]bool) string {
 
 func TestHonouredGroupSettingsAreParsed(t *testing.T) {
 	values := map[string]string{
-		"share.auto.offset.reset": "earliest", "share.isolation.level": "read_committed", "group.consumer.assignors": "range",
+		"share.auto.offset.reset": "earliest", "share.isolation.level": "read_uncommitted", "group.consumer.assignors": "range",
 		"group.consumer.migration.policy": "disabled", "group.coordinator.rebalance.protocols": "classic",
 	}
 	for _, o := range slices.Concat(Options(ScopeGroup), Options(ScopeBroker)) {

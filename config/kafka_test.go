@@ -129,7 +129,16 @@ func TestDescribeConfigsAnswersAsKafkaDoes(t *testing.T) {
 			t.Error(d)
 		}
 	})
-	t.Run("group", func(t *testing.T) { compareResource(t, "kafka-group.tsv", l.DescribeGroup()) })
+	t.Run("group", func(t *testing.T) {
+		const isolation = "share.isolation.level"
+		compareResource(t, "kafka-group.tsv", l.DescribeGroup(), isolation)
+		want := readDescribed(t, "kafka-group.tsv")[isolation] // only the default differs
+		want.Value, want.Synonyms = "read_committed", "5:"+isolation+"=read_committed"
+		v, _ := l.GroupValue(isolation)
+		if d := cmp.Diff(want, describedBy(v)); d != "" {
+			t.Error(d)
+		}
+	})
 }
 
 func compareResource(t *testing.T, file string, got []Value, except ...string) {

@@ -107,7 +107,6 @@ var protections = map[string]protection{
 	"max.connections.per.ip":       {effect: "a single IP address can open more connections"},
 	"max.connection.creation.rate": {effect: "clients can connect at any rate"},
 
-	"share.isolation.level":                     {effect: "records of aborted transactions are delivered"},
 	"errors.deadletterqueue.topic.name":         {effect: "discarded records are not written to a dead-letter topic"},
 	"errors.deadletterqueue.copy.record.enable": {effect: "dead-letter records do not include the original key and value"},
 }

@@ -54,10 +54,10 @@ func TestProduceNamesTheReasonOfItsRetries(t *testing.T) {
 func TestConsumeExplainsItsSilence(t *testing.T) {
 	b := karsttest.Start(t, quickGroups(karsttest.Topic("t", 1))...)
 	w := newWitness(t, b.Bootstrap()[0])
-	w.says("consume t --isolation read_committed", 0, "!transaction")
+	w.says("consume t", 0, "!transaction")
 	openTxn(t, b, "pay")
-	w.says("consume t --isolation read_committed", 0, "open transaction blocks reads of t-0 from offset 0")
-	w.says("consume t --isolation read_committed -g g -s end", 0, "open transaction blocks reads of t-0")
+	w.says("consume t", 0, "open transaction blocks reads of t-0 from offset 0")
+	w.says("consume t -g g -s end", 0, "open transaction blocks reads of t-0")
 	w.hasOffsets("g", "0") // the end for this reader is the stable offset
 }
 
@@ -78,4 +78,23 @@ func TestControlCharactersDoNotReachATerminal(t *testing.T) {
 	if got := w.says("consume t", 0); got != hostile+"\n" {
 		t.Errorf("a pipe got %q", got)
 	}
+}
+
+func TestParseRejectsKcatsTimestamp(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	for _, format := range []string{`%T,%v\n`, `%T{ascii},%%t%v\n`, `%t,%T,%v\n`} {
+		w.says("produce t --parse "+format+" --file "+w.file("1,%tv\n"), exit.Usage, "%d")
+	}
+	w.says(`produce t --parse %T,%t%v\n --file `+w.file("1,tv\n"), 0, "1 record")
+	w.says(`produce t --parse %%T%v\n --file `+w.file("%Tv\n"), 0, "1 record")
+	w.prints("consume t", "v v")
+}
+
+func TestCSVEscapesFormulasUnlessItIsImported(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.commit("=1+2", "t", 0)
+	w.says("group list -o csv", 0, `\n'=1\+2,`)
+	w.says("config get topic t -o csv", 0, "retention.bytes,-1,")
+	w.says("group export =1+2 -o csv --no-headers", 0, `^=1\+2,t,0,0,-1,`)
+	w.says("kafka-consumer-groups --reset-offsets --all-groups --all-topics --to-current --export --dry-run", 0, "!'")
 }

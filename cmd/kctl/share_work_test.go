@@ -37,15 +37,11 @@ func (w witness) works(n, script string) (stdout, stderr string) {
 	return stdout, stderr
 }
 
-func TestWorkerWarnsOfAFilesIsolationLevelThatItsGroupLacks(t *testing.T) {
+func TestWorkerSkipsAbortedJobs(t *testing.T) {
 	w := startQueue(t)
-	w.fill("jobs", "v", 2)
-	w.config = w.file("isolation.level=read_committed")
-	for _, want := range []bool{true, false} {
-		if _, said := w.works("1", "true"); strings.Contains(said, "aborted transactions") != want {
-			t.Errorf("want a warning: %v, got %q", want, said)
-		}
-		w.says("config set group workers share.isolation.level=read_committed", 0)
+	w.transact("jobs", "abort", "commit")
+	if got, _ := w.works("1", "cat"); got != "commit" {
+		t.Errorf("the first job is %q", got)
 	}
 }
 

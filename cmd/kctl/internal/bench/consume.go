@@ -66,7 +66,7 @@ func benchConsume(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	defer l.Close()
-	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props, kgo.ReadUncommitted()); err != nil {
 		return benchResult{}, err
 	}
 	if q.raw && q.isolation == kgo.ReadCommitted() {

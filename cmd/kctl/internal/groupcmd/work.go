@@ -17,7 +17,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/leash"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/groupops"
@@ -52,7 +51,7 @@ func workCommand(s *ui.Session) *cli.Command {
 			"to the program, and the record is released regardless of the program's exit status. The record is also "+
 			"released if a signal is sent to all of the worker's processes. A second signal kills the program.\n\n"+
 			"A new group starts at the end of each partition, unless the group has share.auto.offset.reset=earliest. "+
-			"A group also receives records from aborted transactions, unless it has share.isolation.level=read_committed.",
+			"It receives only committed records, unless it has share.isolation.level=read_uncommitted.",
 			"kctl share-group work mailer --topic orders -n 1 -- cat",
 			"kctl share-group work mailer --topic orders -n 10 -- sh -c 'grep -q refund || exit 65'"),
 		Flags: cmdline.FlagSet([]cli.Flag{
@@ -104,7 +103,6 @@ func work(s *ui.Session, c *cli.Context) error {
 	if notice := groupops.NewGroupNotice(ctx, l.Ops(), w.group, w.topics); notice != "" {
 		s.Warn("%s", notice)
 	}
-	w.warnOfAbortedJobs(ctx)
 	if w.leash, err = leash.New(); err != nil {
 		return err
 	}
@@ -114,17 +112,6 @@ func work(s *ui.Session, c *cli.Context) error {
 	}
 	defer w.member.Leave(context.WithoutCancel(c.Context))
 	return w.run(c.Context, limit)
-}
-
-// warnOfAbortedJobs is for a client property that only a setting of the group can fulfil.
-func (w *worker) warnOfAbortedJobs(ctx context.Context) {
-	const committed = "read_committed"
-	if strings.EqualFold(w.l.Props.Values["isolation.level"], committed) &&
-		groupops.Setting(ctx, w.l.Ops(), w.group, "share.isolation.level") != committed {
-		w.l.Warn("isolation.level does not apply to share groups, so records from aborted transactions are "+
-			"processed; to skip them, run %s",
-			humanize.Command("`kctl config set group %s share.isolation.level=read_committed`", w.group))
-	}
 }
 
 // run handles deliveries until it has had limit of them. A limit of 0 means no limit.

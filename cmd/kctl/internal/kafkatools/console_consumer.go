@@ -143,7 +143,7 @@ func (a *aliasCall) connectConsumer(q *recordio.Subscription) (*admin.Client, er
 	if err != nil {
 		return nil, err
 	}
-	q.Isolation, err = recordio.IsolationLevel(c, l.Props)
+	q.Isolation, err = recordio.IsolationLevel(c, l.Props, kgo.ReadUncommitted())
 	topics, errTopics := a.consumedTopics(l, q.Start)
 	if err := cmp.Or(err, errTopics); err != nil {
 		l.Close()

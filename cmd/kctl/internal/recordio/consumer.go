@@ -17,8 +17,11 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-func IsolationLevel(c *cli.Context, p *admin.Properties) (kgo.IsolationLevel, error) {
-	switch v := cmp.Or(c.String("isolation"), p.Values["isolation.level"], "read_uncommitted"); v {
+// IsolationLevel returns the level that --isolation or the client properties set, or else byDefault.
+func IsolationLevel(c *cli.Context, p *admin.Properties, byDefault kgo.IsolationLevel) (kgo.IsolationLevel, error) {
+	switch v := cmp.Or(c.String("isolation"), p.Values["isolation.level"]); v {
+	case "":
+		return byDefault, nil
 	case "read_uncommitted":
 		return kgo.ReadUncommitted(), nil
 	case "read_committed":

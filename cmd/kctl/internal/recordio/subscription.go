@@ -62,7 +62,8 @@ type subscriber struct {
 		joined   bool
 	}
 	next    map[ops.TopicPartition]int64 // the offset after the last one read, or the group's
-	skipped map[ops.TopicPartition]bool  // next is an end that no record has led to; see skipEmptyTails
+	skipped map[ops.TopicPartition]bool  // no record has led to next; see skipEmptyTails
+	beyond  map[ops.TopicPartition]bool  // the committed offset was beyond the end; see rewindBeyondEnd
 	quiet   time.Time
 
 	overtaken bool // see errOvertaken
@@ -132,7 +133,8 @@ func (r *subscriber) findEnds(ctx context.Context) error {
 	for i, g := range r.Until {
 		topics[i] = g.Topic
 	}
-	have, err := groupops.ResumeOffsets(ctx, r.l.Ops(), r.Group, slices.Compact(topics))
+	topics = slices.Compact(topics)
+	have, err := groupops.ResumeOffsets(ctx, r.l.Ops(), r.Group, topics)
 	if err != nil {
 		return err
 	}
@@ -145,7 +147,7 @@ func (r *subscriber) findEnds(ctx context.Context) error {
 		}
 	}
 	maps.Copy(r.next, have)
-	return nil
+	return r.rewindBeyondEnd(ctx, topics)
 }
 
 func (r *subscriber) assign(partitions map[string][]int32, have bool) {
@@ -295,7 +297,8 @@ func (r *subscriber) ownedPartitions() (partitions []ops.TopicPartition) {
 }
 
 // commitLast commits the records that were read. It then also commits the offsets that
-// skipEmptyTails has skipped, which would otherwise count as lag.
+// skipEmptyTails has skipped, which would otherwise count as lag, and replaces those that are still
+// beyond the end of the log, which would otherwise skip new records.
 func (r *subscriber) commitLast(ctx context.Context) error {
 	if err := r.cl.CommitUncommittedOffsets(ctx); err != nil {
 		return err
@@ -303,7 +306,8 @@ func (r *subscriber) commitLast(ctx context.Context) error {
 	var last []*kgo.Record
 	committed := r.cl.CommittedOffsets() // another member may have read further
 	for _, tp := range r.ownedPartitions() {
-		if at := r.next[tp]; r.skipped[tp] && committed[tp.Topic][tp.Partition].Offset < at {
+		at := r.next[tp]
+		if r.skipped[tp] && at >= r.logs[tp].End && (r.beyond[tp] || committed[tp.Topic][tp.Partition].Offset < at) {
 			last = append(last, &kgo.Record{Topic: tp.Topic, Partition: tp.Partition, Offset: at - 1, LeaderEpoch: -1})
 		}
 	}

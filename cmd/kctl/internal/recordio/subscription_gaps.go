@@ -1,7 +1,11 @@
 package recordio
 
 import (
+	"context"
 	"errors"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/ops"
 )
@@ -27,4 +31,23 @@ func (r *subscriber) noteDeleted(tp ops.TopicPartition, logStart int64) {
 	g, bounded := r.logs[tp]
 	r.overtaken = r.overtaken || bounded && max(at, g.Start) < min(logStart, g.End)
 	r.next[tp] = logStart
+}
+
+// rewindBeyondEnd finds the committed offsets that are beyond the end of the log, as after a
+// restore. The client resumes those at the log start.
+func (r *subscriber) rewindBeyondEnd(ctx context.Context, topics []string) error {
+	if !slices.ContainsFunc(r.Until, func(g ops.PartitionLog) bool { return r.next[g.TopicPartition] > g.End }) {
+		return nil
+	}
+	// An offset is valid if it is only behind an open transaction, or newer than r.Until.
+	logs, err := r.l.Logs(ctx, topics, kgo.ReadUncommitted())
+	r.beyond = map[ops.TopicPartition]bool{}
+	for _, g := range logs {
+		if tp := g.TopicPartition; r.next[tp] > g.End {
+			r.s.Warn("%s: the committed offset %d is beyond the end offset %d; reading from the log start offset %d",
+				tp, r.next[tp], g.End, g.Start)
+			r.next[tp], r.skipped[tp], r.beyond[tp] = g.Start, true, true
+		}
+	}
+	return err
 }

@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
@@ -35,7 +34,8 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"choose where to start, --follow to wait for new records, and -g to consume as a member of a consumer "+
 			"group.\n\n"+
 			"Positions (-s, -e): "+ops.PositionGrammar+". The end position is exclusive. For -e, +N is counted "+
-			"from the position where reading starts.\n\n"+
+			"from the position where reading starts. If the end position is beyond the end of the log, the command "+
+			"waits for it, unless --exit is specified.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
 			"The default of 10 records does not apply with -s, -e, -n, -g, --tail, --follow, --key, --text or "+
 			"--where. With -n, the command waits until it has read that many records, unless --exit is specified.\n\n"+
@@ -43,13 +43,12 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"partitions. The key can be text, a number (matched as an 8-byte integer), or JSON for a key that has a "+
 			"schema.\n\n"+
 			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.PathGrammar+".\n\n"+
-			"Records from aborted and open transactions are printed by default. The command warns about the first "+
-			"aborted record and the first record of an open transaction. To detect them, it fetches transactional "+
-			"records twice. Specify an isolation level to turn these warnings off.\n\n"+
+			"Only committed records are printed. A partition therefore ends where its first open transaction "+
+			"begins, and the command says so. Use --isolation read_uncommitted to read all records.\n\n"+
 			"The command fails if retention or kctl topic trim deletes records before they are read. With --group, "+
 			"it reports the deleted offsets and continues reading. If the records were deleted while the command "+
 			"was running, it still exits with an error at the end, unless it is set to wait for new records (as "+
-			"with --follow).\n\n"+
+			"with --follow). If a committed offset is beyond the end of the log, the partition is read again.\n\n"+
 			"If fetches from a partition keep failing, the command reports the partition and the cause. It then "+
 			"exits with status 6 after --timeout, unless it is set to wait for new records.\n\n"+
 			"Records printed with -o jsonl can be written back byte for byte with kctl produce --input jsonl. On a "+
@@ -57,7 +56,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
 			"kctl consume orders --follow --grep refund -o jsonl",
 			"kctl consume orders -g billing --follow",
-			"kctl consume orders --isolation read_committed -o jsonl | kctl produce copy --input jsonl"),
+			"kctl consume orders -o jsonl | kctl produce copy --input jsonl"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "start", Aliases: []string{"s"}, Usage: "start reading at position `POS`, such as " +
 				"start, an offset or -2h (see Details)"},
@@ -70,7 +69,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "regex", Usage: "read all topics whose name contains a match for `REGEX`"},
 			&cli.BoolFlag{Name: "follow", Usage: "keep waiting for new records; without -s, read only new records"},
 			&cli.BoolFlag{Name: "exit", Usage: "stop after the records that existed when the command started, " +
-				"even with -n"},
+				"even with -n or -e"},
 			&cli.StringFlag{
 				Name: "group", Aliases: []string{"g"},
 				Usage: "consume as a member of `GROUP`, from its committed offsets; -s start or -s end applies to " +
@@ -80,7 +79,7 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 				Name: "commit", Usage: "`WHEN`: when to commit the group's offsets: every (after each batch is " +
 					"printed; the default), end or none",
 			},
-			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: isolation level: read_uncommitted (default) or read_committed"},
+			&cli.StringFlag{Name: "isolation", Usage: "`LEVEL`: isolation level: read_committed (default) or read_uncommitted"},
 			&cli.BoolFlag{Name: "meta-only", Usage: "print sizes instead of the key, value and headers"},
 			&cli.StringFlag{Name: "format", Aliases: []string{"f"}, Usage: "`FORMAT`: format string for each record, " +
 				"such as '%k %v' (see Details)"},
@@ -109,6 +108,7 @@ type consumeOptions struct {
 	num, tail  int // records; 0: no limit
 	partitions []int32
 	follow     bool // no end
+	exit       bool // --exit: never wait for new records
 	implied    bool // tail was set by default because stdout is a terminal
 	choice
 	isolation kgo.IsolationLevel
@@ -175,6 +175,7 @@ func (q *consumeOptions) defaultStartAndEnd(c *cli.Context, terminal bool) error
 	case q.tail > 0 && (q.start != nil || q.end != nil):
 		return exit.Usagef("--tail cannot be used with -s or -e")
 	}
+	q.exit = exitAtEnd
 	q.follow = follow || q.num > 0 && !exitAtEnd && q.end == nil
 	if q.start == nil && q.tail == 0 {
 		switch {
@@ -205,7 +206,7 @@ func consume(s *ui.Session, c *cli.Context) error {
 		return err
 	}
 	defer l.Close()
-	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props, kgo.ReadCommitted()); err != nil {
 		return err
 	}
 	spans, err := planSpans(l, c, q)
@@ -277,14 +278,10 @@ func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Sp
 			return nil, &exit.Error{Status: exit.NotFound, Text: "no topic matches " + q.regex}
 		}
 	}
-	logs, err := l.Logs(ctx, topics, q.isolation)
+	logs, written, err := q.readableLogs(ctx, l, topics)
 	if err != nil {
 		return nil, err
 	}
-	if logs, err = ops.OfPartitions(logs, q.partitions); err != nil {
-		return nil, err
-	}
-	noteOpenTransactions(ctx, l, q.isolation, logs)
 	starts := map[ops.TopicPartition]int64{}
 	if q.start != nil {
 		if starts, err = l.Resolve(ctx, *q.start, logs); err != nil {
@@ -301,35 +298,52 @@ func planSpans(l *admin.Client, c *cli.Context, q consumeOptions) ([]recordio.Sp
 			return nil, err
 		}
 	}
-	return makeSpans(l, q, logs, starts, ends), nil
+	return makeSpans(l, q, logs, written, starts, ends), nil
 }
 
-// noteOpenTransactions explains why read_committed stops before the end.
-func noteOpenTransactions(ctx context.Context, l *admin.Client, isolation kgo.IsolationLevel, logs []ops.PartitionLog) {
-	if isolation != kgo.ReadCommitted() || len(logs) == 0 {
-		return
+// readableLogs returns the chosen partitions, which end where the isolation level lets the consumer
+// read. written has their high watermarks, which an open transaction does not hold back.
+func (q *consumeOptions) readableLogs(ctx context.Context, l *admin.Client, topics []string,
+) (logs []ops.PartitionLog, written map[ops.TopicPartition]int64, err error) {
+	// The high watermarks are listed first, or new records would seem to be held back.
+	if logs, err = l.Logs(ctx, topics, kgo.ReadUncommitted()); err != nil {
+		return nil, nil, err
 	}
-	set := kadm.TopicsSet{}
+	written = map[ops.TopicPartition]int64{}
 	for _, g := range logs {
-		set.Add(g.Topic, g.Partition)
+		written[g.TopicPartition] = g.End
 	}
-	// The result is only a hint, so errors are ignored. The last stable offsets are fetched after
-	// the end offsets, or new records would seem to be held back by a transaction.
-	ends, _ := ops.InPieces(ctx, l.Admin.ListEndOffsets, set.Topics())
-	stables, _ := ops.InPieces(ctx, l.Admin.ListCommittedOffsets, set.Topics())
-	for _, g := range logs {
-		end, _ := ends.Lookup(g.Topic, g.Partition)
-		if stable, ok := stables.Lookup(g.Topic, g.Partition); ok && stable.Err == nil && stable.Offset < end.Offset {
-			l.Session.Say("an open transaction blocks reads of %s from offset %d; run `kctl txn producers %s` to "+
-				"list all open transactions", g, stable.Offset,
-				humanize.ShellWord(g.Topic))
-			return
+	if q.isolation == kgo.ReadCommitted() {
+		if logs, err = l.Logs(ctx, topics, q.isolation); err != nil {
+			return nil, nil, err
 		}
 	}
+	if logs, err = ops.OfPartitions(logs, q.partitions); err != nil {
+		return nil, nil, err
+	}
+	noteOpenTransactions(l.Session, logs, written)
+	return logs, written, nil
+}
+
+// noteOpenTransactions explains why read_committed stops before the high watermark.
+func noteOpenTransactions(s *ui.Session, logs []ops.PartitionLog, written map[ops.TopicPartition]int64) {
+	blocked := slices.DeleteFunc(slices.Clone(logs), func(g ops.PartitionLog) bool {
+		return g.End >= written[g.TopicPartition]
+	})
+	if len(blocked) == 0 {
+		return
+	}
+	g, others := blocked[0], ""
+	if len(blocked) > 1 {
+		others = ", and of " + humanize.Count(len(blocked)-1, "other partition")
+	}
+	s.Say("an open transaction blocks reads of %s from offset %d%s; run %s to list all open transactions, or use "+
+		"--isolation read_uncommitted to read past them", g, g.End, others,
+		humanize.Command("`kctl txn producers %s`", g.Topic))
 }
 
 func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
-	starts, ends map[ops.TopicPartition]int64,
+	written, starts, ends map[ops.TopicPartition]int64,
 ) []recordio.Span {
 	var out []recordio.Span
 	for _, g := range logs {
@@ -340,17 +354,22 @@ func makeSpans(l *admin.Client, q consumeOptions, logs []ops.PartitionLog,
 		if q.start != nil && q.start.Kind == ops.AtStart {
 			from = g.Start
 		}
-		from = recordio.Within(l.Session, g, from)
+		whole := g // an offset behind an open transaction is valid, although it cannot be read yet
+		whole.End = max(g.End, written[g.TopicPartition])
+		from = recordio.Within(l.Session, whole, from)
 		sp := recordio.Span{Log: g, From: from, End: recordio.NoEnd}
 		if q.end != nil {
 			end, ok := ends[g.TopicPartition]
 			switch {
 			case q.end.Kind == ops.AfterStart:
-				end = from + q.end.N
+				end = ops.Shifted(from, q.end.N)
 			case !ok:
 				continue // -e named other partitions
 			}
 			sp.End = end
+			if q.exit {
+				sp.End = min(end, g.End)
+			}
 		}
 		out = append(out, sp)
 	}
@@ -368,8 +387,7 @@ type recordOutput struct {
 	codec  *recordops.Codec
 	causes []string // of failed decodings, as far as they were printed
 
-	missingFields string      // the last warning about them
-	aborts        *abortWatch // nil if the user has chosen an isolation level
+	missingFields string // the last warning about them
 }
 
 func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*recordOutput, error) {
@@ -380,9 +398,6 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}
 	if out.codec.Unframed, err = unframedDecoder(l.Session, c, registry); err != nil {
 		return nil, err
-	}
-	if !c.IsSet("isolation") && l.Props.Values["isolation.level"] == "" {
-		out.aborts = newAbortWatch(c.Context, l)
 	}
 	return out, nil
 }
@@ -413,9 +428,6 @@ func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
 // handleRecord writes a record and says whether more are wanted.
 func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	view, wanted := o.filterRecord(r)
-	if wanted && o.aborts != nil {
-		o.aborts.check(r, p.LastStableOffset)
-	}
 	switch {
 	case !wanted:
 		return true, nil

@@ -153,7 +153,7 @@ func searchForKey(ctx context.Context, l *admin.Client, spans []recordio.Span, o
 	}
 	for i, sp := range own {
 		if sp.End > sp.Log.End {
-			own[i].End, sp.From = sp.Log.End, sp.Log.End
+			own[i].End, sp.From = sp.Log.End, max(sp.From, sp.Log.End)
 			rest = append(rest, sp)
 		}
 	}

@@ -1,6 +1,9 @@
 package records
 
 import (
+	"context"
+	"time"
+
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
@@ -40,7 +43,7 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 		return err
 	}
 	defer l.Close()
-	if q.isolation, err = recordio.IsolationLevel(c, l.Props); err != nil {
+	if q.isolation, err = recordio.IsolationLevel(c, l.Props, kgo.ReadCommitted()); err != nil {
 		return err
 	}
 	out, err := newRecordOutput(l, c, q)
@@ -64,15 +67,17 @@ func consumeGroup(s *ui.Session, c *cli.Context, q consumeOptions) error {
 
 // groupEnds returns the logs as they are now, if a member is to stop at their ends.
 func (q *consumeOptions) groupEnds(c *cli.Context, l *admin.Client) ([]ops.PartitionLog, error) {
-	if q.follow && q.isolation != kgo.ReadCommitted() {
-		return nil, nil
-	}
 	ctx, cancel := l.WithTimeout(c)
 	defer cancel()
-	logs, err := l.Logs(ctx, q.topics, q.isolation)
-	noteOpenTransactions(ctx, l, q.isolation, logs)
-	if q.follow {
-		return nil, nil // it waits for missing topics and leaders
+	if !q.follow {
+		logs, _, err := q.readableLogs(ctx, l, q.topics)
+		return logs, err
 	}
-	return logs, err
+	if q.isolation == kgo.ReadCommitted() {
+		// This only explains a wait, so a missing topic or leader must not hold up the member.
+		ctx, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		_, _, _ = q.readableLogs(ctx, l, q.topics)
+	}
+	return nil, nil
 }

@@ -2,36 +2,9 @@ package records
 
 import (
 	"fmt"
-	"io"
 	"strings"
 	"testing"
-
-	"github.com/twmb/franz-go/pkg/kgo"
-
-	"github.com/karstlog/karst/ops"
 )
-
-func TestTheFirstAbortedRecordIsNamed(t *testing.T) {
-	for want, failure := range map[string]error{"the first at t-0@17": nil, "cannot determine": io.EOF} {
-		var said []string
-		fetches := 0
-		w := abortWatch{
-			known: map[ops.TopicPartition]outcomes{},
-			warn:  func(format string, args ...any) { said = append(said, fmt.Sprintf(format, args...)) },
-			fetch: func(_ ops.TopicPartition, from int64) (outcomes, error) {
-				fetches++
-				return outcomes{offsetRange{from, from + 10}, []offsetRange{{17, 19}}}, failure
-			},
-		}
-		for offset := range int64(50) {
-			attrs := kgo.NewRecordAttrs(kgo.RecordAttrsOpts{Transactional: true})
-			w.check(&kgo.Record{Topic: "t", Offset: offset, Attrs: attrs}, 50)
-		}
-		if len(said) != 1 || !strings.Contains(said[0], want) || fetches > 2 {
-			t.Errorf("%q after %d fetches, want %q", said, fetches, want)
-		}
-	}
-}
 
 func TestInvisibleInputIsNamed(t *testing.T) {
 	for text, want := range map[string]string{

@@ -1,0 +1,134 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+// transact writes each value to partition 0 in a transaction of its own, with the value as its key.
+// It commits the values that begin with "commit", leaves "open" open, and aborts the others.
+func (w witness) transact(topic string, values ...string) *kgo.Client {
+	w.Helper()
+	cl := w.client(kgo.TransactionalID(topic), kgo.TransactionTimeout(10*time.Minute))
+	for _, v := range values {
+		w.check(cl.BeginTransaction())
+		w.check(cl.ProduceSync(w.Context(), &kgo.Record{Topic: topic, Key: []byte(v), Value: []byte(v)}).FirstErr())
+		if v != "open" {
+			w.check(cl.EndTransaction(w.Context(), kgo.TransactionEndTry(strings.HasPrefix(v, "commit"))))
+		}
+	}
+	return cl
+}
+
+// prints runs a command that must end by itself, checks the words on stdout, and returns stderr.
+func (w witness) prints(line, want string) (stderr string) {
+	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+	defer cancel()
+	s, out, errOut := testkit.Session("", nil)
+	status := s.Exit(run(ctx, s, w.argv(line)))
+	if got := strings.Join(strings.Fields(out.String()), " "); status != 0 || got != want {
+		w.Errorf("kctl %s: status %d and %q, want %q\n%s", line, status, got, want, errOut)
+	}
+	return errOut.String()
+}
+
+func TestConsumeReadsOnlyCommittedRecords(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.transact("t", "commit1", "abort", "commit2", "abort", "open")
+	const committed, all = "commit1 commit2", "commit1 abort commit2 abort open"
+	for flags, want := range map[string]string{
+		"": committed, "-n 2": committed, "--tail 4": committed, "-g g": committed, "-e 99 --exit": committed,
+		"--key abort": "", "-s 9": "",
+	} {
+		if said := w.prints("consume t "+flags, want); !strings.Contains(said, "blocks reads of t-0 from offset 8") {
+			t.Errorf("consume t %s does not explain where it stops: %q", flags, said)
+		}
+	}
+	for line, want := range map[string]string{
+		"consume t --isolation read_uncommitted":                             all,
+		"consume t -X isolation.level=read_uncommitted":                      all,
+		"kafka-console-consumer --topic t --from-beginning --max-messages 5": all,
+	} {
+		if said := w.prints(line, want); strings.Contains(said, "transaction") {
+			t.Errorf("%s: %q", line, said)
+		}
+	}
+	if read := w.bench("consume t")["records"]; read != 5 {
+		t.Errorf("bench consume read %v records, want 5", read)
+	}
+	w.says("consume t --where key=abort", 0, "has the field key; .*@key")
+}
+
+func TestPositionBehindAnOpenTransactionIsWithinTheLog(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fill("t", "read", 1)
+	producer := w.transact("t", "open")
+	w.fill("t", "later", 1)
+	w.commit("g", "t", 3) // a read_uncommitted consumer has read everything
+	if said := w.prints("consume t -g g --exit", ""); strings.Contains(said, "beyond") {
+		t.Error(said)
+	}
+	w.hasOffsets("g", "3")
+
+	s, out, _ := testkit.Session("", nil)
+	s.Stderr = writerFunc(func(b []byte) (int, error) {
+		if strings.Contains(string(b), "blocks reads") {
+			w.check(producer.EndTransaction(t.Context(), kgo.TryCommit))
+		}
+		return len(b), nil
+	})
+	if err := run(t.Context(), s, w.argv("consume t -s 2 -n 1")); err != nil || out.String() != "later\n" {
+		t.Errorf("offset 2 has %q, %v", out, err)
+	}
+}
+
+func TestConsumeExitsAtTheEndOfTheLog(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 2))
+	w.fill("t", "v", 2)
+	for _, end := range []string{"500", "+500", "0:500,1:1", "+9223372036854775807"} {
+		w.prints("consume t -s 1 --exit -e "+end, "v")
+	}
+}
+
+func TestConsumeWithACommittedOffsetOutsideTheLog(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 3))
+	w.fill("t", "v", 3, 1, 0)
+	w.commit("beyond", "t", 500, 1, 7)
+	said := w.prints("consume t -g beyond --exit", "v v v")
+	for _, want := range []string{"t-0: the committed offset 500 is beyond the end", "t-2: the committed offset 7"} {
+		if !strings.Contains(said, want) {
+			t.Errorf("%q is not in %q", want, said)
+		}
+	}
+	w.hasOffsets("beyond", "3 1 0")
+
+	// The leader epoch shows that the group has read all records that remain.
+	var offsets kadm.Offsets
+	offsets.AddOffset("t", 0, 500, 0)
+	w.commit("truncated", "t", 0, 1, 0)
+	w.check(w.adm.CommitAllOffsets(t.Context(), "truncated", offsets))
+	w.prints("consume t -g truncated --exit", "")
+
+	w.commit("below", "t", 1, 0, 0)
+	w.says("topic trim t --before-offset 0:2,1:1 --yes", 0)
+	said = w.prints("consume t -g below --exit", "v")
+	for _, want := range []string{"t-0: offsets 1 to 1 were deleted", "t-1: offsets 0 to 0 were deleted"} {
+		if !strings.Contains(said, want) {
+			t.Errorf("%q is not in %q", want, said)
+		}
+	}
+	w.hasOffsets("below", "3 1 0")
+}
