@@ -178,7 +178,7 @@ func TestConsoleTellsHangingTransactionsFromOpenOnes(t *testing.T) {
 	if got := u.await(200, "/transactions?format=csv&table=hanging_transactions", "t,0,7777,1,"); strings.Count(got, "\n") != 2 {
 		t.Error(got)
 	}
-	u.await(200, messages+"&format=json", `"time":null`)
+	u.await(200, messages+"&isolation=uncommitted&format=json", `"time":null`)
 }
 
 // Together, these groups have more positions than the read model holds at once.
