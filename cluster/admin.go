@@ -67,7 +67,7 @@ func (a *Admin) DrainAgain(ctx context.Context, id metadata.BrokerID) (draining 
 	if err := a.log.awaitLatestImage(ctx); err != nil {
 		return false, err
 	}
-	err = a.log.plannedChange().proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	err = a.log.proposeUntilDone(ctx, required, func(v controller.View) []metadata.Command {
 		b, ok := v.Image.Broker(id)
 		if draining = ok && b.Draining; !draining {
 			return nil

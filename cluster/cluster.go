@@ -23,7 +23,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/karstlog/karst/cluster/agree"
-	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
@@ -84,9 +83,8 @@ type Options struct {
 	// LogEnd returns where a local replica's log ends, for elections by the longest log. If it is
 	// nil, this broker reports no logs.
 	LogEnd LogEnd
-	// HandOver calls replica.Set.HandOver on a leader, which may be this broker. If it is nil,
-	// planned changes of leader do not wait.
-	HandOver func(ctx context.Context, leader metadata.BrokerID, handovers []controller.Handover) error
+	// HandOver precedes planned changes of leader. If it is nil, they do not wait.
+	HandOver HandOverFunc
 	// Applied waits until this broker's partitions have taken the roles that the image with the
 	// given index assigns.
 	Applied func(ctx context.Context, index uint64) error

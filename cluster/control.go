@@ -111,6 +111,10 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 			t.updateLevel(ctx)
 		case <-tidy.C:
 			t.runMaintenance(ctx)
+		case <-t.electionsApplied:
+			if t.moreElections {
+				t.rebalanceLeaders(t.mono())
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -154,6 +158,7 @@ type controllerTerm struct {
 	work                     *sync.WaitGroup                 // background goroutines
 	activeSince, fencedSince map[metadata.BrokerID]time.Time // see trackBrokerStates
 	rebalanced               time.Time
+	moreElections            bool   // the last round of preferred elections reached its limit
 	raisedAt                 uint64 // image index at which raiseReplication found nothing to do
 	offsetsSize, shareSize   replicaRemovalTracker
 	registrySize             replicaRemovalTracker
@@ -169,6 +174,8 @@ type controllerTerm struct {
 	// These channels have capacity 1, and pass work to runPlannedChanges.
 	plannedRepairs     chan struct{}
 	preferredElections chan []metadata.PartitionChange
+	// electionsApplied has capacity 1, and starts the next round of preferred elections.
+	electionsApplied chan struct{}
 
 	pings struct {
 		sync.Mutex
@@ -182,22 +189,43 @@ func newControllerTerm(c *controllerLoop, term uint64, work *sync.WaitGroup) *co
 		activeSince: map[metadata.BrokerID]time.Time{}, fencedSince: map[metadata.BrokerID]time.Time{},
 		rebalanced: c.mono(), leaderless: true,
 		plannedRepairs: make(chan struct{}, 1), preferredElections: make(chan []metadata.PartitionChange, 1),
+		electionsApplied: make(chan struct{}, 1),
 	}
 	t.pings.under = map[metadata.BrokerID]bool{}
 	return t
 }
 
-// proposeInTerm proposes commands unless the term has ended, and logs failures. It does not retry: callers decide again on a newer
-// image. It reports whether a command failed for a reason other than a conflict.
-func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Command) (failed bool) {
+// proposeInTerm proposes commands that replace no live leader, unless the term has ended. It does
+// not retry: callers decide again on a newer image.
+func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Command) {
+	t.proposeAndReport(ctx, cmds, t.quorum.ProposeEach)
+}
+
+// alterPartitions is proposeInTerm for partition changes, with the handovers that their kind needs.
+// An optional change whose handover fails is omitted until its backoff has passed.
+func (t *controllerTerm) alterPartitions(ctx context.Context, kind changeKind, changes []metadata.PartitionChange,
+) (applied, failed bool) {
+	p := t.log.proposer(kind, t.quorum.ProposeEach)
+	if kind == optional {
+		changes = t.member.postponed.due(t.quorum.Image(), changes, t.mono())
+		defer func() { t.member.postponed.add(p.omitted, t.mono()) }()
+	}
+	return t.proposeAndReport(ctx, alterCommands(changes), p.propose)
+}
+
+// proposeAndReport submits commands unless the term has ended, and logs failures. It reports
+// whether any command was applied, and whether any failed for a reason other than a conflict.
+func (t *controllerTerm) proposeAndReport(ctx context.Context, cmds []metadata.Command, submit submitFunc,
+) (applied, failed bool) {
 	if len(cmds) == 0 || !t.leadsInTerm(t.term) {
-		return false
+		return false, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	for i, err := range t.quorum.ProposeEach(ctx, cmds) {
+	for i, err := range submit(ctx, cmds) {
 		command := fmt.Sprintf("%T", cmds[i])
-		if controller.IsConflict(err) {
+		applied = applied || err == nil
+		if isPostponed(err) {
 			err = nil
 		}
 		t.reportOutcome(command, err)
@@ -206,7 +234,7 @@ func (t *controllerTerm) proposeInTerm(ctx context.Context, cmds []metadata.Comm
 			failed = true
 		}
 	}
-	return failed
+	return applied, failed
 }
 
 // reportOutcome passes the outcome of a change that the controller made on its own initiative to
@@ -252,7 +280,7 @@ func (t *controllerTerm) repairPartitions(ctx context.Context, d metadata.Delta)
 	if len(urgent) < len(changes) {
 		tick.Wake(t.plannedRepairs)
 	}
-	t.repairFailed = t.proposeInTerm(ctx, alterCommands(urgent))
+	_, t.repairFailed = t.alterPartitions(ctx, unplanned, urgent)
 	t.leaderless = t.leaderless || len(d.Brokers)+len(d.Topics) > 0
 	if len(d.Brokers) > 0 {
 		t.recoverLeaderless(ctx)

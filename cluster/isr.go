@@ -84,7 +84,7 @@ func epochsChanged(im *metadata.Image, ch *controller.ISRChange) bool {
 // Resign gives up this broker's ISR membership and leadership of partitions whose logs it cannot
 // serve any more, if another replica can take over.
 func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) error {
-	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for _, p := range partitions {
 			if ch, ok := v.Resign(m.o.BrokerID, p); ok {
@@ -98,7 +98,7 @@ func (m *Member) Resign(ctx context.Context, partitions []controller.Partition) 
 // LeaveISR takes this broker out of the ISRs of partitions that it follows, if those ISRs are large
 // enough without it.
 func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition) error {
-	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		return alterCommands(v.LeaveISR(m.o.BrokerID, partitions))
 	})
 }
@@ -106,7 +106,7 @@ func (m *Member) LeaveISR(ctx context.Context, partitions []controller.Partition
 // TakeOver makes this broker the leader of partitions whose leaders, in the given epochs, lack
 // records that it has.
 func (m *Member) TakeOver(ctx context.Context, epochs map[controller.Partition]metadata.LeaderEpoch) error {
-	return m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	return m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		for p, epoch := range epochs {
 			if c, ok := v.TakeOver(m.o.BrokerID, p, epoch); ok {

@@ -58,7 +58,7 @@ func (m *Member) Deregister(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, deregisterTimeout)
 	defer cancel()
-	err := m.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	err := m.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		me, ok := v.Image.Broker(m.o.BrokerID)
 		fence, could := v.Fence(m.o.BrokerID)
 		if !ok || !could || me.Incarnation != m.Incarnation() {
@@ -79,7 +79,7 @@ func (l *metadataLog) drain(ctx context.Context, id metadata.BrokerID,
 		return nil, err
 	}
 	var refused error
-	err = l.plannedChange().proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	err = l.proposeUntilDone(ctx, required, func(v controller.View) []metadata.Command {
 		var cmd metadata.DrainBroker
 		if cmd, stuck, refused = v.Drain(id, on); refused != nil {
 			return nil

@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	// rebalanceInterval and maxMoves bound how fast leaderships go back to their preferred brokers.
-	// A large cluster moves 1/moveShare of its partitions at a time.
+	// rebalanceInterval is how often the controller looks for leaderships to return to their
+	// preferred brokers. It moves them in rounds of maxMoves, or of 1/moveShare of the partitions in
+	// a large cluster. Each round starts when the previous one has been applied.
 	rebalanceInterval = 5 * time.Second
 	maxMoves          = 500
 	moveShare         = 10
@@ -39,17 +40,30 @@ func (t *controllerTerm) runMaintenance(ctx context.Context) {
 	t.removeQueuedServers(ctx)
 	t.adjustVoters(ctx, now)
 	t.reportMetadataLag(now)
-	if pause, on := leaderRebalanceSettings(t.log.view().Layers()); !on || now.Sub(t.rebalanced) < pause {
+	if pause, _ := leaderRebalanceSettings(t.log.view().Layers()); now.Sub(t.rebalanced) >= pause {
+		t.rebalanceLeaders(now)
+	}
+}
+
+// rebalanceLeaders starts a round of preferred elections, if they are enabled.
+func (t *controllerTerm) rebalanceLeaders(now time.Time) {
+	v := t.log.view()
+	layers := v.Layers()
+	if _, on := leaderRebalanceSettings(layers); !on {
 		return
 	}
 	t.rebalanced = now
-	v := t.log.view()
-	layers := v.Layers()
+	t.trackBrokerStates(now)
 	delay := layers.BrokerDuration("karst.leader.return.delay.ms")
-	changes := v.PreferredLeaders(max(maxMoves, v.Image.PartitionCount()/moveShare), func(id metadata.BrokerID) bool {
+	settled := func(id metadata.BrokerID) bool {
 		since, ok := t.activeSince[id]
 		return ok && now.Sub(since) >= delay
-	})
+	}
+	// Postponed changes do not count towards the limit, or they could fill every round.
+	limit, postponed := max(maxMoves, v.Image.PartitionCount()/moveShare), &t.member.postponed
+	changes := postponed.due(v.Image, v.PreferredLeaders(limit+postponed.count(), settled), now)
+	t.moreElections = len(changes) >= limit
+	changes = changes[:min(len(changes), limit)]
 	if len(changes) == 0 {
 		return
 	}
@@ -138,7 +152,7 @@ func (t *controllerTerm) addTopicReplicas(ctx context.Context, topic string, fac
 	if len(changes) > 0 {
 		t.raisedAt = 0 // check the topics again next time, in case the proposal fails
 		t.logger.Info("internal topic gets more replicas", "topic", topic, "partitions", len(changes))
-		t.proposeInTerm(ctx, alterCommands(changes))
+		t.alterPartitions(ctx, unplanned, changes)
 	}
 	if cmd, ok := v.Safeguard(topic); ok {
 		t.raisedAt = 0

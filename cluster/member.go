@@ -30,6 +30,8 @@ type Member struct {
 	diverged chan error    // capacity 1: this broker's image differs from the majority's
 	joined   chan struct{} // capacity 1: Register has succeeded
 	metrics  *metrics
+	// postponed is shared by the controller and the balancer.
+	postponed postponedChanges
 	// probedController has answered a probe as the controller since the last heartbeat; or nil.
 	probedController atomic.Pointer[metadata.BrokerID]
 

@@ -32,7 +32,7 @@ type metadataLog struct {
 	defaults    config.Topics
 	others      agree.Source
 	impairments *impairments
-	handOver    func(context.Context, metadata.BrokerID, []controller.Handover) error // see Options.HandOver
+	handOver    HandOverFunc
 	logger      *slog.Logger
 }
 
@@ -154,15 +154,19 @@ func (l *metadataLog) decideAndPropose(ctx context.Context, decision func(contro
 }
 
 // proposeUntilDone decides and proposes until nothing is left to do, at most maxDecisions times.
-func (l *metadataLog) proposeUntilDone(ctx context.Context, decision func(controller.View) []metadata.Command) error {
+// The kind is unplanned or required.
+func (l *metadataLog) proposeUntilDone(ctx context.Context, kind changeKind,
+	decision func(controller.View) []metadata.Command,
+) error {
 	var last error
+	p := l.proposer(kind, l.propose)
 	for range maxDecisions {
 		cmds := decision(l.view())
 		if len(cmds) == 0 {
 			return nil
 		}
 		last = nil
-		for _, err := range l.propose(ctx, cmds) {
+		for _, err := range p.propose(ctx, cmds) {
 			if err != nil && !controller.IsConflict(err) {
 				return err
 			}
@@ -175,16 +179,8 @@ func (l *metadataLog) proposeUntilDone(ctx context.Context, decision func(contro
 }
 
 // changePartitions makes n decisions about partitions and proposes them together; after a conflict
-// it decides again.
-func (l *metadataLog) changePartitions(ctx context.Context, n int,
-	decision func(v controller.View, i int) (metadata.PartitionChange, error),
-) []error {
-	return l.reassignThrottled(ctx, n, 0, decision)
-}
-
-// reassignThrottled is changePartitions for reassignments. It also throttles the moves that they
-// begin, unless bytesPerSecond is 0.
-func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSecond int64,
+// it decides again. It throttles the reassignments that they begin, unless bytesPerSecond is 0.
+func (l *metadataLog) changePartitions(ctx context.Context, kind changeKind, n int, bytesPerSecond int64,
 	decision func(v controller.View, i int) (metadata.PartitionChange, error),
 ) []error {
 	errs := make([]error, n)
@@ -195,7 +191,7 @@ func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSeco
 	for i := range open {
 		open[i] = i
 	}
-	planned := l.plannedChange()
+	p := l.proposer(kind, l.propose)
 	for try := 0; len(open) > 0; try++ {
 		v := l.view()
 		var cmds []metadata.Command
@@ -223,13 +219,16 @@ func (l *metadataLog) reassignThrottled(ctx context.Context, n int, bytesPerSeco
 				break
 			}
 		}
-		planned.handOver(ctx, cmds)
 		open = open[:0]
-		for k, err := range l.propose(ctx, cmds) {
-			errs[at[k]] = err
-			if try < maxDecisions && controller.IsConflict(err) {
+		expired := false
+		for k, err := range p.propose(ctx, cmds) {
+			errs[at[k]], expired = err, expired || errors.Is(err, errHoldExpired)
+			if try < maxDecisions && needsNewDecision(err) {
 				open = append(open, at[k])
 			}
+		}
+		if expired && l.awaitLatestImage(ctx) != nil { // start no handover without a controller
+			break
 		}
 	}
 	return errs

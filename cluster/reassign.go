@@ -26,7 +26,27 @@ func (a *Admin) Reassign(ctx context.Context, rs []controller.Reassignment) []er
 // throttle. See metadata.Pace.
 func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPerSecond int64) []error {
 	decision := func(v controller.View, i int) (metadata.PartitionChange, error) { return v.Reassign(rs[i]) }
-	return a.log.reassignThrottled(ctx, len(rs), bytesPerSecond, decision)
+	errs := a.log.changePartitions(ctx, optional, len(rs), bytesPerSecond, decision)
+	var omitted []int
+	for i, err := range errs {
+		if errors.As(err, new(*controller.HandoverError)) {
+			omitted = append(omitted, i)
+		}
+	}
+	if len(omitted) == 0 {
+		return errs
+	}
+	// These reassignments would have replaced their leaders immediately. Begin them, and let the
+	// controller complete them. Only one that drops an added replica which already leads cannot wait.
+	decision = func(v controller.View, n int) (metadata.PartitionChange, error) {
+		r := rs[omitted[n]]
+		r.BeginOnly = true
+		return v.Reassign(r)
+	}
+	for n, err := range a.log.changePartitions(ctx, required, len(omitted), bytesPerSecond, decision) {
+		errs[omitted[n]] = err
+	}
+	return errs
 }
 
 // Election is the result of ElectLeaders for one partition.
@@ -38,7 +58,7 @@ type Election struct {
 // ElectLeaders makes the preferred replicas the leaders of the given partitions. If unclean is set,
 // it instead elects the replica with the longest log for partitions without a leader. If the list
 // of partitions is nil, it considers all partitions, and leaves those that need no election out of
-// the result.
+// the result. A preferred election fails with *controller.HandoverError if it could lose records.
 func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unclean bool) []Election {
 	all := of == nil
 	if all {
@@ -53,15 +73,17 @@ func (a *Admin) ElectLeaders(ctx context.Context, of []controller.Partition, unc
 		}
 	}
 	var ends map[controller.Partition][]controller.LogEnd
+	kind := optional
 	if unclean {
-		ends = a.prepareUnclean(ctx, of)
+		kind, ends = unplanned, a.prepareUnclean(ctx, of)
 	}
-	errs := a.log.changePartitions(ctx, len(of), func(v controller.View, i int) (metadata.PartitionChange, error) {
+	decision := func(v controller.View, i int) (metadata.PartitionChange, error) {
 		if unclean {
 			return v.ElectLongest(of[i], ends[of[i]])
 		}
 		return v.ElectLeader(of[i], false)
-	})
+	}
+	errs := a.log.changePartitions(ctx, kind, len(of), 0, decision)
 	var out []Election
 	for i, err := range errs {
 		if _, unneeded := err.(*controller.ElectionNotNeededError); all && unneeded { //nolint:errorlint // it is never wrapped
@@ -226,7 +248,7 @@ func (a *Admin) GiveUp(ctx context.Context, id metadata.BrokerID, agreed []contr
 	}
 	ends := a.LiveLogEnds(ctx, agreed)
 	var refusal error
-	err := a.log.proposeUntilDone(ctx, func(v controller.View) []metadata.Command {
+	err := a.log.proposeUntilDone(ctx, unplanned, func(v controller.View) []metadata.Command {
 		var changes []metadata.PartitionChange
 		changes, refusal = v.GiveUp(id, agreed, ends)
 		return alterCommands(changes)

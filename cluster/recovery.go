@@ -78,7 +78,7 @@ func (t *controllerTerm) electLongestLogs(ctx context.Context, v controller.View
 		}
 		changes = append(changes, r.PartitionChange)
 	}
-	t.proposeInTerm(ctx, alterCommands(changes))
+	t.alterPartitions(ctx, unplanned, changes)
 }
 
 // CountLoss counts a partition that this broker leads although its log lacks records.

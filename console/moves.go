@@ -21,6 +21,10 @@ import (
 func movesPage(v *visit) error {
 	movesTabs(v, "Running")
 	noteBalance(v)
+	if v.view.NotPreferred > 0 {
+		v.Note(page.Info, "Leadership returns to a preferred leader only after that replica has caught up with the "+
+			"current leader. Run `kctl partition elect --all` to try now, and to see the reason for each failure.")
+	}
 	var rows [][]any
 	for topic, p := range v.visiblePartitions() {
 		if len(p.Adding)+len(p.Removing) > 0 {

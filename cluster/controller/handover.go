@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -18,6 +19,30 @@ type Handover struct {
 	Successor      metadata.BrokerID
 }
 
+// HandoverOf returns the handover that precedes a change, if that change needs one.
+func HandoverOf(c metadata.PartitionChange) Handover {
+	return Handover{
+		TopicID: c.TopicID, Partition: c.Partition, LeaderEpoch: c.LeaderEpoch, PartitionEpoch: c.PartitionEpoch,
+		Successor: c.Leader,
+	}
+}
+
+// HandoverError means that an optional leader change was not made, because it could have lost
+// records that were produced with acks=1.
+type HandoverError struct {
+	Leader, Successor metadata.BrokerID
+	Unconfirmed       bool // the leader did not report which successors have caught up
+}
+
+func (e *HandoverError) Error() string {
+	reason := fmt.Sprintf("Broker %d has not caught up with the leader, broker %d", e.Successor, e.Leader)
+	if e.Unconfirmed {
+		reason = fmt.Sprintf("The leader, broker %d, did not confirm that broker %d has caught up", e.Leader,
+			e.Successor)
+	}
+	return reason + ", so a leader change could lose records that were produced with acks=1. Try again later."
+}
+
 // Handovers returns the handovers that should precede the commands, grouped by the current leader.
 func (v View) Handovers(cmds []metadata.Command) map[metadata.BrokerID][]Handover {
 	byLeader := map[metadata.BrokerID][]Handover{}
@@ -30,31 +55,28 @@ func (v View) Handovers(cmds []metadata.Command) map[metadata.BrokerID][]Handove
 			changes = cmd.Changes
 		}
 		for _, c := range changes {
-			if leader, ok := v.replacedLeader(c); ok {
-				byLeader[leader] = append(byLeader[leader], Handover{
-					TopicID: c.TopicID, Partition: c.Partition, LeaderEpoch: c.LeaderEpoch,
-					PartitionEpoch: c.PartitionEpoch, Successor: c.Leader,
-				})
+			if p, ok := v.replacesLeader(c); ok {
+				byLeader[p.Leader] = append(byLeader[p.Leader], HandoverOf(c))
 			}
 		}
 	}
 	return byLeader
 }
 
-// NeedsHandover reports whether a change replaces a live leader with one of its in-sync followers.
-// A change that also removes a fenced broker from the ISR is part of a failover, and must not wait.
+// NeedsHandover reports whether a repair replaces a live leader with one of its in-sync followers.
+// A repair that also removes a fenced broker from the ISR is part of a failover, and must not wait.
 func (v View) NeedsHandover(c metadata.PartitionChange) bool {
-	_, ok := v.replacedLeader(c)
-	return ok
+	p, ok := v.replacesLeader(c)
+	return ok && !slices.ContainsFunc(p.ISR, func(id metadata.BrokerID) bool { return !v.usable(id) })
 }
 
-func (v View) replacedLeader(c metadata.PartitionChange) (metadata.BrokerID, bool) {
+// replacesLeader reports whether a change replaces a live leader with one of its in-sync followers,
+// and returns the partition's current state.
+func (v View) replacesLeader(c metadata.PartitionChange) (*metadata.Partition, bool) {
 	t, ok := v.Image.TopicByID(c.TopicID)
 	if !ok || int(c.Partition) >= len(t.Partitions) {
-		return metadata.NoBroker, false
+		return nil, false
 	}
 	p := &t.Partitions[c.Partition]
-	fenced := func(id metadata.BrokerID) bool { return !v.usable(id) }
-	return p.Leader, v.usable(p.Leader) && c.Leader != p.Leader && slices.Contains(p.ISR, c.Leader) &&
-		!slices.ContainsFunc(p.ISR, fenced)
+	return p, v.usable(p.Leader) && c.Leader != p.Leader && slices.Contains(p.ISR, c.Leader)
 }

@@ -13,6 +13,8 @@ type Reassignment struct {
 	Replicas []metadata.BrokerID
 	// KeepFactor refuses a target that would change the replication factor.
 	KeepFactor bool
+	// BeginOnly leaves the completion to Repair, even if no replica needs to be copied.
+	BeginOnly bool
 }
 
 // Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones,
@@ -44,7 +46,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	if err := v.dropFormerReplicas(&c, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
-	if done, ok := v.withReassignmentDone(c, t, p); ok {
+	if done, ok := v.withReassignmentDone(c, t, p); ok && !r.BeginOnly {
 		c = done
 	}
 	return c, nil

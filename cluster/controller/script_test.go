@@ -164,7 +164,8 @@ func (s *script) decide(bare []string, fields map[string]string) string {
 	case "raise":
 		c = metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: v.RaiseReplication(fields["topic"], 3, 10)}
 	case "reassign":
-		c, err = one(v.Reassign(Reassignment{part, list(fields["to"]), fields["keep"] != ""}))
+		r := Reassignment{Partition: part, Replicas: list(fields["to"]), KeepFactor: fields["keep"] != ""}
+		c, err = one(v.Reassign(r))
 	case "cancel":
 		c, err = one(v.Reassign(Reassignment{Partition: part}))
 	case "elect":

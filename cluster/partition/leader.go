@@ -29,7 +29,7 @@ type Leader struct {
 	controllerAt     time.Time // when the controller last confirmed the leadership; zero: never
 	unconfirmedSince time.Time // when Check first found the leadership unconfirmed; zero if confirmed
 	verification     logEndVerification
-	heldUntil        time.Time // see Hold; zero outside a handover
+	holds            []time.Time // when each hold ends, oldest first; see Hold
 
 	end        int64 // the end offset of the leader's own log
 	counted    int64 // the end of the leader's log that counts for the high watermark
@@ -178,7 +178,7 @@ func (l *Leader) Update(v View, now time.Time) Effects {
 	}
 	if v.PartitionEpoch > l.view.PartitionEpoch {
 		l.open, l.applied = nil, false // inFlight stays set until the response arrives
-		l.heldUntil = time.Time{}
+		l.holds = nil
 	}
 	l.view = v
 	l.updateFollowers(now)

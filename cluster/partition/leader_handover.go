@@ -1,6 +1,7 @@
 package partition
 
 import (
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -15,25 +16,43 @@ import (
 // not advance while the ISR is below min.insync.replicas.
 
 const (
-	// HandoverWait is how long a planned change waits for its handovers before it proceeds anyway.
+	// HandoverWait is how long a planned change waits for the leaders' responses.
 	HandoverWait = time.Second
+	// OptionalWait is how long a leader waits for its successors if the change is optional. The rest
+	// of HandoverWait is for the response, without which none of its partitions changes leader.
+	OptionalWait = HandoverWait * 3 / 4
 	// HoldLimit is how long a leader holds writes if the change does not arrive, for example because
 	// the proposing broker has crashed.
 	HoldLimit = 2 * HandoverWait
 )
 
-// Hold starts or extends the hold for a change that requires the current partition epoch. The hold
-// ends with that epoch, because the change has then been applied or can no longer be.
-func (l *Leader) Hold(now time.Time) { l.heldUntil = now.Add(HoldLimit) }
+// Hold starts a hold for a change that requires the current partition epoch, and returns when it
+// expires. The hold also ends with that epoch, because the change has then been applied or can no
+// longer be.
+func (l *Leader) Hold(now time.Time) (until time.Time) {
+	until = now.Add(HoldLimit)
+	l.holds = append(slices.DeleteFunc(l.holds, now.After), until)
+	return until
+}
+
+// Release ends a hold whose change will not be proposed. The holds of concurrent changes continue.
+func (l *Leader) Release(until time.Time) {
+	if i := slices.IndexFunc(l.holds, until.Equal); i >= 0 {
+		l.holds = slices.Delete(l.holds, i, i+1)
+	}
+}
 
 // HoldLeft returns how much longer writes with acks=1 must wait. The result expired is true in the
-// first call after a hold has reached HoldLimit.
+// first call after the last hold has reached HoldLimit.
 func (l *Leader) HoldLeft(now time.Time) (left time.Duration, expired bool) {
-	if now.Before(l.heldUntil) {
-		return l.heldUntil.Sub(now), false
+	if len(l.holds) == 0 {
+		return 0, false
 	}
-	expired, l.heldUntil = !l.heldUntil.IsZero(), time.Time{}
-	return 0, expired
+	if left = l.holds[len(l.holds)-1].Sub(now); left > 0 {
+		return left, false
+	}
+	l.holds = nil
+	return 0, true
 }
 
 // Replicated reports whether a follower has all records below the offset end.

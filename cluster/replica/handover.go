@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -25,20 +24,25 @@ import (
 // pendingHandover is the progress of one partition's handover.
 type pendingHandover struct {
 	controller.Handover
-	holding bool
-	end     int64 // the log end offset that the successor must reach
-	final   bool  // end includes the write that was in progress when the hold began
+	index     int       // in the request
+	heldUntil time.Time // zero until the hold begins
+	end       int64     // the log end offset that the successor must reach
+	final     bool      // end includes the write that was in progress when the hold began
 }
 
 // HandOver holds the writes with acks=1 to partitions that this broker leads, and waits until each
-// successor has the earlier ones. It returns an error if ctx ends or partition.HandoverWait passes
-// first. The holds continue in either case.
-func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover) error {
-	ctx, cancel := context.WithTimeout(ctx, partition.HandoverWait)
+// successor has the earlier ones. It returns the indexes of the handovers whose successors have not
+// caught up in time. If the change is optional, it releases their holds. The other holds continue.
+func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover, optional bool) (behind []int) {
+	wait := partition.HandoverWait
+	if optional {
+		wait = partition.OptionalWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	pending := make([]*pendingHandover, len(handovers))
 	for i, h := range handovers {
-		pending[i] = &pendingHandover{Handover: h}
+		pending[i] = &pendingHandover{Handover: h, index: i}
 	}
 	s.env.confirmer.fetches.poll(func() bool {
 		pending = slices.DeleteFunc(pending, func(h *pendingHandover) bool {
@@ -51,11 +55,23 @@ func (s *Set) HandOver(ctx context.Context, handovers []controller.Handover) err
 		})
 		return len(pending) > 0 && ctx.Err() == nil
 	})
-	if len(pending) > 0 {
-		return fmt.Errorf("the new leaders of %d partitions have not caught up; one such leader is broker %d",
-			len(pending), pending[0].Successor)
+	for _, h := range pending {
+		behind = append(behind, h.index)
+		if p, err := s.ByID(h.TopicID, h.Partition); err == nil && optional {
+			p.releaseHold(h)
+		}
 	}
-	return nil
+	return behind
+}
+
+// releaseHold ends the hold of a handover that has failed, so that the held writes are appended.
+func (p *Partition) releaseHold(h *pendingHandover) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.mu.lead != nil && p.role.Load().meta.PartitionEpoch == h.PartitionEpoch {
+		p.mu.lead.Release(h.heldUntil)
+		p.wakeHeldLocked()
+	}
 }
 
 // advanceHandover starts the hold as soon as this broker has the state on which the change is
@@ -71,10 +87,10 @@ func (p *Partition) advanceHandover(h *pendingHandover) (done bool) {
 	if order > 0 || p.mu.lead == nil {
 		return true
 	}
-	if !h.holding {
-		p.mu.lead.Hold(p.env.mono())
+	if h.heldUntil.IsZero() {
+		h.heldUntil = p.mu.lead.Hold(p.env.mono())
 		p.held.Store(true)
-		h.holding, h.end = true, p.log.End()
+		h.end = p.log.End()
 	}
 	// A log that is busy with other writes may never be idle, but its growth also shows that the
 	// write in progress has finished.
@@ -106,7 +122,8 @@ func (p *Partition) appendAfterHold(r *role, b batch.Batch, o AppendOptions) (Ap
 }
 
 // checkHold returns how much longer the hold lasts, and a channel that is closed if the role
-// changes before then. It returns an error if the leadership that r describes has ended.
+// changes or a hold is released before then. It returns an error if the leadership that r describes
+// has ended.
 func (p *Partition) checkHold(r *role) (left time.Duration, changed <-chan struct{}, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -126,7 +143,7 @@ func (p *Partition) checkHold(r *role) (left time.Duration, changed <-chan struc
 	return left, p.mu.roleChanged, nil
 }
 
-// wakeHeldLocked makes the held writes check the role again.
+// wakeHeldLocked makes the held writes check the role and the hold again.
 func (p *Partition) wakeHeldLocked() {
 	if p.mu.roleChanged != nil {
 		close(p.mu.roleChanged)

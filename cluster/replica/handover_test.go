@@ -94,6 +94,22 @@ func TestHandoverWaitsForTheStateThatTheChangeRequires(t *testing.T) {
 	}
 }
 
+func TestReleaseKeepsTheHoldOfAConcurrentChange(t *testing.T) {
+	b := newHandoverBench(t, vfs.NewMem(1))
+	other := b.pending
+	b.advanceHandover(&b.pending)
+	b.advanceHandover(&other)
+	for _, h := range []*pendingHandover{&b.pending, &other} {
+		if left, _, err := b.checkHold(b.role.Load()); left == 0 || err != nil {
+			t.Errorf("writes are not held before the last release: %v", err)
+		}
+		b.releaseHold(h)
+	}
+	if left, _, _ := b.checkHold(b.role.Load()); left != 0 {
+		t.Errorf("writes are held for %s after the last release", left)
+	}
+}
+
 func TestHeldWriteIsAppendedOnlyIfTheLeaderStays(t *testing.T) {
 	for name, c := range map[string]struct {
 		end      func(*handoverBench)
@@ -102,6 +118,7 @@ func TestHeldWriteIsAppendedOnlyIfTheLeaderStays(t *testing.T) {
 		"the leader changes":   {end: func(b *handoverBench) { b.state.Leader, b.state.LeaderEpoch = 2, 7; b.apply() }},
 		"the replica is moved": {end: func(b *handoverBench) { b.fail(&NotLeaderError{Leader: 2, Epoch: 7}) }},
 		"another change wins":  {end: func(b *handoverBench) { b.state.PartitionEpoch++; b.apply() }, appended: true},
+		"the hold is released": {end: func(b *handoverBench) { b.releaseHold(&b.pending) }, appended: true},
 		"the hold expires": {
 			end: func(b *handoverBench) { b.elapsed.Store(int64(partition.HoldLimit)) }, appended: true,
 		},

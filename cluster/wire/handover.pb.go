@@ -24,8 +24,11 @@ const (
 )
 
 type PbHandover struct {
-	state         protoimpl.MessageState  `protogen:"open.v1"`
-	Partitions    []*PbHandover_Partition `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	state      protoimpl.MessageState  `protogen:"open.v1"`
+	Partitions []*PbHandover_Partition `protobuf:"bytes,1,rep,name=partitions,proto3" json:"partitions,omitempty"`
+	// The change will omit the partitions whose successors do not catch up, so the leader releases
+	// their holds. A broker of 0.8.0 ignores this.
+	Optional      bool `protobuf:"varint,2,opt,name=optional,proto3" json:"optional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -67,9 +70,19 @@ func (x *PbHandover) GetPartitions() []*PbHandover_Partition {
 	return nil
 }
 
+func (x *PbHandover) GetOptional() bool {
+	if x != nil {
+		return x.Optional
+	}
+	return false
+}
+
 type PbHandoverAnswer struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Error         string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // empty if all successors have caught up
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Error string                 `protobuf:"bytes,1,opt,name=error,proto3" json:"error,omitempty"` // empty if all successors have caught up
+	// The indexes of the partitions whose successors have not caught up. A broker of 0.8.0 sends only
+	// the error, which then applies to all partitions.
+	Behind        []uint32 `protobuf:"varint,2,rep,packed,name=behind,proto3" json:"behind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -109,6 +122,13 @@ func (x *PbHandoverAnswer) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *PbHandoverAnswer) GetBehind() []uint32 {
+	if x != nil {
+		return x.Behind
+	}
+	return nil
 }
 
 // Partition is a controller.Handover.
@@ -193,20 +213,22 @@ var File_handover_proto protoreflect.FileDescriptor
 const file_handover_proto_rawDesc = "" +
 	"\n" +
 	"\x0ehandover.proto\x12\n" +
-	"karst.wire\"\xff\x01\n" +
+	"karst.wire\"\x9b\x02\n" +
 	"\n" +
 	"PbHandover\x12@\n" +
 	"\n" +
 	"partitions\x18\x01 \x03(\v2 .karst.wire.PbHandover.PartitionR\n" +
-	"partitions\x1a\xae\x01\n" +
+	"partitions\x12\x1a\n" +
+	"\boptional\x18\x02 \x01(\bR\boptional\x1a\xae\x01\n" +
 	"\tPartition\x12\x19\n" +
 	"\btopic_id\x18\x01 \x01(\fR\atopicId\x12\x1c\n" +
 	"\tpartition\x18\x02 \x01(\x05R\tpartition\x12!\n" +
 	"\fleader_epoch\x18\x03 \x01(\x05R\vleaderEpoch\x12'\n" +
 	"\x0fpartition_epoch\x18\x04 \x01(\x05R\x0epartitionEpoch\x12\x1c\n" +
-	"\tsuccessor\x18\x05 \x01(\x05R\tsuccessor\"(\n" +
+	"\tsuccessor\x18\x05 \x01(\x05R\tsuccessor\"@\n" +
 	"\x10PbHandoverAnswer\x12\x14\n" +
-	"\x05error\x18\x01 \x01(\tR\x05errorB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
+	"\x05error\x18\x01 \x01(\tR\x05error\x12\x16\n" +
+	"\x06behind\x18\x02 \x03(\rR\x06behindB-Z+github.com/karstlog/karst/cluster/wire;wireb\x06proto3"
 
 var (
 	file_handover_proto_rawDescOnce sync.Once

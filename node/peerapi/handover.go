@@ -3,6 +3,7 @@ package peerapi
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
@@ -12,8 +13,9 @@ import (
 )
 
 // HandOver calls a leader's replica.Set.HandOver. The Client's Link must be a Pool.
-func (c Client) HandOver(ctx context.Context, leader metadata.BrokerID, handovers []controller.Handover) error {
-	q := &wire.PbHandover{}
+func (c Client) HandOver(ctx context.Context, leader metadata.BrokerID, handovers []controller.Handover, optional bool,
+) (behind []int, err error) {
+	q := &wire.PbHandover{Optional: optional}
 	for _, h := range handovers {
 		q.Partitions = append(q.Partitions, &wire.PbHandover_Partition{
 			TopicId: h.TopicID[:], Partition: h.Partition, LeaderEpoch: int32(h.LeaderEpoch),
@@ -21,10 +23,25 @@ func (c Client) HandOver(ctx context.Context, leader metadata.BrokerID, handover
 		})
 	}
 	a, err := wire.Handover.Call(ctx, c.Link, leader, q)
-	if a.GetError() != "" {
-		return errors.New(a.GetError())
+	if err != nil {
+		return nil, err
 	}
-	return err
+	return behindIn(a, len(handovers))
+}
+
+// behindIn returns the indexes of the successors that have not caught up, from the response to a
+// request for n partitions.
+func behindIn(a *wire.PbHandoverAnswer, n int) (behind []int, err error) {
+	for _, i := range a.GetBehind() {
+		if int64(i) >= int64(n) {
+			return nil, errors.New("a handover response has an invalid partition index")
+		}
+		behind = append(behind, int(i))
+	}
+	if len(behind) == 0 && a.GetError() != "" {
+		return nil, errors.New(a.GetError())
+	}
+	return behind, nil
 }
 
 // serveHandover waits in the handler, because the call has a connection of its own.
@@ -43,8 +60,11 @@ func (s *Server) serveHandover(c *protocol.Call, q *wire.PbHandover) {
 		})
 	}
 	a := &wire.PbHandoverAnswer{}
-	if err := s.set.HandOver(c.Ctx(), handovers); err != nil {
-		a.Error = err.Error()
+	for _, i := range s.set.HandOver(c.Ctx(), handovers, q.GetOptional()) {
+		a.Behind = append(a.Behind, uint32(i))
+	}
+	if len(a.Behind) > 0 {
+		a.Error = fmt.Sprintf("the new leaders of %d partitions have not caught up", len(a.Behind))
 	}
 	wire.Handover.Reply(c, a)
 }

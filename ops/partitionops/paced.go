@@ -3,11 +3,13 @@ package partitionops
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
@@ -119,13 +121,19 @@ func StartThrottled(ctx context.Context, c ops.Client, moves []ReplicaMove, thro
 	return fault.All(errs...)
 }
 
-// LeadAfter elects the preferred leaders of moved partitions. A partition whose preferred leader
-// cannot lead yet is left to the controller, which tries again by itself.
-func LeadAfter(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+// LeadAfter elects the preferred leaders of moved partitions, and returns the number of partitions
+// whose preferred leader cannot lead yet. The controller retries those if automatic leader
+// balancing is enabled.
+func LeadAfter(ctx context.Context, c ops.Client, moves []ReplicaMove) (unavailable int, err error) {
 	set := kadm.TopicsSet{}
 	for _, m := range moves {
 		set.Add(m.Topic, m.Partition)
 	}
-	_, err := ElectLeaders(ctx, c, kadm.ElectPreferredReplica, set)
-	return err
+	results, err := ElectLeaders(ctx, c, kadm.ElectPreferredReplica, set)
+	for _, result := range results {
+		if errors.Is(result, kerr.PreferredLeaderNotAvailable) {
+			unavailable++
+		}
+	}
+	return unavailable, err
 }

@@ -284,7 +284,13 @@ func TestBalancingWaitsForTheLastUpgrade(t *testing.T) {
 			t.Errorf("%v beside a released broker: %s%s", command, out, said)
 		}
 	}
-	g.MustKctl("partition", "rebalance", "--yes", "--wait", "--timeout", "2m")
+	// A rebalance without a throttle starts. The moves that replace broker 3 as the leader need a
+	// handover, which that release does not support.
+	g.MustKctl("partition", "rebalance", "--yes")
+	g.Broker(3).Stop()
+	g.Broker(3).SetBinary(proc.Binary(t))
+	g.Broker(3).Start()
+	g.MustKctl("partition", "reassign", "--status", "--wait", "--timeout", "2m")
 	g.await("four brokers are even", func() string { return g.uneven(4) })
 }
 

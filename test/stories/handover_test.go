@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -44,11 +45,11 @@ func (s *handoverStory) Write(line []byte) (int, error) {
 	return brokerLog{s.T}.Write(line)
 }
 
-func beginHandoverStory(t *testing.T, automaticElections bool) *handoverStory {
+func beginHandoverStory(t *testing.T, automaticElections bool, settings ...string) *handoverStory {
 	s := &handoverStory{acked: map[string]bool{}}
 	s.T = t
 	s.Cluster = rig.Start(t, 4, rig.Logs(s), rig.Topic(handoverTopic, handoverPartitions, "min.insync.replicas=2"),
-		rig.Set("auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections)))
+		rig.Set(append(settings, "auto.leader.rebalance.enable="+strconv.FormatBool(automaticElections))...))
 	for _, b := range s.Brokers {
 		b.DelayTo(10*time.Millisecond, s.Brokers...)
 	}
@@ -102,10 +103,18 @@ func (s *handoverStory) reassign(target func(replicas []int32) []int32) {
 
 func rotated(replicas []int32) []int32 { return append(replicas[1:], replicas[0]) }
 
-func (s *handoverStory) electPreferred() {
-	request := kmsg.NewPtrElectLeadersRequest()
-	_, err := request.RequestWith(s.Ctx(), s.Client.SeedBrokers()[0])
+// electPreferred returns the number of partitions whose preferred leader is not available.
+func (s *handoverStory) electPreferred() (unavailable int) {
+	response, err := kmsg.NewPtrElectLeadersRequest().RequestWith(s.Ctx(), s.Client.SeedBrokers()[0])
 	s.Must(err)
+	for _, topic := range response.Topics {
+		for _, p := range topic.Partitions {
+			if p.ErrorCode == kerr.PreferredLeaderNotAvailable.Code {
+				unavailable++
+			}
+		}
+	}
+	return unavailable
 }
 
 func (s *handoverStory) awaitPreferredLeaders() {
@@ -182,30 +191,131 @@ func TestPlannedLeaderChangesLoseNoRecordWithAcks1(t *testing.T) {
 	}
 }
 
-// The limit and the warning apply once to all partitions and leaders.
-func TestLeaderChangeDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
+// lagLastBroker delays the replication from brokers 2 and 3 to broker 4, which stays in the ISRs.
+// It returns the number of partitions that are affected.
+func (s *handoverStory) lagLastBroker() (affected int) {
+	for _, p := range s.partitions() {
+		if lagsOnLastBroker(p) {
+			affected++
+		}
+	}
+	s.Brokers[3].DelayTo(2*replication.HandoverWait, s.Brokers[1:]...) // the controller still hears it
+	time.Sleep(50 * time.Millisecond)
+	return affected
+}
+
+func lagsOnLastBroker(p kadm.PartitionDetail) bool {
+	return (p.Leader == 2 || p.Leader == 3) && slices.Contains(p.Replicas, 4)
+}
+
+// preferLastBroker makes broker 4 the preferred leader of the partitions that it follows on brokers
+// 2 and 3. With dropLeader, it also removes the replicas of their leaders.
+func (s *handoverStory) preferLastBroker(dropLeader bool) {
+	s.reassign(func(r []int32) []int32 {
+		if !lagsOnLastBroker(kadm.PartitionDetail{Leader: r[0], Replicas: r}) {
+			return r
+		}
+		if dropLeader {
+			r = r[1:]
+		}
+		i := slices.Index(r, 4)
+		r[0], r[i] = r[i], r[0]
+		return r
+	})
+}
+
+func TestOptionalLeaderChangeIsPostponedForALaggingSuccessor(t *testing.T) {
+	for _, name := range []string{"requested election", "automatic election", "reassignment"} {
+		t.Run(name, func(t *testing.T) {
+			rig.Bubble(t, func(t *testing.T) {
+				// Otherwise the slow links would soon make broker 4 ineligible.
+				s := beginHandoverStory(t, name == "automatic election", "karst.impaired.avoid.enable=false")
+				before := s.partitions()
+				s.produceDuring(func() {
+					affected := s.lagLastBroker()
+					s.preferLastBroker(name == "reassignment")
+					if name == "requested election" {
+						if n := s.electPreferred(); n != affected || n == 0 {
+							t.Errorf("%d of %d elections failed with PREFERRED_LEADER_NOT_AVAILABLE", n, affected)
+						}
+					}
+					s.watchLeaders(before, 11*time.Second)
+					s.Brokers[3].DelayTo(0, s.Brokers...)
+					if name == "requested election" {
+						time.Sleep(5 * replication.HandoverWait) // for the delayed responses
+						s.electPreferred()
+					}
+					s.AwaitPartitions(func(p kmsg.MetadataResponseTopicPartition) bool {
+						return p.Leader == p.Replicas[0]
+					})
+				})
+				if lost := s.lost(); lost > 0 {
+					t.Errorf("%d of %d acknowledged records are lost", lost, len(s.acked))
+				}
+				if n := s.timeouts.Load(); n > 0 {
+					t.Errorf("%d handovers timed out", n)
+				}
+			})
+		})
+	}
+}
+
+// watchLeaders checks that no leader changes for a while, and that no write waits for a hold to
+// expire.
+func (s *handoverStory) watchLeaders(before kadm.PartitionDetails, period time.Duration) {
+	time.Sleep(period)
+	topics, err := s.Admin.ListTopics(s.Ctx(), handoverTopic)
+	s.Must(err)
+	for i, p := range topics[handoverTopic].Partitions {
+		if p.Leader != before[i].Leader {
+			s.T.Errorf("broker %d has replaced broker %d as the leader of partition %d", p.Leader, before[i].Leader, i)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.slowest >= replication.HoldLimit {
+		s.T.Errorf("the slowest write took %s", s.slowest)
+	}
+}
+
+// The limit and the warning apply once to all partitions.
+func TestDrainDoesNotWaitLongForALaggingSuccessor(t *testing.T) {
 	rig.Bubble(t, func(t *testing.T) {
 		s := beginHandoverStory(t, false)
-		s.reassign(func(r []int32) []int32 {
-			if i := slices.Index(r, 4); i > 0 {
-				r[0], r[i] = r[i], r[0]
-			}
-			return r
-		})
-		s.AwaitImage()
+		s.preferLastBroker(false)
 		s.produceDuring(func() {
-			s.Brokers[3].DelayTo(2*replication.HandoverWait, s.Brokers[1:]...) // the controller still hears it
-			time.Sleep(50 * time.Millisecond)
+			s.lagLastBroker()
 			began := time.Now()
-			s.electPreferred()
+			_, err := private.Drain.Call(s.Ctx(), s.Client.SeedBrokers()[0], private.DrainRequest{Broker: 2})
+			s.Must(err)
 			if took := time.Since(began); took < replication.HandoverWait || took > replication.HandoverWait*5/4 {
-				t.Errorf("the election took %s", took)
+				t.Errorf("the drain took %s", took)
 			}
 			s.Brokers[3].DelayTo(0, s.Brokers...)
 		})
-		s.awaitPreferredLeaders()
+		s.AwaitPartitions(func(p kmsg.MetadataResponseTopicPartition) bool { return p.Leader != 2 })
 		if n := s.timeouts.Load(); n != 1 {
 			t.Errorf("%d warnings, want 1", n)
+		}
+	})
+}
+
+func TestLeaderBalancingDoesNotPauseBetweenRounds(t *testing.T) {
+	rig.Bubble(t, func(t *testing.T) {
+		s := &handoverStory{Cluster: rig.Start(t, 3, rig.Topic(handoverTopic, 600))} // two rounds
+		s.reassign(rotated)
+		moved := func() (n int) {
+			for _, p := range s.partitions() {
+				if p.Leader == p.Replicas[0] {
+					n++
+				}
+			}
+			return n
+		}
+		testkit.Eventually(t, "the first round has been applied", func() bool { return moved() > 0 })
+		time.Sleep(time.Second)
+		if n := moved(); n != 600 {
+			t.Errorf("%d of 600 partitions have their preferred leader", n)
 		}
 	})
 }
