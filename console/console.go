@@ -38,6 +38,9 @@ type Options struct {
 	NoPasswords bool
 	// Hosts are accepted in the Host header of /debug/pprof, beside addresses and localhost.
 	Hosts []string
+	// BrokerHosts lists further names under which browsers may read /metrics and the reasons of
+	// /readyz. It may be nil.
+	BrokerHosts func() []string
 }
 
 // readiness is the body of /readyz.
@@ -81,7 +84,11 @@ func (o Options) endpoints() endpoints {
 // may read the metrics, and to probes on this machine.
 func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 	shown := func(reasons []string) []string {
-		if len(reasons) > 0 && o.needsLogin(r) && !isLocalRequest(r) {
+		switch {
+		case len(reasons) == 0:
+		case o.isMisdirected(r):
+			return []string{"details are hidden under this host name; see karst.http.hosts"}
+		case o.needsLogin(r) && (!isLocalRequest(r) || o.mayBeRebinding(r)):
 			if _, _, verdict := o.Authorize(r, acl.Describe); verdict != http.StatusOK {
 				return []string{"details are hidden; authenticate as a user with the Describe permission on the cluster"}
 			}
@@ -100,6 +107,11 @@ func (o Options) serveReadiness(w http.ResponseWriter, r *http.Request) {
 }
 
 func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
+	if o.isMisdirected(r) {
+		http.Error(w, "metrics are not served to browsers under this host name; to allow it, set karst.http.hosts="+
+			hostName(r.Host), http.StatusMisdirectedRequest)
+		return
+	}
 	var login Login
 	if o.needsLogin(r) {
 		var status int
@@ -115,6 +127,18 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: o.refuseInText})
+}
+
+// isMisdirected applies the rule of Gate.checksHost to browsers that need not authenticate. Scrapers
+// and probes may use any host name.
+func (o Options) isMisdirected(r *http.Request) bool {
+	return (o.Loopback || o.Authorize == nil) && !o.needsLogin(r) && o.mayBeRebinding(r)
+}
+
+// mayBeRebinding reports whether a browser has sent a request under an unknown host name, as a web
+// page does in DNS rebinding.
+func (o Options) mayBeRebinding(r *http.Request) bool {
+	return isBrowser(r) && !knownHost(r, o.Hosts) && (o.BrokerHosts == nil || !knownHost(r, o.BrokerHosts()))
 }
 
 func hasCredentials(r *http.Request) bool {

@@ -51,6 +51,39 @@ func stranger(r *http.Request, _ acl.Operation) (*http.Request, Login, int) {
 	return r, Login{}, http.StatusUnauthorized
 }
 
+func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
+	const browser, scraper = "Mozilla/5.0", "Prometheus/3.0"
+	brokers := func() []string { return []string{"k1"} }
+	for _, c := range []struct {
+		name        string
+		o           Options
+		host, agent string
+		metrics     int
+		reasons     bool
+	}{
+		{"unknown host", Options{Loopback: true}, "other.example", browser, 421, false},
+		{"container", Options{}, "other.example", browser, 421, false},
+		{"public", Options{Loopback: true, Authorize: stranger, PublicMetrics: true}, "other.example", browser, 421, false},
+		{"secured", Options{Authorize: stranger}, "other.example", browser, 401, false},
+		{"scraper", Options{Loopback: true}, "other.example", scraper, 200, true},
+		{"localhost", Options{Loopback: true}, "localhost:9644", browser, 200, true},
+		{"listed host", Options{Hosts: []string{"ours.example"}}, "ours.example", browser, 200, true},
+		{"broker's host", Options{BrokerHosts: brokers}, "k1:9644", browser, 200, true},
+	} {
+		c.o.Metrics = promhttp.HandlerFor(prometheus.NewRegistry(), promhttp.HandlerOpts{})
+		c.o.NotReady = func() []string { return []string{"salaries-0 is offline"} }
+		for path, want := range map[string]int{"/metrics": c.metrics, "/readyz": 503, "/healthz": 200} {
+			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, "http://"+c.host+path, nil)
+			r.RemoteAddr = "127.0.0.1:1"
+			r.Header.Set("User-Agent", c.agent)
+			Handler(c.o).ServeHTTP(w, r)
+			if w.Code != want || want == 503 && strings.Contains(w.Body.String(), "salaries") != c.reasons {
+				t.Errorf("%s: %s: %d %.100s", c.name, path, w.Code, w.Body)
+			}
+		}
+	}
+}
+
 // A proxy opens neither metrics nor profiles, and a Deny hides a name in both metrics and private
 // answers.
 func TestWhoGetsMetricsProfilesAndReasons(t *testing.T) {

@@ -121,7 +121,8 @@ func crossOrigin(r *http.Request) bool {
 // on a loopback port. Without security it is also so for browsers on any port, because a
 // container's port may be published on loopback. Other programs may use any name for such a
 // port.
-func (g Gate) checksHost(r *http.Request) bool {
-	browser := r.Header.Get("Origin") != "" || strings.HasPrefix(r.UserAgent(), "Mozilla/")
-	return g.Loopback || g.Logins == nil && browser
+func (g Gate) checksHost(r *http.Request) bool { return g.Loopback || g.Logins == nil && isBrowser(r) }
+
+func isBrowser(r *http.Request) bool {
+	return r.Header.Get("Origin") != "" || strings.HasPrefix(r.UserAgent(), "Mozilla/")
 }
