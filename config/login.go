@@ -223,16 +223,15 @@ func (s prefixedOptions) stores() *TLS {
 }
 
 func (s prefixedOptions) tls(withSASL bool) *TLS {
-	const trustStore, clientAuth = "ssl.truststore.location", "ssl.client.auth"
+	const clientAuth = "ssl.client.auth"
 	t := s.stores()
 	if withSASL && t.ClientAuth != "none" && !s.overrides(clientAuth) { // KIP-684
 		s.p.warn("does not apply to SASL_SSL listeners (as in Kafka); to request client certificates, set "+
 			s.prefixes[0]+clientAuth+"="+t.ClientAuth, clientAuth)
 		t.ClientAuth = "none"
 	}
-	if t.AcceptsAnyCA() {
-		s.p.warn(trustStore+" is not set, so client certificates signed by any CA that the system trusts are accepted",
-			clientAuth)
+	if t.AcceptsAnyCA() { // for a listener without SASL, see also CheckTrustStore
+		s.p.warn(noTrustStore, clientAuth)
 	}
 	return t
 }
@@ -279,6 +278,28 @@ func (s prefixedOptions) sasl() *SASL {
 		out.Mechanisms = append(out.Mechanisms, m)
 	}
 	return out
+}
+
+const noTrustStore = "no trust store is set, so client certificates signed by any CA that the system trusts are " +
+	"accepted; set ssl.truststore.location to a file with the CA that signs your client certificates. To trust " +
+	"all public CAs, set it to the system's CA bundle, such as /etc/ssl/certs/ca-certificates.crt"
+
+// CheckTrustStore returns a *ConflictError if a certificate from any public CA would authenticate a
+// user on the listener, unless karst.allow.empty permits that. With SASL, a certificate identifies
+// no user.
+func (b *Broker) CheckTrustStore(listener string) error {
+	l, prefix := b.Logins[listener], ListenerPrefix(listener)
+	allowed := slices.ContainsFunc(b.AllowEmpty, func(name string) bool {
+		name = strings.TrimPrefix(name, prefix)
+		return name == "ssl.truststore.location" || name == "ssl.truststore.certificates"
+	})
+	if l.TLS == nil || l.SASL != nil || !l.TLS.AcceptsAnyCA() || allowed {
+		return nil
+	}
+	return &ConflictError{
+		Names:  []string{prefix + "ssl.client.auth", "ssl.client.auth"},
+		Reason: "ssl.client.auth: listener " + listener + ": " + noTrustStore,
+	}
 }
 
 // AcceptsAnyCA reports whether client certificates of every CA that the system trusts are accepted.

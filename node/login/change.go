@@ -68,8 +68,13 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 	trial.cancel() // this trial load must not fetch a key set
 	defer func() { _ = trial.Close() }()
 	for name, l := range ls.byName {
-		if reflect.DeepEqual(b.Logins[name], l.current.Load().settings) {
+		current := l.current.Load().settings
+		if reflect.DeepEqual(b.Logins[name], current) {
 			continue
+		}
+		// A listener that already runs without a trust store can still rotate its certificate.
+		if err := b.CheckTrustStore(name); err != nil && (current.TLS == nil || !current.TLS.AcceptsAnyCA()) {
+			return err
 		}
 		if err := trial.configure(&listener{name: name, source: ls.o.Certs.Copy(l.source)}, b.Logins[name]); err != nil {
 			return err

@@ -40,6 +40,21 @@ func TestUnusableRunTimeChangesAreRefused(t *testing.T) {
 	b.expect("afterwards", b.dial("SASL_SSL").login(alice), nil)
 }
 
+func TestClientCertificatesCannotBeEnabledWithoutATrustStore(t *testing.T) {
+	b := start(t, users, "ssl.truststore.certificates=")
+	for _, mode := range []string{"required", "requested"} {
+		err := b.set("listener.name.ssl.ssl.client.auth", mode)
+		if b.expect(mode, err, kerr.InvalidConfig); !strings.Contains(fmt.Sprint(err), "ca-certificates.crt") {
+			t.Errorf("%s: %v", mode, err)
+		}
+	}
+	b.alter("ssl", "ssl.truststore.certificates="+ca.CertPEM, "ssl.client.auth=required")
+
+	removal := []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "listener.name.ssl.ssl.truststore.certificates"}}
+	r := certstest.Must(kadm.NewClient(b.client("PLAINTEXT")).AlterBrokerConfigs(t.Context(), removal, b.ID()))[0]
+	b.expect("removal of the trust store", r.Err, kerr.InvalidConfig)
+}
+
 func TestConflictOfOtherSettingsKeepsNoRemovedUser(t *testing.T) {
 	b := start(t, users, "log.cleaner.max.compaction.lag.ms=10")
 	b.expect("conflict", b.set("log.cleaner.min.compaction.lag.ms", "20"), nil)

@@ -33,6 +33,10 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 		if t == nil {
 			continue
 		}
+		// An upgrade must not stop a broker that has run like this. It logs a warning instead.
+		if conflict, ok := errors.AsType[*config.ConflictError](b.CheckTrustStore(name)); ok && !l.existing {
+			l.reject(conflict, conflict.Names...)
+		}
 		option := "ssl.keystore.location"
 		if t.KeyStore == "" {
 			option = "ssl.keystore.certificate.chain"

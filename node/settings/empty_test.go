@@ -23,11 +23,12 @@ func emptyFrom(name string) map[string]loadCase {
 
 func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 	const (
-		store   = "karst.store=s3://acme"
-		cluster = "karst.bootstrap=true"
-		tls     = "listeners=SSL://127.0.0.1:9093\nssl.keystore.location=/k\n"
-		mutual  = tls + "ssl.client.auth=required\n"
-		oauth   = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=OAUTHBEARER\n" +
+		store    = "karst.store=s3://acme"
+		cluster  = "karst.bootstrap=true"
+		tls      = "listeners=SSL://127.0.0.1:9093\nssl.keystore.location=/k\n"
+		mutual   = tls + "ssl.client.auth=required\n"
+		trusting = mutual + "ssl.truststore.location=/ca\n"
+		oauth    = "listeners=SASL_PLAINTEXT://127.0.0.1:9092\nsasl.enabled.mechanisms=OAUTHBEARER\n" +
 			"karst.sasl.oauthbearer.unsecured=true\n"
 	)
 	for _, p := range []struct {
@@ -44,13 +45,13 @@ func TestAnEmptyValueTurnsNoProtectionOffInSilence(t *testing.T) {
 		{"listeners", "", "without TLS or authentication", true},
 		{"listener.security.protocol.map", "", "without TLS or authentication", true},
 		{"ssl.client.auth", tls, "certificates are not required", true},
-		{"ssl.principal.mapping.rules", mutual, "full certificate subject", true},
+		{"ssl.principal.mapping.rules", trusting, "full certificate subject", true},
 		{"sasl.enabled.mechanisms", "listeners=SASL_PLAINTEXT://127.0.0.1:9092", "PLAIN and SCRAM", true},
 		{"connections.max.reauth.ms", oauth, "re-authenticate", true},
 		{"ssl.truststore.location", mutual, "any CA", false},
 		{"listener.name.ssl.ssl.truststore.location", mutual, "any CA", false},
 		{"ssl.truststore.certificates", mutual, "any CA", true},
-		{"karst.ssl.crl.location", mutual, "revoked client certificates", false},
+		{"karst.ssl.crl.location", trusting, "revoked client certificates", false},
 		{"karst.gossip.key.file", cluster, "gossip is not encrypted", false},
 		{"karst.cluster.tls.cert", cluster, "without TLS", false},
 		{

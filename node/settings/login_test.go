@@ -2,6 +2,22 @@ package settings
 
 import "testing"
 
+func TestClientCertificatesRequireATrustStore(t *testing.T) {
+	const tls = "karst.data=/d\nlisteners=SSL://127.0.0.1:9093\nssl.keystore.location=/k\n"
+	const required = tls + "ssl.client.auth=required\n"
+	advice := []string{"no trust store is set", "/etc/ssl/certs/ca-certificates.crt"}
+	runCases(t, []loadCase{
+		{name: "required", file: required, refused: advice},
+		{name: "requested", file: tls + "ssl.client.auth=requested", refused: advice},
+		{name: "for one listener", file: tls + "listener.name.ssl.ssl.client.auth=required", refused: advice},
+		{name: "embedded", file: required, embedded: true, refused: advice},
+		{name: "upgrade", file: required, dirs: "/d/raft", warned: advice},
+		{name: "system bundle", file: required + "ssl.truststore.location=/etc/ssl/certs/ca-certificates.crt"},
+		{name: "trust store of the listener", file: required + "listener.name.ssl.ssl.truststore.location=/ca"},
+		{name: "no client certificates", file: tls},
+	})
+}
+
 func TestSecurityVariablesOfTheImages(t *testing.T) {
 	const secure = "KAFKA_LISTENERS=SASL_SSL://:9092 KAFKA_SSL_KEYSTORE_LOCATION=/k "
 	const bitnami = "KARST_IMAGE=compat KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SSL "
