@@ -36,7 +36,10 @@ type Broker struct {
 	// OptionalAddrs lists the addresses among Listeners and HTTPAddr that are only defaults. If
 	// such an address is in use, the broker starts without listening on it.
 	OptionalAddrs []string
-	Logins        map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
+	// ExtraHosts maps the address of a port to further IP addresses on which that port listens.
+	// settings.Load fills it in for a host name that resolves to a loopback address.
+	ExtraHosts map[string][]string
+	Logins     map[string]Login // by listener name, and HTTPListener; a PLAINTEXT listener has no entry
 
 	Data    string   // karst.data: holds raft/, and log/ unless LogDirs is set
 	LogDirs []string // log.dirs or log.dir, else Data/log

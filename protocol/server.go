@@ -82,6 +82,8 @@ type ListenerOptions struct {
 	Name     string // unique: PLAINTEXT, INTERNAL, ...
 	Addr     string // host:port; port 0 chooses one
 	Listener net.Listener
+	// ExtraHosts are further hosts on which to listen at the port of Addr.
+	ExtraHosts []string
 
 	// Security returns the current settings for TLS and SASL; nil: the listener has neither.
 	Security func() *Security
@@ -211,7 +213,7 @@ func (s *Server) listen() error {
 		l := &listener{ListenerOptions: lo, metrics: s.metrics.listener(lo.Name)}
 		if l.Listener == nil {
 			var err error
-			if l.Listener, err = vnet.OrOS(s.opts.Net).Listen("tcp", lo.Addr); err != nil {
+			if l.Listener, err = vnet.ListenAll(s.opts.Net, lo.Addr, lo.ExtraHosts); err != nil {
 				return fmt.Errorf("listener %s: %w", lo.Name, err)
 			}
 		}

@@ -27,7 +27,7 @@ type addressChooser struct {
 	b       *config.Broker
 	remote  bool // --join leads to another machine
 	upgrade bool // the data was in a cluster under a release that advertised addresses only
-	widened bool // the cluster port listens on every interface in place of its name
+	widened bool // the name of the cluster port resolves to loopback, so it listens on other addresses too
 }
 
 // chooseAddresses chooses the addresses to bind, and the host that is advertised for the cluster
@@ -80,10 +80,12 @@ func (p *addressChooser) bindAll(clustered bool) {
 		all = append(all, l.Addr())
 	}
 	for i, l := range b.Listeners {
-		b.Listeners[i].Host = hostOf(p.bind(l.Addr(), "listeners", all))
+		login := b.Logins[l.Name]
+		authenticated := login.SASL != nil || login.TLS != nil && login.TLS.ClientAuth == "required"
+		b.Listeners[i].Host = hostOf(p.bind(portSpec{l.Addr(), "listeners", b.Advertised[i].Host, authenticated}, all))
 	}
 	bindHTTP := func(given *string, option string) {
-		if addr := p.bind(*given, option, all); addr != *given {
+		if addr := p.bind(portSpec{*given, option, "", b.Authenticates()}, all); addr != *given {
 			b.HTTPHosts, *given = append(b.HTTPHosts, hostOf(*given)), addr
 		}
 	}
@@ -91,17 +93,28 @@ func (p *addressChooser) bindAll(clustered bool) {
 	bindHTTP(&b.RESTPort.Addr, "karst.rest.addr")
 	bindHTTP(&b.RegistryPort.Addr, "karst.registry.addr")
 	if clustered {
-		addr := p.bind(c.ClusterAddr, "karst.cluster.addr", all)
-		p.widened, c.ClusterAddr = addr != c.ClusterAddr && hostOf(addr) == "", addr
-		c.GossipAddr = p.bind(c.GossipAddr, "karst.gossip.addr", all)
+		mutualTLS, keyed := c.TLSCert != "" && c.TLS == config.TLSRequire, c.GossipKeyFile != ""
+		addr := p.bind(portSpec{c.ClusterAddr, "karst.cluster.addr", hostOf(c.ClusterAdvertise), mutualTLS}, all)
+		p.widened = addr != c.ClusterAddr && (hostOf(addr) == "" || b.ExtraHosts[addr] != nil)
+		c.ClusterAddr = addr
+		c.GossipAddr = p.bind(portSpec{c.GossipAddr, "karst.gossip.addr", hostOf(c.GossipAdvertise), keyed}, all)
 	}
 }
 
-// bind returns the address to listen on for addr. all lists every address that the broker binds,
-// including addr. A name that means loopback only on this machine is replaced by every interface if
-// --join leads to other machines: local clients need loopback, and nothing here shows which address
-// the other brokers know.
-func (p *addressChooser) bind(addr, option string, all []string) string {
+// portSpec is the configuration of one port.
+type portSpec struct {
+	addr, option   string
+	advertisedHost string // may be empty
+	authenticated  bool
+}
+
+// bind returns the address on which a port listens. all lists every address that the broker binds.
+//
+// If --join leads to other machines, a name that resolves to loopback here is not enough. A port
+// with authentication then listens on all interfaces. Any other port listens only on the cluster's
+// network, and on loopback for local clients.
+func (p *addressChooser) bind(spec portSpec, all []string) string {
+	addr := spec.addr
 	name, port := hostOf(addr), portOf(addr)
 	if !isName(name) || IsLoopback(name) {
 		return addr
@@ -118,20 +131,37 @@ func (p *addressChooser) bind(addr, option string, all []string) string {
 	}
 	wide := net.JoinHostPort("", port)
 	shared := port != "0" && slices.ContainsFunc(all, func(o string) bool { return o != addr && portOf(o) == port })
-	advice := "listen on 0.0.0.0 or on a non-loopback address of this machine"
+	advice := "listen on a non-loopback address of this machine"
 	switch {
 	case !p.remote:
-		advice += " (the broker listens on all interfaces automatically if --join lists another machine)"
+		advice += ", or list another machine in --join"
 	case shared || p.l.host.inUse(wide) && !p.l.host.inUse(addr):
 		advice = "choose a free port (port " + port + " is in use on another address)"
-	default:
+	case spec.authenticated:
 		return wide
+	default:
+		if hosts := p.l.host.clusterNetworkAddrs(p.b.Cluster.Join, name, spec.advertisedHost); len(hosts) > 0 {
+			return p.bindTo(append(hosts, ips[own].String(), "127.0.0.1"), port)
+		}
+		advice += " (no host in --join resolves to an address to which this machine has a route)"
 	}
-	if p.l.given(option) {
+	if p.l.given(spec.option) {
 		p.l.warn(fmt.Sprintf("%s resolves to %s on this machine, so other machines cannot connect to %s; to allow "+
 			"remote connections, %s",
-			name, ips[own], addr, advice), option)
+			name, ips[own], addr, advice), spec.option)
 	}
+	return addr
+}
+
+// bindTo returns the address of a port on the first host, and records the other hosts for it.
+func (p *addressChooser) bindTo(hosts []string, port string) string {
+	addr := net.JoinHostPort(hosts[0], port)
+	if p.b.ExtraHosts == nil {
+		p.b.ExtraHosts = map[string][]string{}
+	}
+	extra := slices.DeleteFunc(slices.Clone(hosts), func(h string) bool { return h == hosts[0] })
+	slices.Sort(extra)
+	p.b.ExtraHosts[addr] = slices.Compact(extra)
 	return addr
 }
 
@@ -153,8 +183,10 @@ func (p *addressChooser) clusterHosts(given string) []string {
 		return []string{told}
 	}
 	switch {
-	case p.widened:
+	case p.widened && hostOf(c.ClusterAddr) == "":
 		return append([]string{given}, p.ownHosts()...)
+	case p.widened:
+		return []string{given, hostOf(c.ClusterAddr)}
 	case isWildcard(given):
 		return p.ownHosts()
 	case !isName(given):

@@ -21,9 +21,11 @@ type placeCase struct {
 	data       string // "release" or "own": who wrote the data of this member; empty: new data
 	busy       string // an address that another process listens on
 	forLater   bool
+	addrs      string // of the machine; empty: those of testHost
 	// The listener, the HTTP port and the cluster port as they are bound, and the hosts that
 	// other brokers are told for the cluster port and for gossip.
 	binds, told     string
+	extra           string // the further hosts of the listener
 	refused, warned string
 }
 
@@ -49,6 +51,9 @@ func (c placeCase) options(t *testing.T) Options {
 	}
 	o := loadCase{file: strings.ReplaceAll(file, " ", "\n")}.options(t)
 	o.ForLater = c.forLater
+	if c.addrs != "" {
+		o.host.addrs = func() []netip.Addr { return addrs(c.addrs) }
+	}
 	o.host.inUse = func(addr string) bool { return addr == c.busy }
 	o.host.lookup = func(name string) []netip.Addr {
 		return addrs(map[string]string{
@@ -89,6 +94,9 @@ func (c placeCase) check(t *testing.T) {
 	if c.binds != "" && binds != c.binds {
 		t.Errorf("listens on %s, want %s", binds, c.binds)
 	}
+	if extra := strings.Join(b.ExtraHosts[b.Listeners[0].Addr()], " "); extra != c.extra {
+		t.Errorf("also listens on %q, want %q", extra, c.extra)
+	}
 	cluster := b.Cluster.ClusterAdvertise
 	told := strings.TrimSpace(hostOf(cluster) + " " + hostOf(o.host.AdvertisedGossip(b.Cluster, cluster)))
 	if b.Cluster.Enabled && told != c.told {
@@ -104,11 +112,31 @@ func checkPlaces(t *testing.T, cases []placeCase) {
 
 func TestANameThatIsLoopbackHereListensWhereOthersReachIt(t *testing.T) {
 	const debian = "listeners=debian:9092 karst.http.addr=debian:9644 "
-	const narrow, wide = "debian:9092 debian:9644 debian:9093", ":9092 :9644 :9093"
+	const narrow, route = "debian:9092 debian:9644 debian:9093", "192.0.2.1:9092 192.0.2.1:9644 192.0.2.1:9093"
+	const loopback, joins = "127.0.0.1 127.0.1.1", debian + "karst.join=debian:7946,k2:7946"
 	const unreachable = "debian resolves to 127.0.1.1 on this machine"
+	const late = debian + "karst.join=late:7946"
 	checkPlaces(t, []placeCase{
-		{name: "joins", file: debian + "karst.join=debian:7946,k2:7946", binds: wide, told: "debian 192.0.2.1"},
-		{name: "DNS is late", file: debian + "karst.join=late:7946", binds: wide, told: "debian 198.51.100.1"},
+		{name: "joins", file: joins, binds: route, extra: loopback, told: "debian"},
+		{name: "restarts", file: joins, data: "own", binds: route, extra: loopback, told: "debian"},
+		{
+			name: "advertises another address", file: joins + " advertised.listeners=PLAINTEXT://198.51.100.1:9092",
+			binds: route, extra: loopback + " 198.51.100.1", told: "debian",
+		},
+		{
+			name: "only clients authenticate", binds: ":9092 :9644 192.0.2.1:9093", told: "debian",
+			file: joins + " listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT karst.cluster.tls=off",
+		},
+		{
+			name: "only brokers authenticate", file: joins + " karst.gossip.key.file=/key", covers: "debian",
+			binds: "192.0.2.1:9092 192.0.2.1:9644 :9093", extra: loopback, told: "debian 192.0.2.1",
+		},
+		{name: "DNS is late", file: late, addrs: "192.0.2.1 2001:db8::1", binds: route, extra: loopback, told: "debian"},
+		{
+			name: "DNS is late, private network", file: late, addrs: "10.0.0.1 192.0.2.1",
+			binds: "10.0.0.1:9092 10.0.0.1:9644 10.0.0.1:9093", extra: loopback, told: "debian",
+		},
+		{name: "DNS is late, public networks", file: late, binds: narrow, told: "debian", warned: "no host in --join"},
 		{name: "alone", file: debian, binds: narrow, warned: unreachable},
 		{name: "founds alone", file: debian + "karst.bootstrap=true", binds: narrow, told: "debian", warned: unreachable},
 		{
@@ -117,15 +145,16 @@ func TestANameThatIsLoopbackHereListensWhereOthersReachIt(t *testing.T) {
 		},
 		{
 			name: "a proxy has the port", file: debian + "karst.join=k2:7946", busy: ":9644",
-			binds: ":9092 debian:9644 :9093", told: "debian 192.0.2.1", warned: "port 9644 is in use",
+			binds: "192.0.2.1:9092 debian:9644 192.0.2.1:9093", extra: loopback, told: "debian",
+			warned: "port 9644 is in use",
 		},
 		{
 			name: "validated beside the running broker", file: debian + "karst.join=k2:7946", busy: ":9092",
-			forLater: true, binds: wide, told: "debian 192.0.2.1",
+			forLater: true, binds: route, extra: loopback, told: "debian",
 		},
 		{
 			name: "two lines in hosts", file: "listeners=both:9092 karst.join=k2:7946",
-			binds: ":9092 127.0.0.1:9644 :9093", told: "both 192.0.2.1",
+			binds: "192.0.2.1:9092 127.0.0.1:9644 192.0.2.1:9093", extra: loopback, told: "both",
 		},
 		{
 			name: "localhost stays", file: "listeners=localhost:9092 karst.cluster.addr=k1:9093 karst.join=k2:7946",

@@ -154,6 +154,37 @@ func (h *Host) sourceAddr(peers []string) (string, bool) {
 	return "", false
 }
 
+// clusterNetworkAddrs returns this machine's addresses on the routes to the peers, followed by those
+// of its addresses to which the names resolve. If there are none, for example because the peers have
+// no DNS records yet, it returns the first global address, provided that it is private or the only
+// one of its IP version.
+func (h *Host) clusterNetworkAddrs(peers []string, names ...string) (addrs []string) {
+	for _, peer := range peers {
+		for _, to := range h.resolve(hostOf(peer)) {
+			if from := h.source(to); to.IsGlobalUnicast() && from.IsGlobalUnicast() {
+				addrs = append(addrs, from.String())
+			}
+		}
+	}
+	for _, name := range slices.DeleteFunc(names, isWildcard) {
+		for _, a := range h.resolve(name) {
+			if a.IsGlobalUnicast() && !h.isForeign(a) {
+				addrs = append(addrs, a.String())
+			}
+		}
+	}
+	first, global := h.globalAddr()
+	if len(addrs) > 0 || !global {
+		return addrs
+	}
+	guess := netip.MustParseAddr(first)
+	rival := func(a netip.Addr) bool { return a != guess && a.IsGlobalUnicast() && a.Is4() == guess.Is4() }
+	if !guess.IsPrivate() && slices.ContainsFunc(h.addrs(), rival) {
+		return nil
+	}
+	return []string{first}
+}
+
 // routeSource asks the routing table. Connecting a UDP socket sends nothing.
 func routeSource(to netip.Addr) netip.Addr {
 	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, config.DefaultGossipPort)))
