@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/karstlog/karst/config"
@@ -36,6 +37,8 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 		// An upgrade must not stop a broker that has run like this. It logs a warning instead.
 		if conflict, ok := errors.AsType[*config.ConflictError](b.CheckTrustStore(name)); ok && !l.existing {
 			l.reject(conflict, conflict.Names...)
+			repeats := func(w Warning) bool { return strings.HasSuffix(conflict.Reason, w.Text) }
+			l.Warnings = slices.DeleteFunc(l.Warnings, repeats)
 		}
 		option := "ssl.keystore.location"
 		if t.KeyStore == "" {

@@ -207,7 +207,7 @@ var Codes = map[int16]Code{
 	72: {Failed, "the partition leader has no listener with the same name as the listener that this client " +
 		"connected to; check advertised.listeners"},
 	73:  {Failed, "set delete.topic.enable=true on the brokers"},
-	80:  {Failed, "start the preferred leader's broker, or wait until its replica is in sync"},
+	80:  {Failed, "start the preferred leader's broker, or try again when its replica has caught up"},
 	84:  {Precondition, ""},
 	85:  {NotFound, ""},
 	86:  {Precondition, "first stop the group's consumers that are subscribed to the topic"},
