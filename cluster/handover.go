@@ -125,9 +125,10 @@ func (p *changeProposer) submitWhileHeld(ctx context.Context, cmds []metadata.Co
 				errs[i] = p.omitted[controller.HandoverOf(c)]
 				return errs[i] != nil
 			})
-			if cmd = alter; len(alter.Changes) == 0 {
+			if len(alter.Changes) == 0 {
 				continue
 			}
+			cmd = alter
 		}
 		kept, at = append(kept, cmd), append(at, i)
 	}

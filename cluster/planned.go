@@ -20,7 +20,8 @@ import (
 func (t *controllerTerm) runPlannedChanges(ctx context.Context) {
 	var retry <-chan time.Time
 	repair := func() {
-		if retry = nil; t.makePlannedRepairs(ctx) {
+		retry = nil
+		if t.makePlannedRepairs(ctx) {
 			retry = time.After(maintenanceInterval)
 		}
 	}
@@ -67,9 +68,10 @@ func (t *controllerTerm) makePlannedRepairs(ctx context.Context) (retry bool) {
 func (m *Member) ProposeOptional(ctx context.Context, cmd metadata.Command) (applied bool, err error) {
 	if alter, isAlter := cmd.(metadata.AlterPartitions); isAlter {
 		alter.Changes = m.postponed.due(m.Image(), alter.Changes, m.o.Mono())
-		if cmd = alter; len(alter.Changes) == 0 {
+		if len(alter.Changes) == 0 {
 			return false, nil
 		}
+		cmd = alter
 	}
 	p := m.log.proposer(optional, m.o.Quorum.ProposeEach)
 	err = p.propose(ctx, []metadata.Command{cmd})[0]

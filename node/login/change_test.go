@@ -44,7 +44,8 @@ func TestClientCertificatesCannotBeEnabledWithoutATrustStore(t *testing.T) {
 	b := start(t, users, "ssl.truststore.certificates=")
 	for _, mode := range []string{"required", "requested"} {
 		err := b.set("listener.name.ssl.ssl.client.auth", mode)
-		if b.expect(mode, err, kerr.InvalidConfig); !strings.Contains(fmt.Sprint(err), "ca-certificates.crt") {
+		b.expect(mode, err, kerr.InvalidConfig)
+		if !strings.Contains(fmt.Sprint(err), "ca-certificates.crt") {
 			t.Errorf("%s: %v", mode, err)
 		}
 	}
