@@ -46,9 +46,10 @@ func TestPreferredElectionOmitsFailedHandovers(t *testing.T) {
 		"the leader does not respond": {err: context.DeadlineExceeded, want: []metadata.BrokerID{1, 1, 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, m := ledByBroker1(t, func(context.Context, metadata.BrokerID, []controller.Handover, bool) ([]int, error) {
+			handOver := func(context.Context, metadata.BrokerID, []controller.Handover, bool) ([]int, error) {
 				return c.behind, c.err
-			})
+			}
+			s, m := ledByBroker1(t, handOver)
 			for i, e := range m.ElectLeaders(s.within(), nil, false) {
 				if omitted := errors.As(e.Err, new(*controller.HandoverError)); omitted != (c.want[i] == 1) {
 					t.Errorf("partition %d: %v", i, e.Err)

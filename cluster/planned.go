@@ -82,7 +82,7 @@ func (m *Member) ProposeOptional(ctx context.Context, cmd metadata.Command) (app
 	return err == nil, err
 }
 
-// isPostponed reports whether an automatic change was left to a later decision, which is no failure.
+// isPostponed reports whether an automatic change was left to a later decision.
 func isPostponed(err error) bool {
 	return needsNewDecision(err) || errors.As(err, new(*controller.HandoverError))
 }

@@ -37,7 +37,7 @@ func (a *Admin) Move(ctx context.Context, rs []controller.Reassignment, bytesPer
 		return errs
 	}
 	// These reassignments would have replaced their leaders immediately. Begin them, and let the
-	// controller complete them. Only one that drops an added replica which already leads cannot wait.
+	// controller complete them. Only one that drops an added replica which leads cannot wait.
 	decision = func(v controller.View, n int) (metadata.PartitionChange, error) {
 		r := rs[omitted[n]]
 		r.BeginOnly = true

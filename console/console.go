@@ -129,8 +129,8 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 	login.serve(w, r, o.Metrics.ServeHTTP, ending{refuse: o.refuseInText})
 }
 
-// isMisdirected applies the rule of Gate.checksHost to browsers that need not authenticate. Scrapers
-// and probes may use any host name.
+// isMisdirected applies the rule of Gate.checksHost to browsers that need not authenticate.
+// Scrapers and probes may use any host name.
 func (o Options) isMisdirected(r *http.Request) bool {
 	return (o.Loopback || o.Authorize == nil) && !o.needsLogin(r) && o.mayBeRebinding(r)
 }

@@ -53,6 +53,7 @@ func stranger(r *http.Request, _ acl.Operation) (*http.Request, Login, int) {
 
 func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
 	const browser, scraper = "Mozilla/5.0", "Prometheus/3.0"
+	public := Options{Loopback: true, Authorize: stranger, PublicMetrics: true}
 	brokers := func() []string { return []string{"k1"} }
 	for _, c := range []struct {
 		name        string
@@ -63,7 +64,7 @@ func TestBrowsersGetNamesOnlyUnderAKnownHost(t *testing.T) {
 	}{
 		{"unknown host", Options{Loopback: true}, "other.example", browser, 421, false},
 		{"container", Options{}, "other.example", browser, 421, false},
-		{"public", Options{Loopback: true, Authorize: stranger, PublicMetrics: true}, "other.example", browser, 421, false},
+		{"public", public, "other.example", browser, 421, false},
 		{"secured", Options{Authorize: stranger}, "other.example", browser, 401, false},
 		{"scraper", Options{Loopback: true}, "other.example", scraper, 200, true},
 		{"localhost", Options{Loopback: true}, "localhost:9644", browser, 200, true},

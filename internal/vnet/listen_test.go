@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// loopbackNet opens every listener on a free loopback port, and records it under the requested host.
+// loopbackNet opens every listener on a free loopback port, and records it by requested host.
 type loopbackNet struct {
 	Net
 	opened map[string]net.Listener

@@ -154,10 +154,10 @@ func (h *Host) sourceAddr(peers []string) (string, bool) {
 	return "", false
 }
 
-// clusterNetworkAddrs returns this machine's addresses on the routes to the peers, followed by those
-// of its addresses to which the names resolve. If there are none, for example because the peers have
-// no DNS records yet, it returns the first global address, provided that it is private or the only
-// one of its IP version.
+// clusterNetworkAddrs returns this machine's addresses on the routes to the peers, followed by its
+// addresses to which the names resolve. If there are none, for example because the peers have no
+// DNS records yet, it returns the first global address, provided that it is private or the only one
+// of its IP version.
 func (h *Host) clusterNetworkAddrs(peers []string, names ...string) (addrs []string) {
 	for _, peer := range peers {
 		for _, to := range h.resolve(hostOf(peer)) {

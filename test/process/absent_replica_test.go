@@ -90,8 +90,8 @@ func (a *absence) lead(brokers ...int32) {
 	}
 }
 
-// electPreferred requests preferred elections from each of the brokers. A broker of 0.7.0 or earlier
-// cannot confirm a handover, so only such a broker can elect its successor.
+// electPreferred requests preferred elections from each of the brokers. A leader of 0.7.0 or
+// earlier cannot confirm a handover, so only a broker of such a release can replace it.
 func electPreferred(t *testing.T, cl *kgo.Client, partitions kadm.TopicsSet, brokers []int32) {
 	request := kmsg.NewPtrElectLeadersRequest()
 	for _, topic := range partitions.Sorted() {

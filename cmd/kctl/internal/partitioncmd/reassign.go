@@ -307,7 +307,8 @@ func partitionRebalance(ctx context.Context, m *mover) ([]partitionops.ReplicaMo
 		unavailable, err := partitionops.LeadAfter(ctx, m.Ops(), plan.Moves)
 		if unavailable > 0 {
 			m.Session.Warn("the preferred leader of %s is unavailable or has not caught up yet; if automatic leader "+
-				"balancing is disabled, run `kctl partition elect --all` later", humanize.Count(unavailable, "partition"))
+				"balancing is disabled, run `kctl partition elect --all` later",
+				humanize.Count(unavailable, "partition"))
 		}
 		return cmp.Or(err, m.WaitForMetadata(ctx))
 	})
