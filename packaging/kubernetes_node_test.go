@@ -61,7 +61,7 @@ func (k kubernetes) exportImages() {
 	t := k.t
 	buildImages(t)
 	released := run(t, buildah("from", "--pull-never", plainImage)...)
-	run(t, buildah("copy", released, os.Getenv("KCTL_RELEASED_0_7_0"), "/kctl")...)
+	run(t, buildah("copy", released, os.Getenv("KCTL_RELEASED_0_8_0"), "/kctl")...)
 	pause := run(t, buildah("from", "scratch")...)
 	run(t, buildah("copy", pause, "/bin/busybox", "/sleep")...)
 	run(t, buildah("config", "--entrypoint", `["/sleep", "999999"]`, pause)...)

@@ -111,7 +111,7 @@ func (k kubernetes) followPage() {
 // the old image and the old defaults; then the page's commands follow.
 func (k kubernetes) upgradeFromRelease() {
 	run(k.t, "bash", "-c", // the whole tree, because the chart links to the alert rules
-		`set -o pipefail; git -C .. archive --prefix=released/ bd831148 | tar -xC "$0"`, k.dir)
+		`set -o pipefail; git -C .. archive --prefix=released/ 3aa8816c | tar -xC "$0"`, k.dir)
 	k.sh("helm install karst released/packaging/chart --wait --set image.tag=released,image.repository=" + repository)
 	k.healthy(3)
 	contains(k.t, k.sh("kubectl exec karst-0 -- /kctl cluster status"), "cluster level 6")

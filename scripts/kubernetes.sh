@@ -2,7 +2,7 @@
 # Follows docs/kubernetes.md on a real Kubernetes with one node, which runs in namespaces of its own
 # and pulls no image. Needs root on Debian and micromamba, and installs what is missing.
 #   scripts/kubernetes.sh [Page|Upgrade]
-#   KCTL_RELEASED_0_7_0=path   kctl of the last release (default: built from git history)
+#   KCTL_RELEASED_0_8_0=path   kctl of the last release (default: built from git history)
 set -eu
 cd "$(dirname "$0")/.."
 . scripts/tools.sh
@@ -21,6 +21,6 @@ if [ "$(cat "$prefix/versions" 2>/dev/null)" != "${programs[*]}" ]; then
   echo "${programs[*]}" >"$prefix/versions"
 fi
 
-KCTL_RELEASED_0_7_0=${KCTL_RELEASED_0_7_0:-$(scripts/released.sh bd831148)}
-export KCTL_RELEASED_0_7_0 PATH=$prefix/bin:$PATH CNI_PATH=$prefix/lib/cni
+KCTL_RELEASED_0_8_0=${KCTL_RELEASED_0_8_0:-$(scripts/released.sh 3aa8816c)}
+export KCTL_RELEASED_0_8_0 PATH=$prefix/bin:$PATH CNI_PATH=$prefix/lib/cni
 go test -C packaging -tags kubernetes -count=1 -timeout 60m -v -run "TestKubernetes/${1:-}" .

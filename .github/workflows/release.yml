@@ -1,4 +1,4 @@
-# A tag such as v0.8.0 makes a draft release and pushes the images. CONTRIBUTING.md has the steps.
+# A tag such as v0.9.0 makes a draft release and pushes the images. CONTRIBUTING.md has the steps.
 name: release
 on:
   push:
@@ -51,8 +51,8 @@ jobs:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
         run: |
-          # Release 0.7.0 has no tag.
-          previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo bd831148)
+          # Release 0.8.0 has no tag.
+          previous=$(git describe --tags --abbrev=0 --match 'v[0-9]*' HEAD^ || echo 3aa8816c)
           {
             echo "Before an upgrade, read docs/upgrade.md of this version. The commits since $previous:"
             echo

@@ -16,7 +16,7 @@ import (
 
 // nextVersion is the release that this source leads to. The workflow that makes a release checks
 // its tag against this line.
-const nextVersion = "0.8.0"
+const nextVersion = "0.9.0"
 
 // The linker sets these variables (see Makefile). If it has not, the version control information
 // that the Go tool embeds is used.

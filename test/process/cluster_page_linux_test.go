@@ -72,10 +72,10 @@ func TestClusterPageAdoptsARelease(t *testing.T) {
 	p.sh("RECEIVER=http://" + receiver + "\n" + string(byHand))
 	p.startLoad()
 	p.follow(p.text("Add an application")+p.text("Create a backup"), nil)
-	p.sh("export PACKAGE=karst_0.8.0_amd64.deb")
+	p.sh("export PACKAGE=karst_0.9.0_amd64.deb")
 	p.follow(strings.ReplaceAll(p.text("Upgrade the package"), "$(cat certs/hosts)", "k1 k2 k3"), nil)
 	p.sh(`for k in k1 k2 k3; do
-		ssh $k dpkg-query -W karst | grep -F 0.8.0
+		ssh $k dpkg-query -W karst | grep -F 0.9.0
 		ssh $k 'sudo cmp /proc/$(systemctl show -P MainPID karst)/exe /usr/bin/kctl'
 	done`)
 	p.follow(p.text("Adopt a cluster"), func(block string) {
@@ -114,7 +114,7 @@ func newPackageSite(t *testing.T) *packageSite {
 		testkit.Unable(t, "scripts/systemd.sh runs this test")
 	}
 	p := &packageSite{site: newSite(t, siteOptions{debian: debian})}
-	p.sh("cp '" + deb + "' karst_0.8.0_amd64.deb")
+	p.sh("cp '" + deb + "' karst_0.9.0_amd64.deb")
 	routes := http.NewServeMux()
 	routes.Handle("/", s3test.Start(t))
 	routes.HandleFunc("/hook", func(http.ResponseWriter, *http.Request) {})
@@ -218,7 +218,7 @@ func (p *packageSite) showJournals() {
 // makeOldPackage makes a package with another binary, and with other shipped settings, about which
 // dpkg would ask at the upgrade.
 func (p *packageSite) makeOldPackage(kctl string) {
-	p.sh(fmt.Sprintf(`dpkg-deb --raw-extract karst_0.8.0_amd64.deb first
+	p.sh(fmt.Sprintf(`dpkg-deb --raw-extract karst_0.9.0_amd64.deb first
 		install '%s' first/usr/bin/kctl; sed -i /^#/d first/etc/karst/server.properties
 		rm first/DEBIAN/md5sums first/usr/sbin/karst-configure
 		sed -i 's/^Version: .*/Version: 0.6.0/' first/DEBIAN/control

@@ -31,6 +31,7 @@ var releases = []release{
 	newRelease("0.5.0", "9cf08b46", 5, "KCTL_RELEASED_LEVEL_5"),
 	newRelease("0.6.0", "b934a3fd", 6, "KCTL_RELEASED_LEVEL_6"),
 	newRelease("0.7.0", "bd831148", 6, "KCTL_RELEASED_0_7_0"),
+	newRelease("0.8.0", "3aa8816c", 6, "KCTL_RELEASED_0_8_0"),
 }
 
 func newRelease(version, commit string, level int, variable string) release {
