@@ -1,6 +1,10 @@
 package archive
 
-import "time"
+import (
+	"time"
+
+	"github.com/karstlog/karst/storage/grace"
+)
 
 // This file applies retention.ms and retention.bytes to tiered partitions. The local log cannot do
 // that alone, because most records are only in the object store, and some are in both places. So
@@ -8,6 +12,18 @@ import "time"
 // archived yet, and each offset counts once. Retention deletes no object. It only raises the log
 // start offset, as DeleteRecords does. The next catalog then lacks the pieces below that offset,
 // and garbage collection deletes them once no backup needs them.
+//
+// A piece's grace period (see package grace) is measured from its upload, which is never earlier
+// than the write of its records.
+
+// UploadTimes is what Expire has learned about the upload times in a partition's catalog. The caller
+// keeps it for the next Leader. Losing it costs one read of the catalog.
+type UploadTimes struct {
+	// oldestMillis is the start of the oldest piece's grace period, or 0. The Pointer lacks it, so
+	// MayExpire would otherwise ask for the catalog at every check during that period.
+	oldestMillis int64
+	bound        grace.Bound
+}
 
 // MayExpire reports whether it is time to call Expire, which would raise the log start offset.
 // Unlike Expire, it does not need the partition's catalog from the object store.
@@ -19,11 +35,14 @@ func (l *Leader) MayExpire(now time.Time) bool {
 		return l.Expire(now, nil) > l.Start
 	}
 	first := Span{Bytes: l.Pointer.OldestBytes, Millis: l.Pointer.OldestMillis}
+	if known := l.UploadTimes.oldestMillis; known <= now.UnixMilli() {
+		first.WrittenMillis = known
+	}
 	return l.appliesRetention() && l.expired(now, first, l.Pointer.Bytes+SpanBytes(l.Waiting)-first.Bytes)
 }
 
 // Expire returns the log start offset that retention.ms and retention.bytes call for. pieces are
-// those of the partition's current catalog.
+// those of the partition's current catalog. It updates UploadTimes.
 func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	if !l.appliesRetention() {
 		return l.Start
@@ -31,12 +50,18 @@ func (l *Leader) Expire(now time.Time, pieces []Piece) (start int64) {
 	var all []Span
 	for _, p := range pieces {
 		if p.End > l.Start {
-			all = append(all, Span{End: p.End, Bytes: p.Bytes, Millis: p.AgeMillis()})
+			all = append(all, Span{End: p.End, Bytes: p.Bytes, Millis: p.AgeMillis(), WrittenMillis: p.UploadedMillis})
 		}
 	}
+	uploaded := len(all)
 	all = append(all, l.Waiting...)
 	start, rest := l.Start, SpanBytes(all)
-	for _, s := range all {
+	for i, s := range all {
+		if i < uploaded {
+			t := &l.UploadTimes
+			s.WrittenMillis = t.bound.WriteTime(s.WrittenMillis, s.End, l.Pointer.End, now)
+			t.oldestMillis = s.WrittenMillis
+		}
 		if rest -= s.Bytes; !l.expired(now, s, rest) {
 			break
 		}
@@ -56,5 +81,6 @@ func (l *Leader) appliesRetention() bool {
 // never deletes the newest records.
 func (l *Leader) expired(now time.Time, s Span, rest int64) bool {
 	r := l.Retention
-	return r.Bytes >= 0 && rest >= max(1, r.Bytes) || r.Age >= 0 && older(s.Millis, r.Age, now)
+	return r.Bytes >= 0 && rest >= max(1, r.Bytes) ||
+		r.Age >= 0 && older(s.Millis, r.Age, now) && grace.HasEnded(s.WrittenMillis, r.Age, now)
 }

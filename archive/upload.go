@@ -29,6 +29,8 @@ type Span struct {
 	Bytes      int64
 	Millis     int64 // the time from which retention counts the segment's age
 	Closed     bool  // the span ends where its segment ends, and the segment has been rolled
+	// WrittenMillis is the time from which the segment's grace period is measured; see package grace.
+	WrittenMillis int64
 }
 
 // Policy holds the topic settings and the broker's limits that govern uploads.
@@ -93,6 +95,8 @@ type Leader struct {
 	// Rested is the time since the last upload, and SinceAnew the time since the archive's first
 	// piece was uploaded. Each is the largest Duration if it is unknown.
 	Rested, SinceAnew time.Duration
+
+	UploadTimes UploadTimes
 }
 
 // Plan is the next change of a partition's archive. The zero Plan changes nothing.

@@ -13,7 +13,7 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-var uploadNow = time.UnixMilli(100_000_000)
+var uploadNow = time.UnixMilli(100_000_000_000)
 
 func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
 
@@ -37,7 +37,9 @@ func turnedOff(l *Leader) { l.TopicArchive = config.TopicArchive{} }
 // threeSegments makes two closed segments wait, which are three and two hours old.
 func threeSegments(l *Leader) {
 	l.End, l.Waiting = 130, []Span{
-		{100, 110, 300, ago(3 * time.Hour), true}, {110, 120, 300, ago(2 * time.Hour), true}, {120, 130, 50, ago(0), false},
+		{100, 110, 300, ago(3 * time.Hour), true, ago(3 * time.Hour)},
+		{110, 120, 300, ago(2 * time.Hour), true, ago(2 * time.Hour)},
+		{120, 130, 50, ago(0), false, ago(0)},
 	}
 }
 
@@ -201,7 +203,7 @@ func TestDecideCut(t *testing.T) {
 
 func TestRetentionCountsEachOffsetOnce(t *testing.T) {
 	pieces := []Piece{
-		{End: 40, Bytes: 200, MaxMillis: ago(5 * time.Hour), UploadedMillis: ago(time.Hour)},
+		{End: 40, Bytes: 200, MaxMillis: ago(5 * time.Hour), UploadedMillis: ago(290 * time.Minute)},
 		{Start: 40, End: 100, Bytes: 300, MaxMillis: ago(-time.Hour), UploadedMillis: ago(4 * time.Hour)},
 	}
 	bytes := func(n int64) func(*Leader) { return func(l *Leader) { l.Retention.Bytes = n } }
@@ -229,8 +231,44 @@ func TestRetentionCountsEachOffsetOnce(t *testing.T) {
 	} {
 		l := append(changes{threeSegments}, c.changes...).leader()
 		l.Pointer = (&Catalog{End: 100, Pieces: pieces}).Pointer(l.Pointer.Catalog, 1)
-		if got, may := l.Expire(uploadNow, pieces), l.MayExpire(uploadNow); got != c.want || may != (c.want > 0) {
+		if may, got := l.MayExpire(uploadNow), l.Expire(uploadNow, pieces); got != c.want || may != (c.want > 0) {
 			t.Errorf("%s: the start is %d, and MayExpire is %t; want %d", c.name, got, may, c.want)
+		}
+	}
+}
+
+func TestTieredRecordsWithOldTimestampsHaveAGracePeriod(t *testing.T) {
+	const day, month = 24 * time.Hour, 30 * 24 * time.Hour
+	type check struct {
+		after time.Duration
+		start int64
+	}
+	for name, c := range map[string]struct {
+		uploaded, written time.Duration // how long ago
+		bytes             int64
+		checks            []check
+	}{
+		"uploaded":                 {time.Hour, 0, -1, []check{{22 * time.Hour, 0}, {23 * time.Hour, 100}, {day, 110}}},
+		"waiting for upload":       {2 * day, time.Hour, -1, []check{{22 * time.Hour, 100}, {23 * time.Hour, 110}}},
+		"retention.bytes":          {0, 0, 50, []check{{0, 100}}},
+		"uploaded by a fast clock": {-12 * month, day, -1, []check{{0, 0}, {day - time.Second, 0}, {day, 110}}},
+	} {
+		pieces := []Piece{
+			{End: 40, Bytes: 200, MaxMillis: ago(month), UploadedMillis: ago(c.uploaded)},
+			{Start: 40, End: 100, Bytes: 300, MaxMillis: ago(month), UploadedMillis: ago(c.uploaded)},
+		}
+		l := tieredLeader()
+		l.Retention.Age, l.Retention.Bytes = 7*day, c.bytes
+		l.Pointer = (&Catalog{End: 100, Pieces: pieces}).Pointer(l.Pointer.Catalog, 1)
+		l.Waiting[0].Millis, l.Waiting[0].WrittenMillis = ago(month), ago(c.written)
+		for i, want := range c.checks {
+			now := uploadNow.Add(want.after)
+			if may := l.MayExpire(now); may != (i == 0 || want.start > 0) { // the first check needs the catalog
+				t.Errorf("%s: MayExpire is %t after %v", name, may, want.after)
+			}
+			if got := l.Expire(now, pieces); got != want.start {
+				t.Errorf("%s: the start is %d after %v, want %d", name, got, want.after, want.start)
+			}
 		}
 	}
 }

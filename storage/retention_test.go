@@ -61,7 +61,8 @@ func TestDeletionIsLoggedWithItsReason(t *testing.T) {
 		_, l := r.written()
 		set(&c)
 		l.SetConfig(c)
-		r.must(l.ApplyRetention(fixture.T0.Add(time.Hour)), l.ApplyRetention(fixture.T0.Add(time.Hour)))
+		later := time.Now().Add(time.Hour)
+		r.must(l.ApplyRetention(later), l.ApplyRetention(later))
 		if got := lines.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, reason) {
 			t.Errorf("%s: %s", reason, got)
 		}

@@ -39,7 +39,7 @@ func (silentController) Renew(time.Time)      {}
 func TestOnlyAConfirmedLeaderAppliesRetention(t *testing.T) {
 	expect := func(who string, p *Partition, want int64) {
 		t.Helper()
-		err := p.log.ApplyRetention(testTime.AddDate(1, 0, 0))
+		err := p.log.ApplyRetention(time.Now().AddDate(1, 0, 0))
 		if err != nil || p.log.Start() != want || p.front().Agreed() != want {
 			t.Errorf("%s starts at %d, agreed are %d: %v", who, p.log.Start(), p.front().Agreed(), err)
 		}

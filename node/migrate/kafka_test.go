@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kbin"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit/backdate"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -83,6 +84,7 @@ func (k *kafka) produce(log string, o batch.BuilderOptions, values ...string) {
 		records = append(records, batch.Record{Key: []byte("k"), Value: []byte(v), Timestamp: time.Now().AddDate(-1, 0, 0).UnixMilli()})
 	}
 	k.append(log, o, records...)
+	k.must(backdate.EndGracePeriod(vfs.OS(), k.path(log)))
 }
 
 func from(producer int64) batch.BuilderOptions {

@@ -25,6 +25,7 @@ func (l *Log) Close() error {
 	}
 	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
 	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
+	l.writer.saveWriteTimeLocked()
 	// An earlier release forgets no producers by itself, so those of a copy that has ended stay out
 	// of the snapshot.
 	if c := l.config.Load(); c.KeepProducersBelow == 0 && !c.Hold {

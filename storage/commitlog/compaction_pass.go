@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/bits"
 	"slices"
+	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/files"
@@ -220,7 +221,7 @@ func (p *compactionPass) groups() [][]*segment {
 			size += segs[j].size.Load()
 			index += segs[j].indexSize()
 			fits := size <= most && index <= int(cfg.SegmentIndexBytes) && segs[j+1].base-1-segs[i].base <= files.MaxRelOffset
-			if j > i && (!fits || cfg.exceedsSegmentAge(segs[i], segs[j])) {
+			if j > i && (!fits || cfg.exceedsSegmentAge(segs[i], segs[j]) || cfg.awaitsDeletion(segs[i], p.o.Now)) {
 				break
 			}
 			j++
@@ -241,6 +242,16 @@ func (c *Config) exceedsSegmentAge(first, last *segment) bool {
 	b, ok, err := first.batchAt(0, first.size.Load())
 	newest, _, terr := last.maxTime()
 	return err == nil && terr == nil && ok && newest-b.maxTime > c.SegmentAge.Milliseconds()
+}
+
+// awaitsDeletion reports whether a segment's records are older than retention.ms, so that only its
+// grace period keeps it. Merging it with a later segment would start that period again.
+func (c *Config) awaitsDeletion(s *segment, now time.Time) bool {
+	if !c.Delete || c.RetentionAge < 0 || s.size.Load() == 0 {
+		return false
+	}
+	old, err := s.olderThan(c.RetentionAge, now)
+	return err == nil && old
 }
 
 // indexSize is the size of the larger of the two index files.

@@ -111,6 +111,7 @@ var padding [128 << 10]byte
 
 // write writes p after the last batch and returns how much of it was written. The caller holds the append lock.
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
+	s.dir.log.unsavedWriteTime.Store(s.dir.log.o.Wall().UnixMilli())
 	pos, block := s.size.Load(), s.prealloc.block.Load()
 	end := pos + int64(len(p))
 	limit := s.dir.log.segmentBytes()
@@ -141,7 +142,7 @@ func (s *segment) trim() error {
 func (s *segment) truncateToSize(f vfs.File) error {
 	s.prealloc.mu.Lock()
 	defer s.prealloc.mu.Unlock()
-	if err := f.Truncate(s.size.Load()); err != nil {
+	if err := s.resize(f, s.size.Load()); err != nil {
 		return err
 	}
 	s.prealloc.mu.reserved = 0
@@ -157,5 +158,5 @@ func (s *segment) extendToLimit(f vfs.File) error {
 	}
 	s.prealloc.used.Store(true)
 	s.prealloc.padded.Store(int64(c.SegmentBytes))
-	return f.Truncate(int64(c.SegmentBytes))
+	return s.resize(f, int64(c.SegmentBytes))
 }

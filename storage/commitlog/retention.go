@@ -11,6 +11,7 @@ import (
 
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/grace"
 	"github.com/karstlog/karst/storage/producer"
 )
 
@@ -32,6 +33,7 @@ type retention struct {
 	unlisted []*segment
 	blocked  atomic.Pointer[Blockage]
 	leads    atomic.Pointer[func() bool]
+	bound    writeTimeBound
 }
 
 // AdvanceStart raises the log start offset, at most to the high watermark (DeleteRecords). ApplyRetention deletes the
@@ -69,6 +71,7 @@ func (w *writer) raiseStartLocked(to int64) {
 // log's other periodic work: it rolls an old active segment, expires producers, syncs for flush.ms and unlinks files.
 //
 // A segment's age follows its largest timestamp, or its modification time if that timestamp is in the future (KAFKA-6482).
+// retention.ms deletes no segment during its grace period; see package grace.
 // Nothing at or above the high watermark is deleted, and retention.bytes never deletes the active segment.
 // A tiered log has other limits and keeps its start; see Archive.
 func (l *Log) ApplyRetention(now time.Time) error {
@@ -79,6 +82,9 @@ func (l *Log) ApplyRetention(now time.Time) error {
 		return err
 	}
 	defer l.health.reportOffline()
+	l.writer.mu.Lock()
+	l.writer.saveWriteTimeLocked()
+	l.writer.mu.Unlock()
 	decides := l.retention.decides()
 	err := l.retention.deleteOldSegments(now, decides)
 	c, aged := l.config.Load(), false
@@ -342,7 +348,7 @@ func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err
 		case l.age < 0:
 			return x, nil
 		default:
-			if old, err := r.hasExpired(segs[i:], end, l.age, now); err != nil || !old {
+			if old, err := r.exceedsAge(segs[i:], end, l, now); err != nil || !old {
 				return x, err
 			}
 			reason = fmt.Sprintf("%s.ms=%d", l.name(), l.age.Milliseconds())
@@ -350,6 +356,16 @@ func (r *retention) findExpired(l limits, now time.Time) (x expiredSegments, err
 		x = expiredSegments{i + 1, end, slices.Compact(append(x.reasons, reason))}
 	}
 	return x, nil
+}
+
+// exceedsAge reports whether the age limit deletes the first of segs, which ends at the offset end.
+// Local retention has no grace period, because the records remain in the object store.
+func (r *retention) exceedsAge(segs []*segment, end int64, l limits, now time.Time) (bool, error) {
+	if old, err := r.hasExpired(segs, end, l.age, now); err != nil || !old || l.local {
+		return old, err
+	}
+	written, err := r.writeTime(segs[0], end, now)
+	return err == nil && grace.HasEnded(written, l.age, now), err
 }
 
 func (s *segment) olderThan(age time.Duration, now time.Time) (bool, error) {

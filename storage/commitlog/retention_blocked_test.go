@@ -16,7 +16,7 @@ func TestWhatHoldsALog(t *testing.T) {
 			mustAppend(t, l, fixture.Spec{Size: 1200, Time: stamp.UnixMilli()})
 		}
 	}
-	now := time.Now() // files have this time
+	now := fixture.T0 // files have this time
 	for _, tt := range []struct {
 		name   string
 		config func(*Config)

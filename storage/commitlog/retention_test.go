@@ -18,7 +18,9 @@ import (
 // unlinks after a delay.
 func TestRetention(t *testing.T) {
 	day := 24 * time.Hour
+	var wall time.Time
 	fill := func(t *testing.T, l *Log, n int, at time.Time) {
+		wall = at
 		for range n {
 			b := fixture.Spec{Size: 1200, Time: at.UnixMilli()}.Build()
 			if _, err := l.Append(b, AppendOptions{Now: at}); err != nil {
@@ -55,8 +57,10 @@ func TestRetention(t *testing.T) {
 			fill(t, l, 10, fixture.T0)
 		}, 10, 0, 4},
 		{"a timestamp in the future counts as the last write", func(c *Config) { c.RetentionAge = day }, func(t *testing.T, l *Log) {
-			fill(t, l, 3, time.Now().Add(1000*day))
-			fill(t, l, 1, time.Now())
+			for range 3 {
+				mustAppend(t, l, fixture.Spec{Size: 1200, Time: fixture.T0.Add(1000 * day).UnixMilli()})
+			}
+			fill(t, l, 1, fixture.T0)
 		}, 4, 0, 2},
 		{"below the log start", func(c *Config) {}, func(t *testing.T, l *Log) {
 			fill(t, l, 10, fixture.T0)
@@ -69,14 +73,13 @@ func TestRetention(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			disk := fixture.NewDisk(1)
-			l := openTest(t, disk, with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }))
+			wall = fixture.T0
+			l := openTest(t, disk, with(tt.config), with(func(c *Config) { c.SegmentAge = 10000 * day }),
+				func(o *Options) { o.Wall = func() time.Time { return wall } })
 			tt.do(t, l)
 			l.SetHighWatermark(tt.hw)
-			now := fixture.T0
-			if strings.Contains(tt.name, "future") {
-				now = time.Now().Add(time.Minute)
-			}
-			if err := l.ApplyRetention(now); err != nil {
+			wall = fixture.T0
+			if err := l.ApplyRetention(wall); err != nil {
 				t.Fatal(err)
 			}
 			if l.Start() != tt.start || len(l.Segments()) != tt.left {
@@ -362,7 +365,10 @@ func TestRetentionSparesARecordAppendedMeanwhile(t *testing.T) {
 	l := openTest(t, disk, with(func(c *Config) { c.RetentionAge = time.Hour }))
 	mustAppend(t, l, fixture.Spec{Time: -1}) // without a timestamp retention asks for the file's age
 	l.SetHighWatermark(1)
-	later := time.Now().Add(2 * time.Hour)
+	if err := l.ApplyRetention(fixture.T0); err != nil { // it saves the write time under the append lock
+		t.Fatal(err)
+	}
+	later := fixture.T0.Add(2 * time.Hour)
 	disk.SetHook(func(vfs.Op) *vfs.Fault {
 		disk.Heal()
 		mustAppend(t, l, fixture.Spec{Time: later.UnixMilli()})

@@ -26,6 +26,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if base == old.base { // the active segment is empty and has this base offset already
 		return nil
 	}
+	w.saveWriteTimeLocked()
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("failed to write a producer state snapshot", "offset", base, "err", err)
 	}

@@ -25,6 +25,8 @@ type state struct {
 	txns     atomic.Pointer[producer.Txns]
 	offsets
 
+	unsavedWriteTime atomic.Int64 // when the last append was made, in ms; 0 after saveWriteTimeLocked
+
 	syncing sync.Mutex // serializes syncs, Close and everything that removes segments
 }
 

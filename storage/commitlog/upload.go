@@ -24,6 +24,8 @@ type Span struct {
 	Bytes      int64
 	Millis     int64 // the time from which retention counts the segment's age
 	Closed     bool  // the span reaches the end of a closed segment
+	// WrittenMillis is the time from which the segment's grace period is measured.
+	WrittenMillis int64
 }
 
 // readWithRetry loads the log and calls read. It calls read again if a segment was replaced
@@ -59,7 +61,7 @@ func (l Source) Rolled() bool { return l.segments.loaded() && l.segments.active(
 
 // Spans divides [from, before) by segments. It reads a few headers at most.
 func (l Source) Spans(from, before int64) (spans []Span, err error) {
-	now := l.o.Wall().UnixMilli()
+	now := l.o.Wall()
 	err = l.readWithRetry(func(segs []*segment) error {
 		spans = nil
 		for i := segmentOf(segs, from); i < len(segs) && max(from, segs[i].base) < before; i++ {
@@ -69,7 +71,10 @@ func (l Source) Spans(from, before int64) (spans []Span, err error) {
 			}
 			pos, limit, err := l.locateRange(segs, i, from, before)
 			if err == nil {
-				s.Millis, err = segs[i].ageMillis(now)
+				s.Millis, err = segs[i].ageMillis(now.UnixMilli())
+			}
+			if err == nil {
+				s.WrittenMillis, err = l.retention.writeTime(segs[i], s.End, now)
 			}
 			if err != nil {
 				return err

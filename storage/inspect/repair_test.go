@@ -228,13 +228,13 @@ func TestHoleExpiresWithTheNextSegmentOrItsRepair(t *testing.T) {
 		"first": {[]int64{0}, 1, 4}, "second": {[]int64{2}, 2, 6}, "all": {[]int64{0, 2, 4, 6, 8}, 10, 10},
 	} {
 		l := openTest(t, repairedWithout(t, c.lost...), func(o *commitlog.Options) {
-			o.Tracked, o.Config.RetentionAge = true, 24*time.Hour
+			o.Tracked, o.Config.RetentionAge = true, 72*time.Hour
 		})
 		l.SetHighWatermark(l.End())
-		if err := l.ApplyRetention(hour(24 + c.due).Add(-time.Minute)); err != nil || l.Start() != 0 {
+		if err := l.ApplyRetention(hour(72 + c.due).Add(-time.Minute)); err != nil || l.Start() != 0 {
 			t.Errorf("%s: the log starts at %d too early, %v", name, l.Start(), err)
 		}
-		if err := l.ApplyRetention(hour(24 + c.due).Add(time.Minute)); err != nil || l.Start() != c.start {
+		if err := l.ApplyRetention(hour(72 + c.due).Add(time.Minute)); err != nil || l.Start() != c.start {
 			t.Errorf("%s: the log still starts at %d, %v", name, l.Start(), err)
 		}
 		l.Abandon()

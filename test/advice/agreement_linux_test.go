@@ -53,6 +53,7 @@ func TestShorterDefaultIsRolledOverFullDisks(t *testing.T) {
 	}
 	for id := 1; id <= 3; id++ {
 		s.restart(id, "log.retention.hours=24")
+		s.EndGracePeriod()
 		b := s.Broker(id)
 		b.Await("become ready", func() bool { status, _ := b.Ready(); return status == http.StatusOK })
 		if id < 3 {

@@ -28,8 +28,8 @@ func (t *Retention) Wrote(now time.Time, offset int64, stamp time.Time, key stri
 	x := &retained{offset: offset, key: key}
 	t.records = append(t.records, x)
 	if !t.Compacted {
-		x.mayGo = stamp.Add(t.Keep)
-		x.mustGo = now.Add(max(0, x.mayGo.Sub(now)) + t.Slack)
+		x.mayGo = now.Add(max(stamp.Add(t.Keep).Sub(now), t.gracePeriod()))
+		x.mustGo = x.mayGo.Add(t.Slack)
 		return
 	}
 	if tombstone { // one pass of compaction starts its term, and another one removes it
@@ -44,6 +44,9 @@ func (t *Retention) Wrote(now time.Time, offset int64, stamp time.Time, key stri
 	t.newest[key] = x
 }
 
+// gracePeriod is how long a record must stay after it was written, whatever its timestamp.
+func (t *Retention) gracePeriod() time.Duration { return min(t.Keep, 24*time.Hour) }
+
 // Trimmed says that the deletion of the records below an offset was acknowledged.
 func (t *Retention) Trimmed(below int64) {
 	for _, x := range t.records {
@@ -52,11 +55,14 @@ func (t *Retention) Trimmed(below int64) {
 }
 
 // Copied says that a new replica has copied the partition. Its active segment is as young as the
-// copy, so the records that still wait for compaction get their slack once more.
+// copy, so the records that still wait for compaction get their slack once more. The copy also
+// has a grace period of its own.
 func (t *Retention) Copied(now time.Time) {
 	for _, x := range t.records {
 		if t.Compacted && x.mustGo.After(now) {
 			x.mustGo = x.mustGo.Add(t.Slack)
+		} else if x.mustGo.After(now) {
+			x.mustGo = now.Add(max(x.mustGo.Sub(now), t.gracePeriod()+t.Slack))
 		}
 	}
 }

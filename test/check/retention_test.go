@@ -13,9 +13,9 @@ func TestRecordsGoInTimeAndStayGone(t *testing.T) {
 		looks     [][]int64
 		want      string
 	}{
-		{"only the backfill has gone", false, 0, 109, [][]int64{{1, 2}}, ""},
-		{"a backfill has its slack", false, 0, 105, [][]int64{{0, 1, 2}}, ""},
-		{"too early", false, 0, 109, [][]int64{{2}}, "lost"},
+		{"the backfill has gone too early", false, 0, 109, [][]int64{{1, 2}}, "lost"},
+		{"a backfill has its slack", false, 0, 115, [][]int64{{0, 1, 2}}, ""},
+		{"too early", false, 0, 109, [][]int64{{0, 2}}, "lost"},
 		{"in time", false, 0, 115, [][]int64{{1, 2}, {}}, ""},
 		{"too late", false, 0, 116, [][]int64{{2}}, "overdue"},
 		{"back again", false, 0, 112, [][]int64{{2}, {1, 2}}, "returned"},

@@ -16,6 +16,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kversion"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/karstlog/karst/internal/testkit/backdate"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -285,6 +287,7 @@ func (m *migration) cleanUp() {
 	m.kctl("topic", "alter", "table", "-c", "max.compaction.lag.ms=1")
 	adm := m.admin()
 	retryUntilDone(m.t, "retention and compaction", func(ctx context.Context) error {
+		m.must(backdate.EndGracePeriod(vfs.OS(), m.dir))
 		starts, err := adm.ListStartOffsets(ctx, "short")
 		if err == nil && starts["short"][0].Offset != 1 {
 			return errors.New("short has its old record")

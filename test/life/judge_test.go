@@ -124,7 +124,7 @@ func (w *world) demandUsable() {
 // judgeExpiry demands that records go which were expired or replaced long before a view.
 func (w *world) judgeExpiry(v view) {
 	then, first := time.Now().Add(-patience/2), true
-	w.until(bounded, func() (err error) {
+	try := func() (err error) {
 		if !first {
 			w.pass(time.Second)
 			v, err = w.look(w.live)
@@ -136,7 +136,12 @@ func (w *world) judgeExpiry(v view) {
 			err = cmp.Or(err, w.topics[name].overdue(logs, then))
 		}
 		return err
-	})
+	}
+	// A leader that has just copied a log keeps it for the grace period, which is the retention here.
+	const longestRetention = time.Minute // see drawPolicy
+	if w.within(longestRetention, try) != nil {
+		w.until(bounded, try)
+	}
 }
 
 func (w *world) judgeSettings() {

@@ -13,6 +13,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit/backdate"
+	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -59,7 +61,10 @@ func (w *world) forgetSettings() {
 		w.run(w.main, "partition", "elect", annals)
 		return cmp.Or(w.as(w.main, admin, look), unless(p.Leader == p.Replicas[0], "the annals' first replica never leads"))
 	})
-	w.pass(5 * time.Second) // several rounds of retention
+	for range 5 { // several rounds of retention
+		w.check(backdate.EndGracePeriod(vfs.OS(), filepath.Join(b.Data, "log", annals+"-0")))
+		w.pass(time.Second)
+	}
 	w.until(keeps, func() error {
 		return w.as(w.main, admin, func(ctx context.Context, cl *kgo.Client) error {
 			starts, err := kadm.NewClient(cl).ListStartOffsets(ctx, annals)

@@ -205,6 +205,8 @@ func TestCopyThatFallsShortOfARaisedRetentionIsNotCutOver(t *testing.T) {
 	local := startSite(t, 1, rig.Set("log.retention.check.interval.ms=50"))
 	source.produceYearOld("t")
 	local.create("old", source)
+	local.awaitEnd("old", "t", 0, 1)
+	local.awaitRetention()
 	local.awaitOffsets("t", 1, 1)
 	source.Alter("t", "retention.ms=-1")
 	local.awaitSetting("t", "retention.ms", "-1")

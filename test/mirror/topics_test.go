@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/testkit/backdate"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/rig"
 )
@@ -38,6 +39,9 @@ func (s *site) awaitRetention() {
 		s.Must(err)
 		s.produceYearOld(topic)
 		s.Eventually(func() error {
+			for _, b := range s.Brokers {
+				s.Must(backdate.EndGracePeriod(b.Disk, "/"))
+			}
 			starts, err := s.Admin.ListStartOffsets(s.Ctx(), topic)
 			if o, _ := starts.Lookup(topic, 0); o.Offset != 1 {
 				return fmt.Errorf("the local retention keeps a year-old record: %w", err)

@@ -28,10 +28,11 @@ func writeAged(t *testing.T, cl *kgo.Client, topic string, age time.Duration) {
 	}
 }
 
-// awaitKept waits until a topic serves this many records.
-func awaitKept(t *testing.T, cl *kgo.Client, topic string, want int64) {
+// awaitKept waits until a topic serves this many records. Only their timestamps keep them.
+func awaitKept(t *testing.T, c *proc.Cluster, cl *kgo.Client, topic string, want int64) {
 	t.Helper()
 	testkit.AwaitCostly(t, func() error {
+		c.EndGracePeriod()
 		starts, err := kadm.NewClient(cl).ListStartOffsets(within(t), topic)
 		ends, again := kadm.NewClient(cl).ListEndOffsets(within(t), topic)
 		var n int64
@@ -42,14 +43,14 @@ func awaitKept(t *testing.T, cl *kgo.Client, topic string, want int64) {
 }
 
 // demandRetention lets retention run twice on the topic "expired", and then counts the topic "kept".
-func demandRetention(t *testing.T, addr string, kept int64) {
+func demandRetention(t *testing.T, c *proc.Cluster, addr string, kept int64) {
 	t.Helper()
 	cl := client(t, addr)
 	for range 2 {
 		writeAged(t, cl, "expired", 2*aYear)
-		awaitKept(t, cl, "expired", 0)
+		awaitKept(t, c, cl, "expired", 0)
 	}
-	awaitKept(t, cl, "kept", kept)
+	awaitKept(t, c, cl, "kept", kept)
 }
 
 func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
@@ -71,7 +72,7 @@ func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
 	b.Start()
 	c.AwaitHealth()
 	c.MustKctl("partition", "elect", "--all")
-	demandRetention(t, b.Addr, 3)
+	demandRetention(t, c, b.Addr, 3)
 	demandText(t, c.AwaitFinding("settings-differ").Evidence, "on broker 3")
 	if _, status, _ := c.Findings("settings-differ"); status != 0 {
 		t.Error("what may be a rolling change is an alarm")
@@ -84,7 +85,7 @@ func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
 	c.Broker(2).AddSettings("log.retention.hours=168")
 	c.Broker(2).Launch()
 	b.Start()
-	demandRetention(t, b.Addr, 3)
+	demandRetention(t, c, b.Addr, 3)
 	plan := c.MustShell("kctl config set broker default log.retention.ms=7d --dry-run")
 	demandText(t, plan, "kept will lose the records")
 	c.Broker(2).Stop()
@@ -94,9 +95,9 @@ func TestABrokerWithoutItsRetentionDeletesNothing(t *testing.T) {
 	awaitKctl(t, c, "on brokers 1 and 2", "doctor", "--only", "settings-differ")
 	c.FollowAdvice("settings-changing")
 	c.MustKctl("config", "set", "broker", "2", "log.retention.ms=1000", "--yes")
-	demandRetention(t, b.Addr, 3)
+	demandRetention(t, c, b.Addr, 3)
 	c.FollowAdvice("settings-differ")
-	demandRetention(t, b.Addr, 3)
+	demandRetention(t, c, b.Addr, 3)
 }
 
 // inTurn is an option of karsttest that gives each broker the next of several.
@@ -107,18 +108,18 @@ func inTurn[O ~func(*T), T any](options ...O) O {
 	}
 }
 
-// operatorOf runs kctl against embedded brokers.
-func operatorOf(t *testing.T, addrs []string) *proc.Cluster {
+// operatorOf runs kctl against embedded brokers, whose data is below dir.
+func operatorOf(t *testing.T, addrs []string, dir string) *proc.Cluster {
 	c := proc.NewCluster(t, len(addrs))
 	for i, addr := range addrs {
-		c.Brokers[i].Addr = addr
+		c.Brokers[i].Addr, c.Brokers[i].Data = addr, dir
 	}
 	return c
 }
 
-func agingTopics(t *testing.T, clock karsttest.Option) []karsttest.Option {
+func agingTopics(dir string, clock karsttest.Option) []karsttest.Option {
 	return []karsttest.Option{
-		clock, karsttest.OnDisk(t.TempDir()), karsttest.Setting("log.retention.check.interval.ms", "100"),
+		clock, karsttest.OnDisk(dir), karsttest.Setting("log.retention.check.interval.ms", "100"),
 		karsttest.Topic("kept", 3), karsttest.Topic("expired", 3),
 	}
 }
@@ -126,16 +127,16 @@ func agingTopics(t *testing.T, clock karsttest.Option) []karsttest.Option {
 func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	var clock stepped
-	right := karsttest.Clock(time.Now)
-	brokers := karsttest.StartCluster(t, 3, agingTopics(t, inTurn(right, right, karsttest.Clock(clock.now)))...)
-	c, addr := operatorOf(t, brokers.Bootstrap()), brokers.Bootstrap()[0]
+	right, dir := karsttest.Clock(time.Now), t.TempDir()
+	brokers := karsttest.StartCluster(t, 3, agingTopics(dir, inTurn(right, right, karsttest.Clock(clock.now)))...)
+	c, addr := operatorOf(t, brokers.Bootstrap(), dir), brokers.Bootstrap()[0]
 	writeAged(t, client(t, addr), "kept", 0)
 	brokers.Broker(3).Stop()
 	clock.set(aYear)
 	brokers.Broker(3).Restart()
 	c.MustKctl("cluster", "health", "--wait", "--brokers", "3")
 	c.MustKctl("partition", "elect", "--all")
-	demandRetention(t, addr, 3)
+	demandRetention(t, c, addr, 3)
 	if f := c.AwaitFinding("clock-skew"); f.Subject != "broker 3" || !strings.Contains(f.Evidence, "ahead") {
 		t.Errorf("%+v", f)
 	}
@@ -146,22 +147,23 @@ func TestOneWrongClockDeletesAndRefusesNothing(t *testing.T) {
 	clock.set(0)
 	c.AwaitNoFinding("clock-skew")
 	c.AwaitNoFinding("retention-held")
-	demandRetention(t, addr, 6)
+	demandRetention(t, c, addr, 6)
 }
 
 func TestALoneBrokerThatStartsAYearAheadDeletesNothing(t *testing.T) {
 	testkit.SlowParallel(t)
 	var clock stepped
-	b := karsttest.Start(t, agingTopics(t, karsttest.Clock(clock.now))...)
-	c, addr := operatorOf(t, b.Bootstrap()), b.Bootstrap()[0]
+	dir := t.TempDir()
+	b := karsttest.Start(t, agingTopics(dir, karsttest.Clock(clock.now))...)
+	c, addr := operatorOf(t, b.Bootstrap(), dir), b.Bootstrap()[0]
 	writeAged(t, client(t, addr), "kept", 0)
 	b.Stop()
 	clock.set(aYear)
 	b.Restart()
-	demandRetention(t, addr, 3)
+	demandRetention(t, c, addr, 3)
 	demandText(t, c.AwaitFinding("retention-held").Evidence, "the broker was down for")
 	clock.set(0)
 	writeAged(t, client(t, addr), "kept", 0)
-	demandRetention(t, addr, 6)
+	demandRetention(t, c, addr, 6)
 	c.AwaitNoFinding("retention-held")
 }

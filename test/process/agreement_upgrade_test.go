@@ -109,5 +109,5 @@ func demandRetentionOn(t *testing.T, c *proc.Cluster, leader int) {
 		}
 		return nil
 	})
-	demandRetention(t, addr, 3)
+	demandRetention(t, c, addr, 3)
 }

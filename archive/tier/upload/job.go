@@ -196,6 +196,7 @@ func (j *job) readCatalog(ctx context.Context) (*archive.Catalog, error) {
 // again.
 func (j *job) applyRetention(ctx context.Context, c *archive.Catalog) error {
 	start := j.Expire(j.u.o.Now(), c.Pieces)
+	j.u.updatePast(j.partitionView, func(p *past) { p.uploadTimes = j.UploadTimes })
 	if start == j.Start || j.plan.Whole { // the catalog was not read for a whole upload
 		return nil
 	}

@@ -28,6 +28,8 @@ type past struct {
 	removed  bool
 	compared comparison
 	known    bool // surplus is set
+
+	uploadTimes archive.UploadTimes
 }
 
 type comparison struct {

@@ -59,6 +59,7 @@ type rig struct {
 	stop   func()
 
 	minPause  time.Duration // takes effect at the next start
+	recordAge time.Duration // how old the timestamps of new records are
 	suspected atomic.Int32
 
 	mu        sync.Mutex
@@ -220,7 +221,7 @@ func (p *part) log() commitlog.Source {
 func (p *part) append(o batch.BuilderOptions, key string, value []byte) int64 {
 	p.t.Helper()
 	w := batch.NewBuilder(o)
-	p.must(w.Append(batch.Record{Key: []byte(key), Value: value, Timestamp: time.Now().UnixMilli()}))
+	p.must(w.Append(batch.Record{Key: []byte(key), Value: value, Timestamp: time.Now().Add(-p.recordAge).UnixMilli()}))
 	b, err := w.Build()
 	p.must(err)
 	a, err := p.Append(b, replica.AppendOptions{Acks: -1, Now: time.Now(), Records: 1})

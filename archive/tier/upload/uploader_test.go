@@ -464,6 +464,30 @@ func TestDisabledCopiesStillExpire(t *testing.T) {
 	})
 }
 
+func TestBackfillLeavesTheDiskButStaysInTheStoreForTheGracePeriod(t *testing.T) {
+	withRig(t, func(t *testing.T, r *rig) {
+		r.create(1, tiered, "retention.ms=600000")
+		r.recordAge = 30 * 24 * time.Hour
+		p := r.part(0)
+		p.write(20)
+		pass(time.Minute)
+		if p.log().Start() != 0 || p.log().LocalStart() != 20 {
+			t.Fatalf("the log starts at %d, and locally at %d", p.log().Start(), p.log().LocalStart())
+		}
+		reads := r.store.Requests(objects.Get)
+		pass(8 * time.Minute)
+		// The only reads that remain are the checks of the store's owner.
+		if n := r.store.Requests(objects.Get) - reads; n > int(8*time.Minute/interval)+1 {
+			t.Errorf("%d reads during the grace period", n)
+		}
+		p.checkArchived()
+		pass(2 * time.Minute)
+		if p.log().Start() != 20 || p.pointer().Bytes != 0 {
+			t.Errorf("at the end the log starts at %d, and the pointer is %+v", p.log().Start(), p.pointer())
+		}
+	})
+}
+
 func TestRestoreHoldsRetentionButNotUploads(t *testing.T) {
 	withRig(t, func(t *testing.T, r *rig) {
 		r.create(1, tiered, "retention.ms=20000", keepsNone)

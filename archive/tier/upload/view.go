@@ -94,7 +94,9 @@ func (u *Uploader) viewOf(im *metadata.Image, t *metadata.Topic, p *replica.Part
 	if c.Retention.Compact { // compaction waits for the upload
 		v.MinPause = min(v.MinPause, c.Compaction.MaxLag)
 	}
-	v.Rested, v.SinceAnew = u.pastOf(v).ages(u.o.Wall())
+	past := u.pastOf(v)
+	v.Rested, v.SinceAnew = past.ages(u.o.Wall())
+	v.UploadTimes = past.uploadTimes
 	v.Pointer = metadata.ArchivesOf(im).Pointer(t.ID, p.Index())
 	if v.log, v.err = replica.LeaderLog(p, e); v.err != nil {
 		return v
