@@ -10,13 +10,11 @@ import (
 )
 
 // FreedBytes returns what the leaders' disks gain if the partitions of a topic start at the given
-// offsets, and its retention.bytes is keep, which may be -1. known is false unless the leaders of
-// all those partitions describe their segments.
-func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64, keep int64,
-) (freed int64, known bool) {
+// offsets. known is false unless the leaders of all those partitions describe their segments.
+func FreedBytes(ctx context.Context, c Client, topic string, starts map[int32]int64) (freed int64, known bool) {
 	logs := LeaderSegments(ctx, c, topic, func(partition int32) bool { _, ok := starts[partition]; return ok })
 	for partition, l := range logs {
-		freed += l.Freed(starts[partition], keep)
+		freed += l.Freed(starts[partition], -1)
 	}
 	return freed, len(logs) == len(starts)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -9,6 +10,13 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/karsttest"
 )
+
+func TestShorterRetentionSaysThatABackfillIsFreedLater(t *testing.T) {
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.fillAged("t", slices.Repeat([]int{5}, 300)...)
+	w.says("topic alter t -c retention.ms=2d --dry-run", 0, "up to 300 records",
+		`frees 0 ?B per replica, and another 3\d\d(\.\d+)? ?KiB of recently written records within`)
+}
 
 func TestTrimSaysWhatItFrees(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("t", 1), karsttest.Topic("table", 1, "cleanup.policy", "compact"))

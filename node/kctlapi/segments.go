@@ -34,7 +34,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q pri
 	}
 	a, count := private.Segments{Logs: []private.LogSegments{}}, 0
 	for _, l := range logs {
-		ends, sizes, err := commitlog.FrontOf(l).Segments()
+		ends, sizes, idle, err := commitlog.FrontOf(l).Segments()
 		count += len(ends)
 		if count > maxSegments || ctx.Err() != nil {
 			break
@@ -42,7 +42,7 @@ func (h *Handlers) describeSegments(ctx context.Context, c *protocol.Call, q pri
 			continue
 		}
 		tp := l.TopicPartition()
-		one := private.LogSegments{Topic: tp.Topic, Partition: tp.Partition, Ends: ends, Sizes: sizes}
+		one := private.LogSegments{Topic: tp.Topic, Partition: tp.Partition, Ends: ends, Sizes: sizes, IdleMs: idle}
 		if len(q.Dirs) > 0 {
 			one.RetentionBytes = l.Config().RetentionBytes
 		}

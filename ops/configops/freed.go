@@ -2,10 +2,13 @@ package configops
 
 import (
 	"context"
+	"math"
+	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage/grace"
 )
 
 // noticeableBytes is the size from which it matters how much of a loss the disks get back.
@@ -17,18 +20,34 @@ func (l *loss) describeFreed(ctx context.Context, c ops.Client, young map[ops.To
 	if !l.ms.set && !l.bytes.set || l.size < noticeableBytes {
 		return ""
 	}
-	starts, keep := map[int32]int64{}, int64(-1)
+	affected, keep := map[int32]ops.TopicPartition{}, int64(-1)
 	for _, g := range l.ranges {
-		starts[g.Partition] = young[g.TopicPartition]
+		affected[g.Partition] = g.TopicPartition
 	}
 	if l.bytes.set {
 		keep = l.bytes.n
 	}
-	freed, known := ops.FreedBytes(ctx, c, l.topic, starts, keep)
-	if !known {
+	logs := ops.LeaderSegments(ctx, c, l.topic, func(partition int32) bool { _, ok := affected[partition]; return ok })
+	if len(logs) < len(affected) {
 		return "; cannot determine how much disk space this frees"
 	}
-	return "; only whole segments are deleted, so this initially frees " + humanize.Size(freed) + " per replica"
+	period := grace.Period(time.Duration(min(l.ms.n, math.MaxInt64/int64(time.Millisecond))) * time.Millisecond)
+	var freed, delayed int64
+	for partition, segments := range logs {
+		start := young[affected[partition]]
+		all := segments.Freed(start, keep)
+		if i := segments.FirstWrittenWithin(period.Milliseconds()); i >= 0 {
+			start = min(start, segments.Ends[i]-1)
+		}
+		now := segments.Freed(start, keep)
+		freed, delayed = freed+now, delayed+all-now
+	}
+	text := "; only whole segments are deleted, so this initially frees " + humanize.Size(freed) + " per replica"
+	if delayed > 0 {
+		text += ", and another " + humanize.Size(delayed) + " of recently written records within " +
+			humanize.Duration(period)
+	}
+	return text
 }
 
 // firstKept returns the offset after the segments that a retention.bytes of keep deletes, or 0.

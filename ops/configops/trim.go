@@ -139,7 +139,7 @@ func freedByTrim(ctx context.Context, c ops.Client, topic string, rows []TrimRow
 		}
 	}
 	const rule = "; a segment is deleted only when all of its records have been trimmed"
-	switch freed, known := ops.FreedBytes(ctx, c, topic, starts, -1); {
+	switch freed, known := ops.FreedBytes(ctx, c, topic, starts); {
 	case !known:
 		return "cannot determine how much disk space this frees" + rule
 	case freed == 0:

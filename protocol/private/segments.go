@@ -24,8 +24,21 @@ type LogSegments struct {
 	Partition int32   `json:"partition"`
 	Ends      []int64 `json:"ends"` // the offset after each
 	Sizes     []int64 `json:"sizes"`
+	// IdleMs is the time since each was last written. Releases up to 0.8.0 do not report it.
+	IdleMs []int64 `json:"idle_ms,omitempty"`
 	// RetentionBytes is the present setting. It is only told in answer to Dirs.
 	RetentionBytes int64 `json:"retention_bytes,omitempty"`
+}
+
+// FirstWrittenWithin returns the index of the oldest segment with records that was written less
+// than ms milliseconds ago, or -1.
+func (l LogSegments) FirstWrittenWithin(ms int64) int {
+	for i := range min(len(l.Ends), len(l.Sizes), len(l.IdleMs)) {
+		if l.Sizes[i] > 0 && l.IdleMs[i] < ms {
+			return i
+		}
+	}
+	return -1
 }
 
 // Freed returns the bytes that go when the log starts at an offset, and retention.bytes is keep,

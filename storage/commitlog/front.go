@@ -172,16 +172,23 @@ func (f Front) locate(offset int64) (base, rest int64, err error) {
 	return noLimit, 0, nil
 }
 
-// Segments returns the end offset and the size of each segment, the oldest first.
-func (f Front) Segments() (ends, sizes []int64, err error) {
+// Segments returns the end offset, the size and the time since the last write (in ms) of each
+// segment, the oldest first.
+func (f Front) Segments() (ends, sizes, idleMillis []int64, err error) {
 	if f.l.Size() == 0 { // not worth loading
-		return nil, nil, nil
+		return nil, nil, nil, nil
 	}
 	if err := f.l.Load(); err != nil {
-		return nil, nil, err
+		return nil, nil, nil, err
 	}
+	now := f.l.o.Wall().UnixMilli()
 	for _, s := range f.l.segments.all() {
+		written, err := s.modified()
+		if err != nil { // retention may just have deleted the segment, and cannot delete it otherwise
+			written = now
+		}
 		ends, sizes = append(ends, s.base), append(sizes, s.size.Load())
+		idleMillis = append(idleMillis, max(0, now-written))
 	}
-	return append(ends[1:], f.l.End()), sizes, nil
+	return append(ends[1:], f.l.End()), sizes, idleMillis, nil
 }
