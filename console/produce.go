@@ -171,7 +171,10 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	}
 	v.redirect = addressByName("/topic/messages", r.Topic)
 	v.setSuccessMessage("%s", said)
-	warnings := keys.CheckSettings(v.ctx, v.ops(), r.Timestamp)
+	var warnings []string
+	if ineffective := keys.CheckSettings(v.ctx, v.ops()); ineffective != "" {
+		warnings = append(warnings, ineffective)
+	}
 	if warning != "" {
 		warnings = append(warnings, warning+". Use the Partition field to select a partition")
 	}

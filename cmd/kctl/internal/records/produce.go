@@ -76,8 +76,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"already has those keys in other partitions. If the input is a single tombstone, the command searches "+
 			"for its key for at most 10 seconds, and also sends the tombstone to every partition that contains the "+
 			"key.\n\n"+
-			"The command warns about tombstones sent to a topic that is not compacted, and about timestamps older "+
-			"than 90% of the topic's retention time.\n\n"+
+			"The command warns about tombstones sent to a topic that is not compacted.\n\n"+
 			"With --value-schema, each value must be JSON, and is encoded with a schema from the subject "+
 			"TOPIC-value. Lines written by kctl consume --decode -o jsonl specify their own schemas.\n\n"+
 			"You can replay dead-letter records to their original topic. If a dead-letter record does not contain a "+
@@ -438,7 +437,7 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 		l.Session.Say("%s", &w.mu.account)
 	}
 	// An endless input ends with an interrupt, and its records are written too.
-	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
+	if warning := w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops()); warning != "" {
 		l.Session.Warn("%s", warning)
 	}
 	return w.mu.produceResult, err
