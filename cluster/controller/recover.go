@@ -113,9 +113,10 @@ func (v View) Recover(t *metadata.Topic, partition int32, ends []LogEnd, waited 
 	var complete bool
 	if v.membersPresent(p) && len(b.members) == len(p.LastKnown) {
 		best, complete = b.decide(waited)
-		// LastKnown stays while a leader is alone, and it may then have committed more.
+		// LastKnown stays while a leader is alone, and it may then have committed more. The
+		// current minimum ISR does not rule that out, because the leader may have had a lower one.
 		if last := v.reportedLogEnd(p.ISR[0], ends); complete && last != nil && !last.whole() {
-			complete = best.covers(*last) || v.minISR(t.Name, len(p.Replicas)) > 1
+			complete = best.covers(*last)
 		}
 	}
 	if best == nil && v.allowsUncleanElection(t.Name) && (!b.silent || waited >= AbsentWait) {

@@ -52,6 +52,35 @@ func TestIntactReplicaLeadsBeforeAMarkedOne(t *testing.T) {
 	}
 }
 
+// Broker 1 led alone after the others had restarted. Whatever the minimum is now, it may have been
+// 1 then, so the others are complete only if they are known to have all that broker 1 had.
+func TestRecoveryDoesNotTrustTheCurrentMinISR(t *testing.T) {
+	for _, minimum := range []string{"", "1", "2"} {
+		for last, behind := range map[LogEnd]bool{
+			{Epoch: -1, Causes: mark.NewDisk}:          true,
+			{End: 50, Causes: mark.OlderDisk}:          true,
+			{End: 110, Unservable: true, Former: true}: true,
+			{End: 100, Unservable: true, Former: true}: false,
+			{End: 100}: false,
+		} {
+			v, all := threeBrokers(t).view(), []metadata.BrokerID{1, 2, 3}
+			if minimum != "" {
+				v.Static = map[string]string{"min.insync.replicas": minimum}
+			}
+			topic := &metadata.Topic{Name: "unconfigured", Partitions: []metadata.Partition{{
+				Replicas: all, Leader: metadata.NoBroker, ISR: all[:1], LastKnown: all, Unproven: true,
+			}}}
+			ends := []LogEnd{last, {End: 100}, {End: 100}}
+			for i, id := range all {
+				ends[i].Replica = v.member(id)
+			}
+			if r, ok := v.Recover(topic, 0, ends, 0); !ok || r.Behind != behind {
+				t.Errorf("minimum %q, last log %+v: elected %v, behind %v", minimum, last, ok, r.Behind)
+			}
+		}
+	}
+}
+
 // All three logs were damaged. Broker 1 noticed first, and began to copy its log again.
 func TestEmptiedReplicaDoesNotLeadBeforeDamagedOnes(t *testing.T) {
 	for damaged, leads := range map[LogEnd]bool{
