@@ -112,7 +112,7 @@ func (a *adminAPI) fillCreated(c *protocol.Call, out *kmsg.CreateTopicsResponseT
 	for _, s := range asked.Configs {
 		layers.Topic[s.Name] = orEmpty(s.Value)
 	}
-	layers.Topic = a.admin.View().WithChosenMinISR(asked, int(out.ReplicationFactor), layers.Topic)
+	layers.DefaultMinISR = t.DefaultMinISR()
 	for _, o := range config.Options(config.ScopeTopic) {
 		v, _ := layers.TopicValue(o.Name)
 		o.Sensitive = o.Sensitive || isOversized(v.Text)

@@ -81,10 +81,11 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 		if err := metadata.CheckTopicName(r.ResourceName); err != nil {
 			return nil, err
 		}
-		if _, ok := view.Image.Topic(r.ResourceName); !ok {
+		t, ok := view.Image.Topic(r.ResourceName)
+		if !ok {
 			return nil, &metadata.UnknownTopicError{Name: r.ResourceName}
 		}
-		layers.Topic = own
+		layers.Topic, layers.DefaultMinISR = own, t.DefaultMinISR()
 		return configEntries(topicOptions(), r.ConfigNames, req, layers.TopicValue), nil
 	case resourceBroker:
 		if r.ResourceName == "" {

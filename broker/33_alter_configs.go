@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -161,33 +160,13 @@ func (a *adminAPI) applyConfigChanges(
 	if len(once) == 0 {
 		return errs
 	}
-	before := a.admin.View()
 	for i, err := range a.admin.AlterConfigs(ctx, once, validateOnly) {
 		errs[rows[i]] = err
 	}
 	if !validateOnly {
 		a.awaitApplied(ctx)
-		a.warnOfLowerMinISR(before, once)
 	}
 	return errs
-}
-
-// warnOfLowerMinISR logs the topics whose min.insync.replicas has fallen because it was unset. The
-// response has no place for a warning.
-func (a *adminAPI) warnOfLowerMinISR(before controller.View, changes []controller.ConfigChange) {
-	after := a.admin.View()
-	for _, c := range changes {
-		_, set := after.Image.Configs(c.Resource)["min.insync.replicas"]
-		if set || c.Resource.Type != metadata.ResourceTopic {
-			continue
-		}
-		topic := c.Resource.Name
-		from, to := controller.MinISR(before, topic, math.MaxInt16), controller.MinISR(after, topic, math.MaxInt16)
-		if to < from {
-			a.log.Warn("min.insync.replicas was unset, so writes now require acknowledgement from fewer replicas",
-				"topic", topic, "from", from, "to", to)
-		}
-	}
 }
 
 func configReplacements(req *kmsg.AlterConfigsRequest) []controller.ConfigChange {

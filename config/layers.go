@@ -33,6 +33,9 @@ type Layers struct {
 	// Brokers is the number of registered brokers, or 0 if unknown. The default replication factor
 	// is min(3, Brokers).
 	Brokers int
+	// DefaultMinISR is the default of min.insync.replicas, which depends on the replication factor
+	// of the topic asked about. If it is 0, the default is 1.
+	DefaultMinISR int
 	// Peers returns the other brokers' layers; see Compared. It may be nil.
 	Peers func() []Peer
 }
@@ -59,6 +62,20 @@ type Synonym struct {
 // leaves out the values of sensitive options.
 func (l *Layers) TopicValue(name string) (v Value, ok bool) {
 	return l.resourceValue(ScopeTopic, name)
+}
+
+// MinInsyncReplicas is the name of both the topic option and its broker default.
+const MinInsyncReplicas = "min.insync.replicas"
+
+// ConfiguredMinISR returns the topic's min.insync.replicas, or 0 if no layer sets it.
+// metadata.MinISR derives each partition's minimum from it.
+func (l *Layers) ConfiguredMinISR() int {
+	value, _, source := l.effectiveValue(mustFind(ScopeTopic, MinInsyncReplicas))
+	if source == SourceDefault {
+		return 0
+	}
+	n, _ := strconv.Atoi(value) // it was validated when it was set
+	return n
 }
 
 // GroupValue resolves a group's option.
@@ -202,10 +219,7 @@ func (l *Layers) inheritedValue(o *Option) (value string, null bool, src Source)
 			return raw, false, layer.source
 		}
 	}
-	if o.Scope == ScopeBroker || len(o.Synonyms) == 0 {
-		return l.defaultOf(o), o.Null, SourceDefault
-	}
-	return o.Default, o.Null, SourceDefault
+	return l.defaultOf(o), o.Null, SourceDefault
 }
 
 // valueInLayer finds the option's value in one layer of a broker, under the first of its names that
@@ -270,6 +284,9 @@ func ownSource(s Scope) Source {
 func (l *Layers) defaultOf(o *Option) string {
 	if o.Name == ConfluentJSON && l.ClusterDefault[FoundedLevel] == "" {
 		return "false"
+	}
+	if o.Name == MinInsyncReplicas && l.DefaultMinISR > 0 {
+		return strconv.Itoa(l.DefaultMinISR)
 	}
 	if l.Brokers > 0 && o.Scope == ScopeBroker {
 		switch o.Name {

@@ -67,7 +67,7 @@ type Compaction struct {
 
 // Replication says how many replicas must have a record, and who may lead.
 type Replication struct {
-	MinInsyncReplicas int32 // effective: the smaller of this and the number of replicas
+	MinInsyncReplicas int32 // 0 if it is not set; see Layers.ConfiguredMinISR
 	UncleanElection   bool
 	// LeaderThrottled and FollowerThrottled are "*" or partition:broker pairs; nil: none.
 	LeaderThrottled, FollowerThrottled []string
@@ -165,8 +165,12 @@ func (p *parser) compaction() Compaction {
 }
 
 func (p *parser) replication() Replication {
+	var minimum int32
+	if p.isSet(MinInsyncReplicas) {
+		minimum = p.int32(MinInsyncReplicas)
+	}
 	return Replication{
-		MinInsyncReplicas: p.int32("min.insync.replicas"),
+		MinInsyncReplicas: minimum,
 		UncleanElection:   p.bool("unclean.leader.election.enable"),
 		LeaderThrottled:   p.list("leader.replication.throttled.replicas"),
 		FollowerThrottled: p.list("follower.replication.throttled.replicas"),

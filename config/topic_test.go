@@ -20,8 +20,7 @@ func defaultTopic() TopicConfig {
 			BeforeMax: math.MaxInt64, AfterMax: time.Hour,
 			Codec: "producer", GzipLevel: -1, LZ4Level: 9, ZstdLevel: 3,
 		},
-		Compaction:  Compaction{MinDirtyRatio: 0.5, DeleteRetention: 24 * time.Hour, MaxLag: math.MaxInt64},
-		Replication: Replication{MinInsyncReplicas: 1},
+		Compaction: Compaction{MinDirtyRatio: 0.5, DeleteRetention: 24 * time.Hour, MaxLag: math.MaxInt64},
 	}
 }
 

@@ -201,26 +201,22 @@ func TestASettingThatDeletesRecordsAsksFirst(t *testing.T) {
 	u.answers(200, page, set+"cleanup.policy&value=&confirm=t", "was reset to its default")
 }
 
-func TestExplicitReplicasWarnOfKafkasMinimum(t *testing.T) {
+func TestTopicPageShowsTheEffectiveMinISR(t *testing.T) {
 	u := newUser(t, karsttest.StartCluster(t, 3, settings(on, loopback)...).Broker(1))
-	u.await(200, "/topics", "Create topic")
-	u.answers(200, "/topics", "do=Create topic&topic=t&replicas=3", "was created. Note: t will have min.insync.replicas=1")
-}
-
-func TestANewTopicIsOfferedTwoInSyncReplicas(t *testing.T) {
-	u := newUser(t, karsttest.StartCluster(t, 3, settings(on, loopback)...).Broker(1))
-	u.matches("/topics", `name="min-isr" value="2"[^>]* data-prefill="2" data-prefill-for="replicas" data-prefill-from="3"`)
-	if body := u.answers(200, "/topics", "do=Create topic&topic=t&replicas=3&min-isr=2", "was created"); strings.Contains(body, "Note:") {
-		t.Errorf("a warning although min.insync.replicas was chosen: %s", body)
+	u.matches("/topics", `name="min-isr" value="" placeholder="default"`)
+	for _, c := range []struct{ topic, form, minimum, source string }{
+		{"three", "replicas=3", "2", "default"},
+		{"two", "replicas=2", "1", "default"},
+		{"set", "replicas=3&min-isr=1", "1", "dynamic topic"},
+	} {
+		body := u.answers(200, "/topics", "do=Create topic&topic="+c.topic+"&"+c.form, "was created")
+		if strings.Contains(body, "Note:") {
+			t.Errorf("topic %s was created with a warning: %s", c.topic, body)
+		}
+		u.await(200, "/topic?name="+c.topic, "min. in sync: "+c.minimum)
+		u.matches("/topic/settings?format=csv&name="+c.topic, `\nmin.insync.replicas,`+c.minimum+","+c.source)
 	}
-	u.matches("/topic/settings?name=t&format=csv", `\nmin.insync.replicas,2,`)
 	u.answers(400, "/topics", "do=Create topic&topic=x&min-isr=two", "not a whole number")
-	u.answers(200, "/config", "do=Change setting&setting=min.insync.replicas&value=1", "is now 1")
-	u.matches("/topics", `name="min-isr" value="" placeholder="1 \(default\)" spellcheck`)
-}
-
-func TestASingleReplicaIsNotOfferedTwoInSyncReplicas(t *testing.T) {
-	newUser(t, karsttest.Start(t, settings(on, loopback)...)).matches("/topics", `name="min-isr" value=""[^>]* data-prefill="2"`)
 }
 
 func TestQuotasAreShownWithoutSecurity(t *testing.T) {

@@ -101,21 +101,6 @@ func settingForm(v *visit, scope string, r ops.Resource) {
 // ownSettings reads a resource's settings from this broker, which answers even if other brokers do
 // not. It returns nothing if the user may not describe the settings.
 func (v *visit) ownSettings(r ops.Resource, keys ...string) map[string]string {
-	rows := v.ownSettingRows(r, keys...)
-	if rows == nil {
-		return nil
-	}
-	values := map[string]string{}
-	for _, row := range rows {
-		if row.Value != nil {
-			values[row.Key] = *row.Value
-		}
-	}
-	return values
-}
-
-// ownSettingRows is ownSettings with the source of each value.
-func (v *visit) ownSettingRows(r ops.Resource, keys ...string) []ops.ConfigRow {
 	kind, name := acl.Cluster, acl.ClusterName
 	if r.Kind == kmsg.ConfigResourceTypeTopic {
 		kind, name = acl.Topic, r.Name
@@ -128,7 +113,13 @@ func (v *visit) ownSettingRows(r ops.Resource, keys ...string) []ops.ConfigRow {
 		return nil
 	}
 	rows, _ := ops.RowsOf(resp) // none after an error
-	return rows
+	values := map[string]string{}
+	for _, row := range rows {
+		if row.Value != nil {
+			values[row.Key] = *row.Value
+		}
+	}
+	return values
 }
 
 // settingChange sets a setting, or resets it if text is empty. The success message gives the new

@@ -3,7 +3,6 @@ package console
 import (
 	"cmp"
 	"fmt"
-	"strconv"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -20,7 +19,7 @@ const (
 	retentionTime = "retention.ms"
 	retentionSize = "retention.bytes"
 	cleanupPolicy = "cleanup.policy"
-	minInSync     = "min.insync.replicas"
+	minInSync     = config.MinInsyncReplicas
 )
 
 // retention says how long a topic keeps records.
@@ -90,29 +89,6 @@ func topicDefaults(v *visit) (kept, partitions, replicas string) {
 	return kept + suffix, broker[numPartitions] + suffix, broker[factor] + suffix
 }
 
-// minInSyncField suggests 2 for a topic with three or more replicas, unless the cluster has its own
-// default or the user may not find out whether it has. replicasHint begins with the default number
-// of replicas.
-func minInSyncField(v *visit, replicasHint string) page.Field {
-	f := page.Field{
-		Name: "min-isr", Label: "Minimum in-sync replicas", Hint: "default",
-		Help: minInSync + ": writes with acks=all fail if fewer replicas are in sync",
-	}
-	rows := v.ownSettingRows(ops.BrokerResource(v.ID), minInSync)
-	switch {
-	case len(rows) == 0 || rows[0].Value == nil:
-	case rows[0].Source != kmsg.ConfigSourceDefaultConfig:
-		f.Hint = *rows[0].Value + " (default)"
-	default:
-		f.Prefill = &page.Prefill{Value: "2", For: "replicas", From: 3}
-		number, _, _ := strings.Cut(replicasHint, " ")
-		if n, err := strconv.Atoi(number); err == nil && n >= f.Prefill.From {
-			f.Value = f.Prefill.Value
-		}
-	}
-	return f
-}
-
 func createTopicForm(v *visit) {
 	kept, partitions, replicas := topicDefaults(v)
 	v.action(page.Form{Title: "Create topic", Fields: []page.Field{
@@ -120,7 +96,10 @@ func createTopicForm(v *visit) {
 		retentionField("", kept),
 		{Name: "partitions", Label: "Partitions", Hint: partitions},
 		{Name: "replicas", Label: "Replicas", Hint: replicas},
-		minInSyncField(v, replicas),
+		{
+			Name: "min-isr", Label: "Minimum in-sync replicas", Hint: "default",
+			Help: minInSync + ": writes with acks=all fail if fewer replicas are in sync",
+		},
 		{Name: "compact", Label: "Compact: keep the latest record for each key", Type: "checkbox"},
 		{Name: "settings", Label: "More settings, one per line", Type: "textarea", Hint: "max.message.bytes=8 MiB"},
 	}}, func() (ops.Change, error) { return createTopic(v) })

@@ -123,7 +123,7 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 }
 
 func topicPage(v *visit, topic *metadata.Topic) error {
-	kept := v.ownSettings(ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy)
+	kept := v.ownSettings(ops.TopicResource(topic.Name), retentionTime, retentionSize, cleanupPolicy, minInSync)
 	retentionForm(v, topic.Name, kept)
 	topicForms(v, topic)
 	if v.redirect != "" {
@@ -148,7 +148,11 @@ func topicPage(v *visit, topic *metadata.Topic) error {
 		v.Tile("Mirror", tile)
 	}
 	v.Tile("Partitions", t.Partitions)
-	v.Tile("Replicas", t.ReplicationFactor)
+	replicas := page.Hinted{Value: t.ReplicationFactor}
+	if minimum, known := kept[minInSync]; known {
+		replicas.Hint = "min. in sync: " + minimum
+	}
+	v.Tile("Replicas", replicas)
 	v.Tile("Records", t.Records)
 	v.Tile("Size", page.Bytes(t.Size))
 	v.Tile("On all disks", totalSizeCell(v, t.DiskSize))

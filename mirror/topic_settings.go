@@ -115,6 +115,9 @@ func (p Poll) planSettings(source map[string]SourceSetting, mt *metadata.MirrorT
 func (p Poll) topicLayers(name string) config.Layers {
 	local := p.View.Layers()
 	local.Topic = storedSettings(p.View.Image, name)
+	if t, ok := p.View.Image.Topic(name); ok {
+		local.DefaultMinISR = t.DefaultMinISR()
+	}
 	return local
 }
 

@@ -12,10 +12,9 @@ import (
 
 // TopicOutcome is the controller's answer for one topic of a request.
 type TopicOutcome struct {
-	Topic    string
-	Err      error
-	Created  kmsg.CreateTopicsResponseTopic // only from CreateTopics
-	explicit bool                           // the request chose the replicas
+	Topic   string
+	Err     error
+	Created kmsg.CreateTopicsResponseTopic // only from CreateTopics
 }
 
 // Failure is Err with the topic's name in front, or nil.
@@ -71,13 +70,9 @@ func (c Client) createTopics(ctx context.Context, dry bool, topics []kmsg.Create
 	if err != nil {
 		return nil, err
 	}
-	explicit := map[string]bool{}
-	for _, t := range topics {
-		explicit[t.Topic] = t.ReplicationFactor > 0 || len(t.ReplicaAssignment) > 0
-	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		out = append(out, TopicOutcome{t.Topic, fault.Kafka(t.ErrorCode, t.ErrorMessage), t, explicit[t.Topic]})
+		out = append(out, TopicOutcome{t.Topic, fault.Kafka(t.ErrorCode, t.ErrorMessage), t})
 	}
 	return out, nil
 }

@@ -18,9 +18,7 @@ import (
 // TopicCreation creates topics, and waits for them with WaitForNewTopics.
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
-		outcomes, err := c.CreateTopics(ctx, dry, topics...)
-		c.warnOfUnchosenMinISR(ctx, outcomes)
-		return outcomes, err
+		return c.CreateTopics(ctx, dry, topics...)
 	}, c.WaitForNewTopics)
 }
 

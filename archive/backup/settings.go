@@ -45,6 +45,7 @@ func (s *Service) enabled(im *metadata.Image) bool {
 // topicDefaults returns the settings that apply to a topic which sets none itself.
 func (s *Service) topicDefaults(im *metadata.Image) map[string]string {
 	l, values := s.o.Set.Layers(im, ""), map[string]string{}
+	l.DefaultMinISR = 0 // record only what holds for every replication factor
 	for _, o := range config.Options(config.ScopeTopic) {
 		if v, ok := l.TopicValue(o.Name); ok && !v.Null {
 			values[o.Name] = v.Value

@@ -46,10 +46,11 @@ func (d Defaults) Equal(o Defaults) bool {
 }
 
 // Layers returns the settings that a resource inherits on the broker self, whose own are static.
+// DefaultMinISR is that of a topic with the default replication factor.
 func (d Defaults) Layers(im *metadata.Image, self metadata.BrokerID, static map[string]string) config.Layers {
 	l := config.Layers{
 		Broker: dynamicOf(im, self), ClusterDefault: im.Configs(metadata.Resource{Type: metadata.ResourceBroker}),
-		Static: static, Brokers: len(im.Brokers()),
+		Static: static, Brokers: len(im.Brokers()), DefaultMinISR: metadata.DefaultMinISR(len(im.Brokers())),
 	}
 	if len(d.Static) == 0 {
 		return l

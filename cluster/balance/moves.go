@@ -134,7 +134,7 @@ func (s *step) whyNotMovable(m move, measures controller.Measures) string {
 		return "a partition is already being reassigned"
 	case m.Leader == metadata.NoBroker || measures.Topics[m.topic.ID].Size(int(m.index)) < 0:
 		return "a partition has no leader, or its leader has not reported the partition's size"
-	case len(m.ISR) < controller.MinISR(s.View, m.topic.Name, len(m.Replicas)):
+	case len(m.ISR) < controller.MinISR(s.View, m.topic.Name, m.Partition):
 		return "a partition has fewer in-sync replicas than min.insync.replicas"
 	case !controller.Tiered(s.View, m.topic.Name):
 		return ""

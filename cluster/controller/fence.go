@@ -2,7 +2,6 @@ package controller
 
 import (
 	"slices"
-	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
 )
@@ -231,20 +230,26 @@ func (v View) allowsUncleanElection(topic string) bool {
 	return v.topicSetting(topic, "unclean.leader.election.enable") == "true"
 }
 
-const minInsync = "min.insync.replicas"
-
-// minISR is how many members an ISR needs for the high watermark to move: min.insync.replicas of the topic, but never more
-// than it has replicas.
-func (v View) minISR(topic string, replicas int) int32 {
+// configuredMinISR returns the topic's min.insync.replicas, or 0 if it is not set.
+func (v View) configuredMinISR(topic string) int {
 	if m := v.minimum; m != nil && m.topic == topic {
-		return int32(metadata.MinISR(m.value, replicas))
+		return m.value
 	}
-	n, err := strconv.Atoi(v.topicSetting(topic, minInsync))
-	if err != nil {
-		n = 1
-	}
+	l := v.Layers()
+	l.Topic = v.Image.Configs(topicResource(topic))
+	n := l.ConfiguredMinISR()
 	if v.minimum != nil {
 		*v.minimum = minISRCache{topic, n}
 	}
-	return int32(metadata.MinISR(n, replicas))
+	return n
+}
+
+// MinISR returns how many members a partition's ISR needs for the high watermark to advance.
+func MinISR(v View, topic string, p *metadata.Partition) int {
+	return p.MinISR(v.configuredMinISR(topic))
+}
+
+// setMinISR sets the minimum of a change to match its replicas.
+func (v View) setMinISR(c *metadata.PartitionChange, topic string) {
+	c.MinInsync = int32(metadata.MinISR(v.configuredMinISR(topic), len(c.Replicas), len(c.Adding), len(c.Removing)))
 }

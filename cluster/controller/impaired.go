@@ -84,7 +84,7 @@ func (v View) AvoidImpaired() []metadata.PartitionChange {
 func (v View) AvoidImpairedSince(settled View) []metadata.PartitionChange {
 	if settled.Image == nil || !slices.Equal(v.Image.Brokers(), settled.Image.Brokers()) ||
 		!v.Impaired.SameSteps(&settled.Impaired) || v.Impaired.Controller != settled.Impaired.Controller ||
-		v.topicSetting("", minInsync) != settled.topicSetting("", minInsync) {
+		v.configuredMinISR("") != settled.configuredMinISR("") {
 		return v.AvoidImpaired()
 	}
 	return v.avoidImpairedIn(func(t *metadata.Topic) bool {
@@ -155,5 +155,5 @@ func (v View) withoutExcluded(c *metadata.PartitionChange, isr []metadata.Broker
 func (v View) keepsLead(t *metadata.Topic, p *metadata.Partition, id metadata.BrokerID) bool {
 	badLink := func(o metadata.BrokerID) bool { return v.Impaired.AvoidsLink(id, o) }
 	return v.well(id) && !slices.ContainsFunc(p.ISR, badLink) &&
-		v.fittest(p, id, p.ISR, v.minISR(t.Name, len(p.Replicas))) == id
+		v.fittest(p, id, p.ISR, int32(MinISR(v, t.Name, p))) == id
 }

@@ -2,7 +2,6 @@ package controller
 
 import (
 	"maps"
-	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -39,20 +38,14 @@ func collidesWithInternalTopic(name string) bool {
 
 func foldTopicName(name string) string { return strings.ToLower(strings.ReplaceAll(name, ".", "_")) }
 
-// Safeguard corrects the settings of one of Karst's internal topics. It returns false if there is
-// nothing to do. It sets min.insync.replicas once there are enough replicas, and restores
-// compaction, which older brokers did not enforce.
+// Safeguard returns the command that turns compaction back on for one of Karst's internal topics,
+// on which older brokers did not enforce it. It returns false if there is nothing to do.
 func (v View) Safeguard(topic string) (metadata.SetConfigs, bool) {
-	t, ok := v.Image.Topic(topic)
-	if !ok {
+	if _, ok := v.Image.Topic(topic); !ok {
 		return metadata.SetConfigs{}, false
 	}
-	r := metadata.Resource{Type: metadata.ResourceTopic, Name: topic}
+	r := topicResource(topic)
 	before := v.Image.Configs(r)
-	after := withInternalTopicPolicy(topic, before)
-	if !slices.ContainsFunc(t.Partitions, func(p metadata.Partition) bool { return len(p.Replicas) < safeFactor || Reassigning(&p) }) {
-		after = withDefaultMinISR(v.Layers(), maps.Clone(after))
-	}
-	c := configChangeCommand(r, before, after, v.Image.ConfigVersion(r))
+	c := configChangeCommand(r, before, withInternalTopicPolicy(topic, before), v.Image.ConfigVersion(r))
 	return c, len(c.Set) > 0
 }

@@ -92,7 +92,7 @@ func (v View) stateAsChange(t *metadata.Topic, partition int32) metadata.Partiti
 	return metadata.PartitionChange{
 		TopicID: t.ID, Partition: partition, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch,
 		Leader: p.Leader, ISR: v.shared.members(p.ISR), ELR: p.ELR, Replicas: p.Replicas,
-		Adding: p.Adding, Removing: p.Removing, MinInsync: v.minISR(t.Name, len(p.Replicas)),
+		Adding: p.Adding, Removing: p.Removing, MinInsync: int32(MinISR(v, t.Name, p)),
 	}
 }
 

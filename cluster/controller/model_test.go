@@ -169,7 +169,7 @@ func (w *world) check(c metadata.Command) {
 func (w *world) produce() {
 	for i := range w.topic().Partitions {
 		n, p := int32(i), &w.topic().Partitions[i]
-		bar := w.view().minISR("t", len(p.Replicas))
+		bar := int32(MinISR(w.view(), "t", p))
 		if p.Leader == metadata.NoBroker || len(p.ISR) < int(bar) || len(p.ELR) > 0 {
 			continue
 		}

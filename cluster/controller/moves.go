@@ -77,9 +77,6 @@ func holders(p *metadata.Partition) (ids []int32) {
 	return ids
 }
 
-// MinISR returns the topic's min.insync.replicas, capped at the given number of replicas.
-func MinISR(v View, topic string, replicas int) int { return int(v.minISR(topic, replicas)) }
-
 // Tiered reports whether a topic uses tiered storage, so that its new replicas need the object
 // store.
 func Tiered(v View, topic string) bool {

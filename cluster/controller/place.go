@@ -15,14 +15,12 @@ import (
 // Brokers that are fenced or draining never lead. The same holds for impaired brokers,
 // unless all are impaired. Such a broker gets a replica if the others are too few. It gets one for
 // the sake of its rack only once minISR replicas are on usable brokers, so that the partition can be
-// written. With safeFactor replicas that is at least two, since Safeguard and operators set
-// min.insync.replicas afterwards.
+// written. That number is never below the default min.insync.replicas, in case a lower setting is
+// removed later.
 //
 // The caller ensures that there are at least factor brokers, and that one of them can lead.
 func (v View) placeReplicas(first, count, factor, minISR int, start uint64) [][]metadata.BrokerID {
-	if factor >= safeFactor {
-		minISR = max(minISR, safeFactor-1)
-	}
+	minISR = max(minISR, metadata.DefaultMinISR(factor))
 	usable, fenced := v.placementCandidates()
 	out := make([][]metadata.BrokerID, count)
 	racks, size := newRackRotation(usable), uint64(len(usable))

@@ -41,7 +41,7 @@ func TestNewPartitionsCanBeWrittenBeforeTheyAreSpread(t *testing.T) {
 		v, want := placing(t, c.racks, c.states), strings.Fields(c.want)
 		made, err := v.CreateTopic(NewTopic{
 			Name: "t", Partitions: 30, ReplicationFactor: int16(len(want[0])),
-			Configs: []ConfigValue{{Name: minInsync, Value: &c.minISR}},
+			Configs: []ConfigValue{{Name: "min.insync.replicas", Value: &c.minISR}},
 		}, Draw{ID: uuid.UUID{9}})
 		if err != nil {
 			t.Fatal(err)

@@ -42,7 +42,7 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	c.Adding, c.Removing = minus(target, old), minus(old, target)
 	c.Replicas = append(slices.Clone(target), c.Removing...)
 	c.NewEpoch = r.Replicas == nil
-	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
+	v.setMinISR(&c, t.Name)
 	if err := v.dropFormerReplicas(&c, p); err != nil {
 		return metadata.PartitionChange{}, err
 	}
@@ -122,7 +122,7 @@ func (v View) withReassignmentDone(c metadata.PartitionChange, t *metadata.Topic
 	done := c
 	done.Replicas = minus(c.Replicas, c.Removing)
 	done.Adding, done.Removing, done.NewEpoch = nil, nil, true
-	done.MinInsync = v.minISR(t.Name, len(done.Replicas))
+	v.setMinISR(&done, t.Name)
 	if err := v.dropFormerReplicas(&done, p); err != nil || done.Leader == metadata.NoBroker || len(done.ISR) < int(done.MinInsync) {
 		return c, false
 	}

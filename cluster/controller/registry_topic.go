@@ -62,9 +62,6 @@ func CreateRegistryTopic(v View, name string, factor int16, d Draw) (metadata.Cr
 		{Name: "max.message.bytes", Value: new(strconv.Itoa(registryBatchBytes))},
 	}}, d)
 	c.Configs = withRegistrySettings(c.Configs)
-	if factor >= safeFactor {
-		c.Configs = withDefaultMinISR(v.Layers(), c.Configs)
-	}
 	return c, err
 }
 

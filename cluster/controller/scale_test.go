@@ -164,7 +164,7 @@ func TestAvoidImpairedVisitsOnlyTopicsWhoseInputsChanged(t *testing.T) {
 	settled.Impaired = impaired(impair.Stuck, 2)
 	with := func(c metadata.Command) func(*View) { return func(v *View) { *v = applied(t, *v, c) } }
 	setMinISR := func(r metadata.Resource) func(*View) {
-		return with(metadata.SetConfigs{Resource: r, Set: map[string]string{minInsync: "2"}})
+		return with(metadata.SetConfigs{Resource: r, Set: map[string]string{"min.insync.replicas": "2"}})
 	}
 	for name, c := range map[string]struct {
 		change func(*View)

@@ -68,7 +68,7 @@ func (v View) replaceStrandedReplica(t *metadata.Topic, index int32, id metadata
 	if !slices.Contains(p.Removing, id) {
 		c.Replicas = v.addSpareReplicas(c.Replicas, len(p.Replicas), load)
 	}
-	c.MinInsync = v.minISR(t.Name, len(c.Replicas))
+	v.setMinISR(&c, t.Name)
 	err := v.dropFormerReplicas(&c, p)
 	return c, err
 }
@@ -148,7 +148,7 @@ func (v View) electAfterLoss(t *metadata.Topic, index int32, ends []LogEnd, load
 	c = v.stateAsChange(t, index)
 	c.Kind, c.Leader, c.ISR = metadata.ChangeUnclean, replicas[0], []metadata.Member{v.member(replicas[0])}
 	c.Replicas, c.ELR, c.Adding, c.Removing = replicas, nil, nil, nil
-	c.MinInsync = v.minISR(t.Name, len(replicas))
+	v.setMinISR(&c, t.Name)
 	return c, nil
 }
 

@@ -3,7 +3,6 @@ package controller
 import (
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
@@ -58,42 +57,7 @@ func (v View) CreateTopic(t NewTopic, d Draw) (metadata.CreateTopic, error) {
 	if err := checkInternalTopicPolicy(t.Name, configs); err != nil {
 		return metadata.CreateTopic{}, err
 	}
-	configs = v.WithChosenMinISR(t, len(replicas[0]), configs)
 	return metadata.CreateTopic{ID: d.ID, Name: t.Name, Partitions: replicas, Configs: configs}, nil
-}
-
-// If Karst chooses the replication factor and it reaches safeFactor, min.insync.replicas defaults to safeMinimum. Acknowledged
-// records then survive the loss of a broker.
-const (
-	safeFactor  = 3
-	safeMinimum = "2"
-)
-
-// choosesReplication reports whether Karst chooses the replication factor: for an internal topic,
-// or if none is requested or configured.
-func (v View) choosesReplication(t NewTopic) bool {
-	return metadata.IsOwn(t.Name) || t.ReplicationFactor == Default && len(t.Assignment) == 0 && v.Defaults.ReplicationFactor == 0
-}
-
-// WithChosenMinISR adds the min.insync.replicas that Karst chooses to the settings of a new topic.
-func (v View) WithChosenMinISR(t NewTopic, replicas int, configs map[string]string) map[string]string {
-	if !v.choosesReplication(t) || replicas < safeFactor {
-		return configs
-	}
-	return withDefaultMinISR(v.Layers(), configs)
-}
-
-// withDefaultMinISR sets min.insync.replicas unless it is configured explicitly.
-func withDefaultMinISR(l config.Layers, configs map[string]string) map[string]string {
-	l.Topic = configs
-	if value, ok := l.TopicValue(minInsync); !ok || value.Source != config.SourceDefault {
-		return configs
-	}
-	if configs == nil {
-		configs = map[string]string{}
-	}
-	configs[minInsync] = safeMinimum
-	return configs
 }
 
 func (v View) checkName(name string) error {
@@ -139,13 +103,11 @@ func (v View) replicasFor(t NewTopic, start uint64) ([][]metadata.BrokerID, erro
 	return v.placeReplicas(0, int(partitions), int(factor), v.requestedMinISR(t), start), nil
 }
 
-// requestedMinISR returns the min.insync.replicas that a new topic asks for or inherits.
+// requestedMinISR returns the min.insync.replicas that a new topic asks for or inherits, or 0.
 func (v View) requestedMinISR(t NewTopic) int {
 	l := v.Layers()
 	l.Topic, _ = v.topicConfigs(t.Configs) // CreateTopic refuses bad settings, after a bad placement
-	value, _ := l.TopicValue(minInsync)
-	n, _ := strconv.Atoi(value.Value)
-	return n
+	return l.ConfiguredMinISR()
 }
 
 func (v View) checkFactor(factor int16) error {
@@ -305,7 +267,7 @@ func (v View) CreatePartitions(m MorePartitions, d Draw) (metadata.CreatePartiti
 	if err := v.checkFactor(int16(factor)); err != nil {
 		return c, err
 	}
-	c.New = v.placeReplicas(int(have), int(added), factor, MinISR(v, t.Name, factor), d.Start)
+	c.New = v.placeReplicas(int(have), int(added), factor, v.configuredMinISR(t.Name), d.Start)
 	return c, nil
 }
 

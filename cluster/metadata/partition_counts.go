@@ -9,7 +9,7 @@ type PartitionCounts struct {
 	Partitions, Leaderless, UnderReplicated, UnderMinISR, Moving, NotPreferred int
 }
 
-// Add counts a partition of a topic with the given min.insync.replicas.
+// Add counts a partition of a topic with the given min.insync.replicas; see MinISR.
 func (c *PartitionCounts) Add(p *Partition, minISR int) {
 	count := func(n *int, yes bool) {
 		if yes {
@@ -19,7 +19,7 @@ func (c *PartitionCounts) Add(p *Partition, minISR int) {
 	c.Partitions++
 	count(&c.Leaderless, p.Leader == NoBroker)
 	count(&c.UnderReplicated, p.UnderReplicated())
-	count(&c.UnderMinISR, len(p.ISR) < MinISR(minISR, len(p.Replicas)))
+	count(&c.UnderMinISR, len(p.ISR) < p.MinISR(minISR))
 	count(&c.Moving, len(p.Adding)+len(p.Removing) > 0)
 	count(&c.NotPreferred, p.Leader != p.Replicas[0])
 }

@@ -12,6 +12,32 @@ func Voters(n int) int {
 	return 1
 }
 
-// MinISR is the size of the ISR that acks=all and the high watermark require: min.insync.replicas, but at most the number
-// of replicas.
-func MinISR(configured, replicas int) int { return max(1, min(configured, replicas)) }
+// MinISR returns the ISR size that acks=all and the high watermark require of a partition with the
+// given numbers of replicas. configured is min.insync.replicas, or 0 if it is not set anywhere.
+//
+// The default is 2 with three or more replicas, and otherwise 1. During a reassignment, the smaller
+// of the original and the target replication factor applies, so a move neither blocks a partition
+// with two replicas nor weakens one with three.
+func MinISR(configured, replicas, adding, removing int) int {
+	if configured == 0 && replicas-max(adding, removing) >= 3 {
+		return 2
+	}
+	return max(1, min(configured, replicas))
+}
+
+// DefaultMinISR returns the default min.insync.replicas for a replication factor.
+func DefaultMinISR(replicas int) int { return MinISR(0, replicas, 0, 0) }
+
+// MinISR is the function MinISR for this partition.
+func (p *Partition) MinISR(configured int) int {
+	return MinISR(configured, len(p.Replicas), len(p.Adding), len(p.Removing))
+}
+
+// DefaultMinISR returns the default min.insync.replicas that is reported for the topic, which is
+// the highest among its partitions.
+func (t *Topic) DefaultMinISR() (n int) {
+	for i := range t.Partitions {
+		n = max(n, t.Partitions[i].MinISR(0))
+	}
+	return n
+}

@@ -32,9 +32,10 @@ type View struct {
 	Replicas       []metadata.BrokerID
 	ISR            []metadata.BrokerID // as committed in the metadata log
 	Adding         []metadata.BrokerID // the replicas that a reassignment adds
+	Removing       []metadata.BrokerID // the replicas that a reassignment removes
 	// Peers are the registered brokers among Replicas, in any order.
 	Peers []Peer
-	// MinInsync is min.insync.replicas of the topic, from the same image.
+	// MinInsync is min.insync.replicas of the topic, from the same image, or 0 if it is not set.
 	MinInsync int
 	// ELR lists the eligible leader replicas beside the ISR (KIP-966). They must have all records
 	// below the high watermark, so the high watermark must not move while the ELR has members.
@@ -50,7 +51,7 @@ type View struct {
 func ViewOf(m *metadata.Partition) View {
 	return View{
 		Leader: m.Leader, LeaderEpoch: m.LeaderEpoch, PartitionEpoch: m.PartitionEpoch, Replicas: m.Replicas, ISR: m.ISR,
-		Adding: m.Adding, ELR: m.ELR, Copying: m.Copying.Foreign(),
+		Adding: m.Adding, Removing: m.Removing, ELR: m.ELR, Copying: m.Copying.Foreign(),
 	}
 }
 
@@ -67,8 +68,10 @@ type Peer struct {
 }
 
 // minISR is the size of the ISR that is required to accept acks=all and to advance the high
-// watermark. It is min.insync.replicas, but at most the number of replicas.
-func (v *View) minISR() int { return metadata.MinISR(v.MinInsync, len(v.Replicas)) }
+// watermark.
+func (v *View) minISR() int {
+	return metadata.MinISR(v.MinInsync, len(v.Replicas), len(v.Adding), len(v.Removing))
+}
 
 // hasMinISR reports whether the committed ISR is large enough for the high watermark to advance.
 func (v *View) hasMinISR() bool { return len(v.ISR) >= v.minISR() }

@@ -396,9 +396,7 @@ func (p *Partition) fail(err error) {
 	}
 }
 
-// isrSize returns the size of the ISR and how many members acks=all requires: min.insync.replicas,
-// but never more than the partition has replicas.
+// isrSize returns the size of the ISR and how many members acks=all requires.
 func (p *Partition) isrSize(r *role) (have, want int) {
-	want = metadata.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas), len(r.meta.Replicas))
-	return len(r.meta.ISR), want
+	return len(r.meta.ISR), r.meta.MinISR(int(p.Settings().Topic.Replication.MinInsyncReplicas))
 }

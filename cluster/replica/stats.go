@@ -8,7 +8,7 @@ import (
 // TopicStats is the state of a topic on this broker. Brokers exchange it, so its fields keep their names.
 type TopicStats struct {
 	Traffic
-	MinISR int
+	MinISR int        // min.insync.replicas, or 0 if it is not set
 	Logs   []LogStats // ordered by partition; offline replicas are left out
 }
 

@@ -36,7 +36,6 @@ var computedTitles = map[string][]string{
 var formCases = []formCase{
 	{
 		form: "Create topic", page: "/topics", fields: "topic=@-new&replicas=3", line: "topic create @-new -r 3",
-		want: "will have min.insync",
 	},
 	{
 		form: "Create topic", page: "/topics", fields: "topic=@", line: "topic create @", want: "exists",
@@ -44,7 +43,6 @@ var formCases = []formCase{
 	},
 	{
 		form: "Clone topic", page: "/topic?name=@-new", fields: "topic=@-twin", line: "topic create @-twin -r 3",
-		want: "will have min.insync",
 	},
 	{
 		form: "Add partitions", page: "/topic?name=@-new", fields: "total=9",
@@ -113,7 +111,6 @@ var formCases = []formCase{
 	{
 		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3,1,2",
 		before: "partition reassign @-moved --to 3 -r 1 --yes --wait", line: "partition reassign @-moved -r 3 --yes",
-		want: "still has min.insync",
 	},
 	{
 		form: "Cancel move", page: "/moves", fields: "topic=@&partition=7",

@@ -271,12 +271,16 @@ func TestAllSurfacesCountRecordsAtReusedOffsets(t *testing.T) {
 	s.says("consume a --exit -g read-4", exit.OK, "v\nv\n")
 }
 
-func TestNewTopicIsAnsweredWithTheMinimumThatKarstChose(t *testing.T) {
+func TestCreateTopicsReportsTheDefaultMinISR(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newScene(t)
-	created, err := s.adm.CreateTopic(t.Context(), 1, -1, nil, "chosen")
-	s.check(err)
-	if got := created.Configs["min.insync.replicas"]; got.MaybeValue() != "2" {
-		t.Errorf("CreateTopics answers min.insync.replicas=%s, want 2", got.MaybeValue())
+	for replicas, want := range map[int16]string{-1: "2", 1: "1", 2: "1", 3: "2"} {
+		created, err := s.adm.CreateTopic(t.Context(), 1, replicas, nil, fmt.Sprint("replicas", replicas))
+		s.check(err)
+		got := created.Configs["min.insync.replicas"]
+		if got.MaybeValue() != want || got.Source.String() != "DEFAULT_CONFIG" {
+			t.Errorf("%d replicas: min.insync.replicas is %s from %s, want the default %s",
+				replicas, got.MaybeValue(), got.Source, want)
+		}
 	}
 }

@@ -42,36 +42,32 @@ func TestApplyReadsAllOfItsInput(t *testing.T) {
 	w.says("kafka-topics --create --topic u --topic v", 1, "multiple arguments; nothing was changed")
 }
 
-func TestPruningKeepsKarstsChoice(t *testing.T) {
+func TestDefaultMinISRCausesNoDrift(t *testing.T) {
 	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
 	prune := "apply --prune -f " + w.file("topics: [{name: t}, {name: explicit, replication_factor: 3}]")
-	w.says(prune, 0, "explicit will have min.insync.replicas=1")
+	w.says(prune, 0, "!warning")
 	w.says(prune+" --dry-run --detailed-exitcode", 0, "nothing to change")
+	w.says("config get topic t --changed", 0, "!min.insync")
 	w.says("topic alter t -c min.insync.replicas=3", 0)
-	w.says(prune, 0, "set +min.insync.replicas +3 +2 +done", "warning: .*from 3 to 2")
-	w.says("config unset topic t min.insync.replicas", 0, "warning: .*from 2 to 1")
-
-	w.says("topic create old", 0)
-	prune = "apply --prune -f " + w.file("topics: [{name: old}, {name: new}]\n"+
-		"configs: [{resource: broker default, set: {min.insync.replicas: 3}}]")
-	w.says(prune, 0, "old +unset +min.insync.replicas", "!unsetting")
-	w.says(prune, 0, "nothing to change")
+	w.says(prune, 0, "unset +min.insync.replicas", "warning: .*from 3 to 2")
+	w.says("topic alter t -c min.insync.replicas=2", 0)
+	w.says(prune, 0, "unset +min.insync.replicas", "!warning")
+	w.says("topic create pair -r 2 -c min.insync.replicas=2", 0)
+	w.says("config unset topic pair min.insync.replicas", 0, "warning: .*from 2 to 1")
 }
 
 // Terraform waits until a topic's own settings are those that it has sent.
-func TestAlterConfigsResetsTheMinimumOfAUsersTopic(t *testing.T) {
+func TestAlterConfigsRestoresTheDefaultMinISR(t *testing.T) {
 	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
-	w.says("topic create chosen", 0)
+	w.says("topic create plain", 0)
 	w.says("topic create lowered -r 3 -c min.insync.replicas=1", 0)
-	w.commit("g", "chosen", 0)
-	for topic, want := range map[string]string{
-		"chosen": "!min.insync", "lowered": "!min.insync", "__consumer_offsets": "min.insync.replicas +2",
-	} {
+	w.commit("g", "plain", 0)
+	for _, topic := range []string{"plain", "lowered", "__consumer_offsets"} {
 		_, err := w.adm.AlterTopicConfigsState(t.Context(), []kadm.AlterConfig{{Name: "retention.ms", Value: new("77777")}}, topic)
 		w.check(err)
-		get := "config get topic " + topic + " --changed"
+		get := "config get topic " + topic
 		w.until("the change shows", func() bool { return strings.Contains(w.says(get, 0), "77777") })
-		w.says(get, 0, want)
+		w.says(get, 0, "min.insync.replicas +2 +default")
 	}
 }
 

@@ -48,8 +48,7 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 		}
 	}
 	has("big", "2,1", 1)
-	w.says("partition reassign small -r 3", 0, "kctl config set broker default min.insync.replicas=2")
-	w.says("partition reassign small -r 2", 0, "!min.insync")
+	w.says("partition reassign small -r 3", 0, "!min.insync")
 	w.says("partition reassign --status bgi", exit.NotFound)
 	w.says("partition list --moving -o jsonl", 0, `"adding":\[2\],"removing":\[1\]`, "!small")
 	w.says("kafka-reassign-partitions --list", 0, `big-0: replicas: 2,1. adding: 2. removing: 1.`)

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"strings"
 	"testing"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
@@ -11,20 +12,28 @@ import (
 	"github.com/karstlog/karst/node/settings"
 )
 
-func TestExplicitReplicasWarnOfKafkasMinimum(t *testing.T) {
+func TestMinISRFollowsTheReplicationFactor(t *testing.T) {
 	testkit.SlowParallel(t)
 	w := newWitness(t, karsttest.StartCluster(t, 3).Bootstrap()[0])
-	const advice = "config set broker default min.insync.replicas=2"
-	w.says("topic create a -r 3 --dry-run", 0, advice)
-	w.says("topic create a -r 3", 0, advice)
-	w.says("topic create pair -r 2", 0)
-	w.says("topic create own -r 2 -c min.insync.replicas=1", 0)
-	w.says("topic create b --assignments 0:1,2,3", 0, "b will have min.insync.replicas=1.* a third replica to topic pair: .*"+advice)
-	for _, line := range []string{"c", "d -r 1", "e -r 3 -c min.insync.replicas=1", "f -r 3 -c min.insync.replicas=2"} {
-		w.says("topic create "+line, 0, "!warning")
+	has := func(topic, minimum, source string) {
+		t.Helper()
+		w.until(topic+" has the minimum "+minimum, func() bool {
+			return strings.Contains(w.says("topic describe "+topic, 0), "  min.insync "+minimum+"  ")
+		})
+		w.says("config get topic "+topic+" min.insync.replicas", 0, " "+minimum+" +"+source)
 	}
-	w.says(advice, 0, "done")
-	w.says("topic create g -r 3", 0, "!warning")
+	for line, minimum := range map[string]string{
+		"plain": "2", "three -r 3": "2", "placed --assignments 0:1,2,3": "2", "pair -r 2": "1", "single -r 1": "1",
+	} {
+		w.says("topic create "+line, 0, "!warning")
+		has(strings.Fields(line)[0], minimum, "default")
+	}
+	w.says("partition reassign single -r 3 --yes --wait", 0)
+	has("single", "2", "default")
+	w.says("partition reassign plain -r 2 --yes --wait", 0)
+	has("plain", "1", "default")
+	w.says("config set broker default min.insync.replicas=1", 0)
+	has("three", "1", "dynamic-default")
 }
 
 func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {

@@ -31,15 +31,6 @@ type Field struct {
 	Help                     string // below it
 	Options                  []string
 	Suggestions              []string // offered while one types
-	Prefill                  *Prefill
-}
-
-// Prefill makes the browser put Value into a field while the number in the field For is at least
-// From, and empty it otherwise, until the user edits it. While the field For is empty, the number
-// at the start of its hint is used.
-type Prefill struct {
-	Value, For string
-	From       int
 }
 
 // RowForm is a cell that opens into a form.

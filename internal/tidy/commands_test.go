@@ -123,7 +123,6 @@ var notNames = map[string][]string{
 	"ops/health/fold.go":             {"first.ID", "m[2]", "m[4]", "m[5]", "targetMark"},
 	"ops/health/logs.go":             {"flags[topic]", "kind", "v.Set"},
 	"ops/health/losses.go":           {"metadataLog"},
-	"ops/health/min_isr.go":          {"list"},
 	"ops/health/mirror_acls.go":      {"resource", "strings.ToLower(b.Operation)", "strings.ToLower(b.Permission)"},
 	"ops/health/security.go":         {"allHosts"},
 	"ops/health/strays.go":           {"flag", "words"},

@@ -43,7 +43,7 @@ func (l *Loaded) Print(w io.Writer) error {
 var adaptiveDefaults = map[string]string{
 	"default.replication.factor":              "(the number of brokers, at most 3)",
 	"offsets.topic.replication.factor":        "(the number of brokers, at most 3)",
-	"min.insync.replicas":                     "(2 for a new topic with 3 or more replicas, else 1)",
+	"min.insync.replicas":                     "(2 with 3 or more replicas, else 1)",
 	"leader.imbalance.check.interval.seconds": "5",
 }
 

@@ -15,13 +15,12 @@ import (
 // anyBroker stands for the broker that happened to describe a topic.
 const anyBroker = -1
 
-// LeftOut is controller.LeftOut for a client. It counts with the brokers' defaults as they will be
-// after the planned changes, and warns where its choice is weaker than the topic's own value.
-func LeftOut(ctx context.Context, c ops.Client, topic string, replicas int, named []string, planned []ops.Alteration,
-) (map[string]string, error) {
+// LeftOut is controller.LeftOut for a client. It warns where its choice is weaker than the topic's
+// own value.
+func LeftOut(ctx context.Context, c ops.Client, topic string, named []string) (map[string]string, error) {
 	described, err := describe(ctx, c, ops.TopicResource(topic))
-	l := layersOf(described, planned, "", anyBroker)
-	chosen := controller.LeftOut(l, topic, replicas, named)
+	l := layersOf(described, nil, "", anyBroker)
+	chosen := controller.LeftOut(l.Topic, topic, named)
 	for _, key := range slices.Sorted(maps.Keys(chosen)) {
 		if harm := config.Weakening(config.ScopeTopic, key, l, config.Layers{Topic: chosen}); harm != "" {
 			c.Warn("topic %s: omitting %s %s", topic, key, harm)

@@ -83,6 +83,8 @@ func layersOf(described settings, changes []ops.Alteration, name string, broker 
 				layer[s.Name] = *s.Value
 			} else if layer != nil && setting.IsSensitive {
 				layer[s.Name] = "[hidden]"
+			} else if s.Name == config.MinInsyncReplicas && s.Value != nil {
+				l.DefaultMinISR, _ = strconv.Atoi(*s.Value) // it depends on the topic and on the broker's release
 			}
 		}
 	}

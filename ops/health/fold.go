@@ -164,11 +164,8 @@ func (f Finding) sharedFix() (target, fix string) {
 }
 
 // Target is the topic, or TOPIC:P,P, that the fix changes with a command which takes many of them.
-// It is empty for other fixes, except that scripts can raise a low minimum topic by topic.
+// It is empty for other fixes.
 func (f Finding) Target() string {
-	if f.ID == lowMinISRID {
-		return f.Topic
-	}
 	target, _ := f.sharedFix()
 	return target
 }

@@ -14,7 +14,7 @@ func TestEqualFindingsAreFolded(t *testing.T) {
 		many = append(many, fmt.Sprint("t", i))
 	}
 	few := strings.Fields("a b c d")
-	lowMinimum := func(t *Topic) { t.MinISR, t.OwnMinISR = 1, true }
+	lowMinimum := func(t *Topic) { t.MinISR = 1 }
 	oneCopy := func(t *Topic) {
 		t.Partitions = append(t.Partitions, Partition{Index: 1, Leader: 1, Replicas: []int32{1}, ISR: []int32{1}})
 	}
@@ -29,7 +29,6 @@ func TestEqualFindingsAreFolded(t *testing.T) {
 		{few, lowMinimum, 1, "4 topics: a, b, c and 1 more | kctl topic alter -c min.insync.replicas=2 a b c d"},
 		{append(few, "-e"), lowMinimum, 1, "=2 -- a b c d -e"},
 		{append(few, "-e"), oneCopy, 1, "| kctl partition reassign -r 3 --yes -- a:1 b:1 c:1 d:1 -e:1"},
-		{many, func(t *Topic) { t.MinISR = 1 }, 1, "497 more | kctl config set broker default min.insync.replicas=2"},
 		{many, lowMinimum, 1, "497 more | kctl topic alter -c min.insync.replicas=2 -- $(kctl doctor --only "},
 		{many, func(t *Topic) { t.Partitions[0].Leader = -1 }, 1, "`kctl doctor --only leaderless -o wide` to see the fix"},
 		{many, func(t *Topic) { t.MinISR, t.Unclean = 1, true }, 2, "500 topics"},

@@ -256,7 +256,7 @@ var faults = []example{
 		s.Live = s.Live[:2]
 	}},
 	{"two-replicas", "reassign t -r 3", false, placed(1, all[:2], all[:2])},
-	{"low-min-isr", "broker default min.insync.replicas=2", false, minISR(1)},
+	{"low-min-isr", "set topic t min.insync.replicas=2", false, minISR(1)},
 	{"rack-shared", "rebalance --yes", false, zones("AaBC")},
 	{"rack-holds-quorum", "warning rack a: the rack contains 2 of the 3", false, zones("AAB")},
 	{"voters-missing", "distributed across racks", true, zones("AABc")},

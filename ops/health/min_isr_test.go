@@ -1,39 +1,32 @@
 package health
 
-import (
-	"fmt"
-	"strings"
-	"testing"
+import "testing"
 
-	"github.com/karstlog/karst/security/acl"
-)
-
-func TestAdviceForALowMinimumFirstNamesTopicsWithTwoReplicas(t *testing.T) {
-	s := sound()
-	minISR(1)(s)
-	add := func(name string, own bool, replicas ...int32) {
-		s.Topics = append(s.Topics, Topic{Name: name, MinISR: 1, OwnMinISR: own, Partitions: []Partition{{Replicas: replicas}}})
-	}
-	advises := func(hidden, want string) {
-		t.Helper()
-		f := lowMinISR(s)[0]
-		f.ID = lowMinISRID
-		f, _ = Redact(f, func(_ acl.Operation, _ acl.ResourceType, name string) acl.Decision {
-			return acl.Decision{Allowed: name != hidden}
-		})
-		if !strings.Contains(f.Fix, want) || f.Subject != "t" || f.Target() != "t" {
-			t.Errorf("%+v lacks %q", f, want)
+// The brokers report one default for a topic, although each partition has its own.
+func TestDefaultMinISRIsEvaluatedForEachPartition(t *testing.T) {
+	one, two, three := []int32{1}, []int32{1, 2}, []int32{1, 2, 3}
+	for name, c := range map[string]struct {
+		reported            int
+		isDefault           bool
+		partition           Partition
+		under, noSlack, low int
+	}{
+		"three replicas":       {2, true, Partition{Replicas: three}, 1, 0, 0},
+		"two replicas":         {2, true, Partition{Replicas: two}, 0, 0, 0},
+		"two replicas, set":    {2, false, Partition{Replicas: two}, 1, 1, 0},
+		"growing":              {2, true, Partition{Replicas: three, Adding: three[2:]}, 0, 0, 0},
+		"shrinking":            {1, true, Partition{Replicas: three, Removing: three[2:]}, 0, 0, 0},
+		"set to 1":             {1, false, Partition{Replicas: three}, 0, 0, 1},
+		"the default of Kafka": {1, true, Partition{Replicas: three}, 0, 0, 1},
+	} {
+		c.partition.Leader, c.partition.ISR = 1, one
+		s := sound()
+		s.Topics = []Topic{
+			{Name: "t", MinISR: c.reported, MinISRIsDefault: c.isDefault, Partitions: []Partition{c.partition}},
+		}
+		got := [...]int{len(underMinISR(s)), len(minISRAtReplicaCount(s)), len(lowMinISR(s))}
+		if want := [...]int{c.under, c.noSlack, c.low}; got != want {
+			t.Errorf("%s: %v findings of under-min-isr, no-slack and low-min-isr, want %v", name, got, want)
 		}
 	}
-	add("single", false, 1)
-	add("own", true, 1, 2)
-	add("pair", false, 1, 2)
-	advises("", "to topic pair: `kctl partition reassign -r 3 --yes -- pair`; then run `kctl config set broker default ")
-	advises("pair", "to any such topic; then run")
-	for i := range maxNamedTopics {
-		add(fmt.Sprint("p", i), false, 1, 2)
-	}
-	advises("", "p8 and 1 more: `kctl partition reassign -r 3 --yes -- $(kctl doctor --only two-replicas ")
-	s.Topics, s.Partitions.Total = s.Topics[:1], 9
-	advises("", "to any such topic; then run")
 }

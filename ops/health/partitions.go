@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -217,9 +216,7 @@ func (r removals) addBrokerFirst(ids ...int32) string {
 // partitions is made.
 
 func underMinISR(s *Snapshot) []Finding {
-	bad := func(t Topic, p Partition) bool { // a leader never asks for more replicas than there are
-		return p.Leader >= 0 && len(p.ISR) < min(t.MinISR, len(p.Replicas))
-	}
+	bad := func(t Topic, p Partition) bool { return p.Leader >= 0 && len(p.ISR) < t.minISR(p) }
 	out, n := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		missing := s.blamedForOutOfSync(t, ids)
 		fix := "check that the brokers with out-of-sync replicas are running and healthy; " +
@@ -245,7 +242,7 @@ func underMinISR(s *Snapshot) []Finding {
 				continue
 			}
 			doubtful--
-			if len(p.ISR) < metadata.MinISR(t.MinISR, len(p.Replicas)) {
+			if len(p.ISR) < max(1, t.minISR(p)) {
 				others--
 			}
 		}
@@ -452,7 +449,7 @@ func tooFewBrokers(s *Snapshot) []Finding {
 }
 
 func minISRAtReplicaCount(s *Snapshot) []Finding {
-	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.MinISR >= len(p.Replicas) }
+	bad := func(t Topic, p Partition) bool { return len(p.Replicas) > 1 && t.minISR(p) == len(p.Replicas) }
 	out, _ := s.topicsWhere(bad, func(t Topic, ids []int32) Finding {
 		return Finding{
 			Severity: Warning, Fix: s.adviceForSlack(t, ids), Setting: true,

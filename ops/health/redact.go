@@ -77,9 +77,6 @@ func Redact(f Finding, reader Reader) (_ Finding, shown bool) {
 	case isAboutRoom(f.ID) && slices.ContainsFunc(f.Names, reader.lacks): // only the fix names topics
 		f.Fix, f.Names = freeSpaceFix, nil
 		return f, true
-	case f.ID == lowMinISRID && slices.ContainsFunc(f.Names, reader.lacks):
-		f.Fix, f.Names = MinISRFixWithoutNames, nil
-		return f, true
 	case slices.ContainsFunc(f.Names, reader.lacks):
 		if id, ok := f.Broker(); ok {
 			hidden.Subject = BrokerSubject(id)

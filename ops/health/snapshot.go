@@ -74,16 +74,16 @@ type Topic struct {
 	Partitions []Partition
 	// The settings are zero if the user may not describe them. MinISR is the configured value, also
 	// where that exceeds the number of replicas.
-	MinISR        int
-	OwnMinISR     bool // it is set on the topic, so the brokers' default does not apply
-	Unclean       bool
-	CleanupPolicy string
+	MinISR          int
+	MinISRIsDefault bool
+	Unclean         bool
+	CleanupPolicy   string
 }
 
-// Partition is the placement of a partition. Adding are the replicas that a reassignment adds.
+// Partition is the placement of a partition. Adding and Removing are those of a running reassignment.
 type Partition struct {
-	Index, Leader         int32
-	Replicas, ISR, Adding []int32
+	Index, Leader                   int32
+	Replicas, ISR, Adding, Removing []int32
 }
 
 // Disk is the space of a log directory, in bytes.

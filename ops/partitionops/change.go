@@ -36,14 +36,7 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 			return WaitForMoves(ctx, c, p.Moves, func(int) {})
 		}
 	}
-	var grown []string
-	for _, m := range p.Moves {
-		if len(m.To) > max(2, len(m.From)) {
-			grown = append(grown, m.Topic)
-		}
-	}
 	ch := ops.Validated(func(ctx context.Context, dry bool) error {
-		c.WarnOfLowMinISR(ctx, grown)
 		defer MarkLeaderless(ctx, c, p.Moves)
 		if dry {
 			return nil

@@ -112,7 +112,7 @@ func (s *scrape) jmxPartitions(t *metadata.Topic, stats replica.TopicStats) (atM
 			break
 		}
 		p := &t.Partitions[l.Index]
-		leads, need := oneIf(int32(p.Leader) == s.ID), metadata.MinISR(stats.MinISR, len(p.Replicas))
+		leads, need := oneIf(int32(p.Leader) == s.ID), p.MinISR(stats.MinISR)
 		isAtMin, isUnder := leads*oneIf(len(p.ISR) == need), leads*oneIf(p.UnderReplicated())
 		atMin, under = atMin+isAtMin, under+isUnder
 		series.put("kafka_log_log_size", l.Index, count(l.Size))

@@ -45,6 +45,9 @@ func (s *scrape) kminionTopic(t readmodel.Topic) {
 		"topic_name", t.Name, "partition_count", fmt.Sprint(t.Partitions), "replication_factor", fmt.Sprint(t.ReplicationFactor),
 	}
 	layers := s.Set.Layers(s.view.Image, t.Name)
+	if topic, ok := s.view.Image.Topic(t.Name); ok {
+		layers.DefaultMinISR = topic.DefaultMinISR()
+	}
 	for _, name := range []string{"cleanup.policy", "min.insync.replicas", "retention.ms", "retention.bytes"} {
 		v, _ := layers.TopicValue(name)
 		info = append(info, strings.ReplaceAll(name, ".", "_"), v.Value)

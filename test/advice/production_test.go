@@ -27,7 +27,8 @@ func TestBrokerGrowsIntoAClusterWithThreeReplicas(t *testing.T) {
 	s.FollowAdvice("two-replicas")
 	s.kctl("topic create pair --assignments 0:1,2")
 	s.kctl("topic create own -c min.insync.replicas=1")
-	s.demandText(s.FollowAdvice("low-min-isr").Fix, "broker default")
+	s.demandText(s.FollowAdvice("low-min-isr").Fix, "topic own")
+	s.FollowAdvice("two-replicas")
 	s.awaitSound()
 	s.Broker(1).Kill()
 	s.write("pair", "p")
@@ -145,11 +146,10 @@ func TestClusterGrowsFromOneBrokerIntoThreeZones(t *testing.T) {
 	s.AwaitHealth()
 
 	plain, _, _ := s.Kctl("doctor", "-o", "go={{.id}} {{.subject}}")
-	for _, want := range []string{"rack-shared __consumer_offsets", "rack-shared -a.b", "low-min-isr -a.b"} {
+	for _, want := range []string{"rack-shared __consumer_offsets", "rack-shared -a.b"} {
 		s.demandText(plain, want)
 	}
 	s.FollowAdvice("rack-shared")
-	s.FollowAdvice("low-min-isr")
 	s.kctl("topic create wide -r 4 -c min.insync.replicas=3")
 	s.FollowAdvice("rack-shared", "min.insync.replicas=2")
 	s.awaitSound("unbalanced")

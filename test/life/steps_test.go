@@ -88,6 +88,7 @@ func (w *world) createTopic(name string) {
 	}
 	if name == notes {
 		args, settings["karst.durability"] = append(args, "-r", "3"), "fsync"
+		settings["min.insync.replicas"] = "1"
 	}
 	w.configure(t, settings, args...)
 	w.Lock()

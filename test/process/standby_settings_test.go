@@ -100,8 +100,7 @@ func (t *modelSettings) unasked(found topicContent, site string,
 ) (wrong []string) {
 	for _, name := range found.own {
 		inherited := defaults[t.bornAt][name] != defaults[site][name]
-		placed := name == "min.insync.replicas" && site != t.bornAt // Karst chooses it with the replicas
-		if t.chosen[name] == "" && name != "retention.ms" && tiering[name] == "" && !inherited && !placed {
+		if t.chosen[name] == "" && name != "retention.ms" && tiering[name] == "" && !inherited {
 			wrong = append(wrong, name+"="+found.settings[name])
 		}
 	}

@@ -112,8 +112,14 @@ func TestEveryBrokerShowsEveryAcknowledgedWrite(t *testing.T) {
 	}
 	s.wantSchemas(texts)
 	own := s.ownSettings(schemasTopic)
-	if own["karst.registry.owner"] != "true" || own["karst.durability"] != "fsync" || own["min.insync.replicas"] != "2" {
+	if own["karst.registry.owner"] != "true" || own["karst.durability"] != "fsync" {
 		t.Errorf("the topic has %v", own)
+	}
+	described, err := s.Admin.DescribeTopicConfigs(s.Ctx(), schemasTopic)
+	if err != nil || !slices.ContainsFunc(described[0].Configs, func(c kadm.Config) bool {
+		return c.Key == "min.insync.replicas" && c.MaybeValue() == "2"
+	}) {
+		t.Errorf("min.insync.replicas is not 2: %v, %v", described, err)
 	}
 
 	// The largest schema crosses to the leader, and several pages come back.

@@ -33,7 +33,7 @@ const beatEvery = 100 * time.Millisecond
 
 // view is what decisions are made on.
 func (n *node) view() controller.View {
-	return controller.View{Image: n.image, Self: n.id, Impaired: *n.impaired()}
+	return controller.View{Image: n.image, Self: n.id, Static: n.static, Impaired: *n.impaired()}
 }
 
 func (n *node) self() metadata.Member {
@@ -390,7 +390,9 @@ func (n *node) serve(p part, m *metadata.Partition) {
 
 func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	v := partition.ViewOf(m)
-	v.MinInsync, v.OftenTrimmed = minInsync(n.image, p.name), partition.OftenTrimmed(n.image, p.name, m)
+	layers := n.view().Layers()
+	layers.Topic = n.image.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: p.name})
+	v.MinInsync, v.OftenTrimmed = layers.ConfiguredMinISR(), partition.OftenTrimmed(n.image, p.name, m)
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{

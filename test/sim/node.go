@@ -29,6 +29,8 @@ type node struct {
 	left map[part]remnant // what the last end of the process left of each log
 	skew time.Duration
 
+	static map[string]string // the broker's configuration file
+
 	cleansFrom  time.Duration // until then the cleaner rests
 	syncsFrom   time.Duration // until then no sync of the flusher or a waiter ends
 	fetchesFrom time.Duration // until then its followers ask for nothing

@@ -168,7 +168,10 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	for i := range o.Partitions {
 		partitions = append(partitions, w.place(i, o.Replicas))
 	}
-	configs := map[string]string{"min.insync.replicas": strconv.Itoa(o.MinInsync), "karst.durability": "cache"}
+	configs := map[string]string{"karst.durability": "cache"}
+	if o.MinInsync > 0 {
+		configs["min.insync.replicas"] = strconv.Itoa(o.MinInsync)
+	}
 	if o.Fsync {
 		configs["karst.durability"] = "fsync"
 	}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -100,7 +99,7 @@ func (c *Coordinator) sampleServed() {
 	for t := range im.Topics() {
 		for i := range t.Partitions {
 			p := &t.Partitions[i]
-			if p.Leader == metadata.NoBroker || p.UnderReplicated() && len(p.ISR) < c.minISR(im, t.Name) {
+			if p.Leader == metadata.NoBroker || p.UnderReplicated() && len(p.ISR) < c.minISR(im, t.Name, p) {
 				unserved[metadata.TxnPartition{Topic: t.ID, Partition: int32(i)}] = true
 			}
 		}
@@ -108,11 +107,9 @@ func (c *Coordinator) sampleServed() {
 	c.crowd.served.Sample(txn.Moment{Millis: c.wallMillis(), Revision: im.Index()}, unserved)
 }
 
-func (c *Coordinator) minISR(im *metadata.Image, topic string) int {
+func (c *Coordinator) minISR(im *metadata.Image, topic string, p *metadata.Partition) int {
 	layers := c.o.Set.Layers(im, topic)
-	v, _ := layers.TopicValue("min.insync.replicas")
-	n, _ := strconv.Atoi(v.Value) // it was validated when it was set
-	return n
+	return p.MinISR(layers.ConfiguredMinISR())
 }
 
 func (c *Coordinator) dropIdleIDs(ctx context.Context) {

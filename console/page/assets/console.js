@@ -42,15 +42,6 @@ on("mousedown", "dialog", (dialog, { target, x, y }) => {
 on("click", ".inline summary", (summary) => setTimeout(() => firstField(summary.parentNode)?.focus()));
 const firstField = (within) => $("input:not([type=hidden]), select, textarea", within);
 
-// See page.Prefill. A value that differs from the prefilled one is the user's.
-on("input", "form input", (typed) => {
-  if ("prefill" in typed.dataset) typed.edited = true;
-  const field = $(`[data-prefill-for="${CSS.escape(typed.name)}"]`, typed.form);
-  if (!field || field.edited || !["", field.dataset.prefill].includes(field.value)) return;
-  const number = parseInt(typed.value.trim() || typed.placeholder);
-  field.value = number >= Number(field.dataset.prefillFrom) ? field.dataset.prefill : "";
-});
-
 function closeMenu() {
   const menu = $(".menu[open]");
   if (menu?.contains(document.activeElement)) $("summary", menu).focus();

@@ -136,15 +136,6 @@ async function topicDefaults(page, { inspect }) {
   const fields = page.locator("dialog[open] [placeholder*=default]");
   const hints = await fields.evaluateAll((all) => all.map((f) => f.placeholder));
   assert.deepEqual(hints, ["7 days (default)", "4 (default)", "1 (default)", "default"]);
-  const replicas = page.locator("dialog[open] [name=replicas]");
-  const minISR = page.locator("dialog[open] [name=min-isr]");
-  for (const [typed, prefilled] of [["3", "2"], ["2", ""], ["5", "2"], ["", ""]]) {
-    await replicas.fill(typed);
-    assert.equal(await minISR.inputValue(), prefilled);
-  }
-  await minISR.fill("2");
-  await replicas.fill("2");
-  assert.equal(await minISR.inputValue(), "2");
   await inspect(page, "create-topic");
 }
 

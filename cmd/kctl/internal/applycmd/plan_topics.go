@@ -21,9 +21,9 @@ import (
 
 // topicState is an existing topic, as it will be after its running moves.
 type topicState struct {
-	partitions             int32
-	replicas, mostReplicas int // of its first partition, and of any
-	internal               bool
+	partitions int32
+	replicas   int // of its first partition
+	internal   bool
 }
 
 // topicStates returns the topics that the caller may describe.
@@ -38,7 +38,7 @@ func (c cluster) topicStates() (map[string]topicState, error) {
 	for i, t := range topics {
 		s := topicState{partitions: int32(len(t.Partitions)), internal: t.IsInternal}
 		for _, p := range partitionops.WithMoves(partitionops.PartitionsIn(topics[i:i+1]), moves) {
-			s.replicas, s.mostReplicas = cmp.Or(s.replicas, len(p.Target())), max(s.mostReplicas, len(p.Target()))
+			s.replicas = cmp.Or(s.replicas, len(p.Target()))
 		}
 		states[*t.Topic] = s
 	}
@@ -157,7 +157,7 @@ func (p *topicPlan) planSettings(r ops.Resource) error {
 	if len(pruned) > 0 && isTopic(r) {
 		ctx, cancel := p.limit()
 		defer cancel()
-		chosen, err := configops.LeftOut(ctx, p.Client, r.Name, p.have[r.Name].mostReplicas, named, p.changes)
+		chosen, err := configops.LeftOut(ctx, p.Client, r.Name, named)
 		if err != nil {
 			return err
 		}

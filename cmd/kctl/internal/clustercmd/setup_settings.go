@@ -171,9 +171,6 @@ func (u *setup) defaults(h *host, shared map[string]string) map[string]string {
 	if shared["karst.store"] != "" {
 		d["karst.backup"] = "true"
 	}
-	if len(join) >= safeBrokers {
-		d["min.insync.replicas"] = "2"
-	}
 	// On Debian a machine's name means loopback, which a broker widens only if it joins others.
 	if len(join) == 1 && shared["listeners"] == "" && net.ParseIP(h.name()) == nil && !settings.IsLoopback(h.name()) {
 		d["advertised.listeners"], d["listeners"], d["karst.http.addr"] = d["listeners"], "SASL_SSL://:9092", "https://:9644"

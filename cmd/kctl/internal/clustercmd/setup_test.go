@@ -89,7 +89,7 @@ func TestSetupAgainRenewsOnlyTheCertificates(t *testing.T) {
 	d := newDesk(t)
 	d.run(threeHosts)
 	d.has("profiles", "k3:9092", "!current")
-	d.has("certs/k2/server.properties", "node.id=2\n", "broker.rack=b\n", "min.insync.replicas=2\n",
+	d.has("certs/k2/server.properties", "node.id=2\n", "broker.rack=b\n", "!min.insync",
 		"karst.backup=true\n", "!fsync", "!max.connections")
 	d.write("cluster.properties", "\ufeff"+strings.ReplaceAll(someShared, "\n", "\r\n"))
 	for _, line := range []string{threeHosts, "setup", "setup k3=c K1"} {

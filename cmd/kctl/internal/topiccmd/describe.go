@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
@@ -35,6 +36,7 @@ type topicDetail struct {
 	mirror     *mirrorops.Copy
 	archive    *private.ArchivedTopic
 	writers    ops.Writers
+	minISR     string // the effective min.insync.replicas; empty if unknown
 	retention  string // see retentionText
 }
 
@@ -188,6 +190,7 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 		for _, r := range d.configs {
 			settings[r.Key] = output.OrEmpty(r.Value)
 		}
+		d.minISR = settings[config.MinInsyncReplicas]
 		d.retention, d.configs = retentionText(settings), ops.ChangedOnly(d.configs)
 		out = append(out, d)
 	}
@@ -256,10 +259,8 @@ func (f partitionFacts) detailOf(topic string, p kmsg.MetadataResponseTopicParti
 func (d topicDetail) summary() []string {
 	partitions := strings.ReplaceAll(humanize.Count(d.topicRow.partitions, "partition"), ",", "") // scripts read it
 	parts := []string{d.name, "id " + d.id, partitions, fmt.Sprintf("rf %d", d.replication)}
-	for _, c := range d.configs {
-		if c.Key == "min.insync.replicas" && c.Value != nil {
-			parts = append(parts, "min.insync "+*c.Value)
-		}
+	if d.minISR != "" {
+		parts = append(parts, "min.insync "+d.minISR)
 	}
 	if d.cleanup != nil {
 		parts = append(parts, *d.cleanup)

@@ -1,0 +1,38 @@
+package process
+
+import (
+	"errors"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+func TestDefaultMinISRWhileTwoBrokersAreDead(t *testing.T) {
+	s := losing(t, 5)
+	s.place("three", "1,4,5")
+	s.place("pair", "1,4")
+	s.place("lowered", "1,4,5", "min.insync.replicas=1")
+	s.lose(4, 5)
+	producer := s.client(kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
+	err := producer.ProduceSync(within(t), &kgo.Record{Topic: "three", Value: []byte("x")}).FirstErr()
+	if !errors.Is(err, kerr.NotEnoughReplicas) {
+		t.Fatalf("a write to one of three replicas returned %v", err)
+	}
+	s.write("pair", "c")
+	s.write("lowered", "c")
+
+	// This reassignment cannot complete, so the partition lists three replicas from here on.
+	var moves kadm.AlterPartitionAssignmentsReq
+	moves.Assign("pair", 0, []int32{1, 5})
+	moved, err := kadm.NewClient(producer).AlterPartitionAssignments(within(t), moves)
+	noErrors(t, err, moved.Error())
+	awaitKctl(t, s.Cluster, `"adding":[5]`, "partition", "list", "pair", "-o", "jsonl", "-b", s.Broker(1).Addr)
+	s.write("pair", "d")
+
+	s.MustKctl("partition", "reassign", "three", "--to", "1,2,3", "--yes", "--wait")
+	s.write("three", "c")
+	s.demandValues("three", "a b c")
+	s.demandValues("pair", "a b c d")
+}
