@@ -229,7 +229,9 @@ func TestRepeatedReadsFindDamage(t *testing.T) {
 		read := func(times int) {
 			for range times {
 				s, err := l.Read(commitlog.ReadOptions{From: 23, Before: math.MaxInt64, MaxBytes: 1 << 20})
-				r.must(err)
+				if len(found) == 0 {
+					r.must(err)
+				}
 				s.Release()
 			}
 		}

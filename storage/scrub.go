@@ -22,8 +22,7 @@ type ScrubOptions struct {
 // read is tried again.
 const scrubDelay = time.Minute
 
-// runScrubber slowly verifies the checksums of a directory's closed segments. Fetches do not verify them, so a flipped bit
-// could otherwise be served for years.
+// runScrubber slowly verifies the checksums of a directory's closed segments.
 func (dir *directory) runScrubber(ctx context.Context) {
 	o := dir.o.Scrub
 	if o.BytesPerSecond <= 0 {

@@ -68,8 +68,8 @@ type ReadResult struct {
 // waits for the object store.
 //
 // Other errors: *NotLeaderError, *files.OfflineError, *FencedEpochError, *UnknownEpochError,
-// *metadata.UnknownTopicIDError, *RemoteError, *files.CorruptError at a batch that is known to be
-// damaged, and *HighWatermarkBehindError from a follower that is behind.
+// *metadata.UnknownTopicIDError, *RemoteError, *HighWatermarkBehindError from a follower that is
+// behind, and *commitlog.CorruptBatchError, or *batch.CorruptError if there is no other replica.
 func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 	r := p.role.Load()
 	if err := r.checkCanServe(q.Anywhere); err != nil {
@@ -112,13 +112,13 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		}
 		return res, nil
 	}
-	// Some clients verify no checksums, and others fail at a wrong one without the broker's knowledge.
-	intact, err := p.log.IntactBefore(q.From)
-	if err != nil { // the partition stays online for its other records
-		p.reportLostRead(q.From, err)
-		return ReadResult{}, err
-	}
-	if err := p.readRecords(&q, min(before, intact), &res); err != nil {
+	if err := p.readRecords(&q, before, &res); err != nil {
+		if bad, ok := errors.AsType[*commitlog.CorruptBatchError](err); ok {
+			p.reportLostRead(q.From, bad)
+			if len(r.meta.Replicas) == 1 { // a retry cannot help, so clients must tell the application
+				return ReadResult{}, &batch.CorruptError{Reason: bad.Error()}
+			}
+		}
 		return ReadResult{}, p.handleReadError(err)
 	}
 	return res, nil
@@ -324,6 +324,9 @@ func (p *Partition) epochEnd(epoch metadata.LeaderEpoch) (commitlog.EpochEnd, er
 
 func (p *Partition) handleReadError(err error) error {
 	if _, remote := err.(*RemoteError); remote { // an error of the object store says nothing about the local log
+		return err
+	}
+	if _, batchOnly := err.(*commitlog.CorruptBatchError); batchOnly { // the other records stay readable
 		return err
 	}
 	if outside, ok := errors.AsType[*commitlog.OffsetRangeError](err); ok { // retention moved the start meanwhile

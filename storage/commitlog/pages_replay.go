@@ -33,10 +33,6 @@ type Replay struct {
 	Wanted int
 }
 
-// isThrottled reports whether the reader is replaying uncached records and has used up its
-// allowance of bytes. Such a read only finds out whether the reader must still wait.
-func (l *Replay) isThrottled() bool { return l != nil && l.Ongoing && l.Allowed <= 0 }
-
 func (c *FileCache) noteTailRead(nowMillis int64) {
 	if c.lastTailRead.Load() != nowMillis {
 		c.lastTailRead.Store(nowMillis)

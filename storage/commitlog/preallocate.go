@@ -111,7 +111,6 @@ var padding [128 << 10]byte
 
 // write writes p after the last batch and returns how much of it was written. The caller holds the append lock.
 func (s *segment) write(f vfs.File, p []byte) (int, error) {
-	s.dir.log.unsavedWriteTime.Store(s.dir.log.o.Wall().UnixMilli())
 	pos, block := s.size.Load(), s.prealloc.block.Load()
 	end := pos + int64(len(p))
 	limit := s.dir.log.segmentBytes()

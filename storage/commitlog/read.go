@@ -16,7 +16,7 @@ type ReadOptions struct {
 	MaxBytes   int   // the result may end inside a batch, which clients ignore (KIP-74)
 	WholeFirst bool  // the first batch comes whole even if it is larger than MaxBytes
 
-	Reader uint64  // identifies the reader, for decisions about the page cache; 0 if it is anonymous
+	Reader uint64  // identifies the reader, and whether it is a follower (FollowerReader); 0 if anonymous
 	Replay *Replay // limits a read of uncached records; nil for no limit
 }
 
@@ -25,7 +25,7 @@ type ReadOptions struct {
 // if readers hold too many files open already. The caller releases the Slice.
 //
 // Errors: *OffsetRangeError when From lies outside [Start, End]; *NotLocalError below LocalStart;
-// *OfflineError; *CorruptError; I/O errors.
+// *CorruptBatchError; *OfflineError and *CorruptError from a log that has failed; I/O errors.
 func (l *Log) Read(o ReadOptions) (Slice, error) {
 	if err := l.Load(); err != nil {
 		return Slice{}, err
@@ -48,9 +48,9 @@ func (l *Log) Read(o ReadOptions) (Slice, error) {
 // is replaced meanwhile, the read gets errRetired and starts again.
 //
 // A read returns a range of a file (Slice) and not the bytes, so that the records can go to a
-// socket without passing through this process's heap. Reads therefore verify no checksums; that is
-// left to the client, to verifyBatchesFrom and to the scrubber. A reader at the end of the log
-// usually needs no search either, because positionHints remembers where the last reads ended.
+// socket without passing through this process's heap. A reader at the end of the log needs no
+// verification (read_verify.go), and usually no search either, because positionHints remembers
+// where the last reads ended.
 type reader struct {
 	*state
 	hints   positionHints
@@ -83,39 +83,43 @@ func (r *reader) readOnce(o ReadOptions) (Slice, error) {
 	if err := r.checkLocal(segs, o.From); err != nil {
 		return Slice{}, err
 	}
-	if !o.Replay.isThrottled() && r.repeats.note(o.From) {
-		r.verifyBatchesFrom(o.From)
-	}
 	for i := segmentOf(segs, o.From); i < len(segs); i++ {
-		limit, err := r.readLimitPos(segs, i, before, end)
-		if err != nil {
+		s := segmentRead{segment: segs[i], before: before, end: before}
+		if i+1 < len(segs) {
+			s.end = min(before, segs[i+1].base)
+		}
+		var err error
+		if s.limit, err = r.readLimitPos(segs, i, before, end); err != nil {
 			return Slice{}, err
 		}
-		if pos, ok := r.hints.get(segs[i], o.From); ok && pos < limit && limit-pos <= int64(o.MaxBytes) {
-			return r.slice(segs[i:], locatedBatch{pos: pos}, limit, before, o) // everything fits, so no header is needed
-		}
-		b, ok, err := r.locate(segs[i], o.From, limit)
-		if err != nil {
-			return Slice{}, err
-		}
-		if ok && b.base > o.From && !r.gaps.allowsGapBefore(b.base) {
-			r.verifyBatchesFrom(o.From)
-		}
-		if ok && b.base >= before {
-			return Slice{}, nil
-		}
-		if ok {
-			return r.slice(segs[i:], b, limit, before, o)
+		if slice, found, err := r.readSegment(s, o); found || err != nil {
+			return slice, err
 		}
 	}
 	return Slice{}, nil
 }
 
-// slice returns the Slice of the first of segs that begins at batch b and ends at position limit at
-// the latest. It applies the size limits in o and acquires the file.
-func (r *reader) slice(segs []*segment, b locatedBatch, limit, before int64, o ReadOptions) (Slice, error) {
-	s, available := segs[0], int32(min(limit-b.pos, Plenty))
-	if len(segs) > 1 && segs[1].base < before {
+// readSegment returns the Slice that begins in s. It returns false if s has no batch from o.From on.
+func (r *reader) readSegment(s segmentRead, o ReadOptions) (slice Slice, found bool, err error) {
+	b, found, err := r.locate(s, o)
+	if err == nil && found {
+		slice, err = r.slice(s, b, o)
+	}
+	// A corrupt header of an earlier batch also misleads the search.
+	if files.IsCorrupt(err) || err == nil && !found && o.From < s.end && r.isGapUnexplained(s.end) {
+		if b, found, err = r.findIntact(s, o.From); err == nil && found {
+			slice, err = r.slice(s, b, o)
+		}
+	}
+	return slice, found, err
+}
+
+// slice returns the Slice of s that begins at batch b. It applies the size limits in o, acquires
+// the file and verifies the batches.
+func (r *reader) slice(s segmentRead, b locatedBatch, o ReadOptions) (Slice, error) {
+	limit := s.limit
+	available := int32(min(limit-b.pos, Plenty))
+	if s.end < s.before {
 		available = Plenty
 	}
 	n := min(limit-b.pos, int64(max(0, o.MaxBytes)))
@@ -135,16 +139,21 @@ func (r *reader) slice(segs []*segment, b locatedBatch, limit, before int64, o R
 		return Slice{}, err
 	}
 	if o.Replay != nil {
-		if n, err = r.limitReplay(o.Replay, s, f, b, n, limit); n == 0 {
+		if n, err = r.limitReplay(o.Replay, s.segment, f, b, n, limit); n == 0 {
 			s.file.release()
 			return Slice{}, err
 		}
 	}
-	cold := r.noteRead(o.Reader, s, b.pos, n, n == limit-b.pos)
+	cold := r.noteRead(o.Reader, s.segment, b.pos, n, n == limit-b.pos)
 	if n == limit-b.pos { // the read took all there is, so the next read will begin at this position
-		r.hints.put(s, before, limit)
+		r.hints.put(s.segment, s.before, limit)
 	}
-	return Slice{file: s.file, pos: b.pos, n: int(n), queue: s.dir.queue, cold: cold, available: available}, nil
+	slice := Slice{file: s.file, pos: b.pos, n: int(n), queue: s.dir.queue, cold: cold, available: available}
+	if err := r.verify(&slice, s, b, o); err != nil {
+		slice.Release()
+		return Slice{}, err
+	}
+	return slice, nil
 }
 
 // readLimitPos returns the position in segment i at which a read must stop: the end of the last
@@ -162,6 +171,9 @@ func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64,
 		return pos, nil
 	}
 	b, ok, err := s.find(before, size)
+	if files.IsCorrupt(err) || ok && b.base > before && r.isGapUnexplained(b.base) {
+		b, ok, err = r.findIntact(segmentRead{segment: s, limit: size, end: r.segments.endOf(s, end)}, before)
+	}
 	if err != nil || !ok {
 		return size, err
 	}
@@ -169,16 +181,19 @@ func (r *reader) readLimitPos(segs []*segment, i int, before, end int64) (int64,
 	return b.pos, nil
 }
 
-// locate finds the batch that holds offset. It tries the cached end positions of recent reads
-// before the index.
-func (r *reader) locate(s *segment, offset, limit int64) (locatedBatch, bool, error) {
-	if pos, ok := r.hints.get(s, offset); ok && pos < limit {
-		b, ok, err := s.batchAt(pos, limit)
-		if err != nil || ok && b.base <= offset && offset < b.next {
+// locate finds the batch that holds o.From. It tries the cached end positions of recent reads
+// before the index. If everything from such a position on fits, it returns only the position.
+func (r *reader) locate(s segmentRead, o ReadOptions) (locatedBatch, bool, error) {
+	if pos, ok := r.hints.get(s.segment, o.From); ok && pos < s.limit {
+		if s.limit-pos <= int64(o.MaxBytes) {
+			return locatedBatch{pos: pos, expected: o.From}, true, nil
+		}
+		b, ok, err := s.batchAt(pos, s.limit)
+		if err != nil || ok && b.base == o.From {
 			return b, ok, err
 		}
 	}
-	return s.find(offset, limit)
+	return s.find(o.From, s.limit)
 }
 
 // batchAt reads the header at a position where a batch is known to begin.

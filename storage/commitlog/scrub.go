@@ -8,9 +8,9 @@ import (
 	"github.com/karstlog/karst/storage/files"
 )
 
-// Scrubbing finds damage before a client needs the records. Reads verify no checksums, and recovery
-// verifies only the batches above the recovery point, so a flipped bit in an old segment could
-// otherwise go unnoticed until the last good replica is gone.
+// Scrubbing finds damage before a client needs the records. Recovery verifies only the batches above
+// the recovery point, so a flipped bit in a segment that nobody reads could otherwise go unnoticed
+// until the last good replica is gone.
 //
 // The scrubber only reads. It takes no lock of the log, so it can be throttled freely, and it skips
 // a segment that is replaced under it. It leaves the remedy to the log's owner. Checksums cannot
@@ -19,7 +19,7 @@ import (
 
 // Damage is a range of a log whose bytes have changed since they were written.
 type Damage struct {
-	From, To int64 // offsets that cannot be trusted; To is the end of the segment
+	From, To int64 // offsets that cannot be trusted; only a read finds the exact range
 	Err      error // a *CorruptError
 }
 

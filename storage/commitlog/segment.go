@@ -35,6 +35,8 @@ type segment struct {
 	closedMax atomic.Pointer[files.TimeEntry]
 	peeks     atomic.Int32 // searches that have not loaded the index
 
+	recent atomic.Pointer[recentAppends] // nil until this process appends to the segment
+
 	unsynced      atomic.Bool  // the .log file has unsynced bytes
 	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
 	// The index has entries that are only in memory, or written and not synced.
@@ -117,6 +119,7 @@ func (d *partitionDir) createFirstSegment(base int64) (*segment, error) {
 type locatedBatch struct {
 	pos, size  int64
 	base, next int64
+	expected   int64 // the base offset that the search expected; it is lower than base after a gap
 	maxTime    int64
 	producerID int64
 	epoch      int32
@@ -126,8 +129,9 @@ type locatedBatch struct {
 
 func locate(h batch.Batch, pos int64) locatedBatch {
 	return locatedBatch{
-		pos: pos, size: int64(h.Size()), base: h.BaseOffset(), next: h.NextOffset(), maxTime: h.MaxTimestamp(),
-		producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(), emptied: h.RecordCount() == 0,
+		pos: pos, size: int64(h.Size()), base: h.BaseOffset(), expected: h.BaseOffset(), next: h.NextOffset(),
+		maxTime: h.MaxTimestamp(), producerID: h.ProducerID(), epoch: h.LeaderEpoch(), control: h.Control(),
+		emptied: h.RecordCount() == 0,
 	}
 }
 
@@ -182,7 +186,11 @@ func (s *segment) findFrom(f vfs.File, e files.OffsetEntry, indexed bool, offset
 			return locatedBatch{}, false, err
 		}
 		if h.LastOffset() >= offset {
-			return locate(h, sc.pos), true, nil
+			b := locate(h, sc.pos)
+			if !first || !indexed {
+				b.expected = sc.next
+			}
+			return b, true, nil
 		}
 		sc.skip(h)
 	}

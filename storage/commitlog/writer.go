@@ -169,6 +169,9 @@ func (w *writer) writeLocked(p []byte, now time.Time) error {
 	}
 	defer s.file.release()
 	w.unsyncedSince.CompareAndSwap(0, max(1, now.UnixNano()))
+	written := w.o.Wall() // the clock of reads and retention, which may differ from the caller's
+	s.noteAppend(written)
+	w.unsavedWriteTime.Store(written.UnixMilli())
 	n, err := s.write(f, p)
 	s.unsyncedBytes.Add(int64(n))
 	s.unsynced.Store(true) // after the write, or a running sync could reset it and miss these bytes
