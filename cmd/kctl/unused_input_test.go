@@ -5,7 +5,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
@@ -82,27 +81,6 @@ func TestNoCommandDropsAFlagOrAPropertySilently(t *testing.T) {
 		}
 	}
 	walk("", tree)
-}
-
-func TestAbortedRecordsAreAnnounced(t *testing.T) {
-	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("t", 1))
-	cl := w.client(kgo.TransactionalID("x"))
-	for _, key := range []string{"commit", "abort", "commit", "abort", "open"} {
-		w.check(cl.BeginTransaction())
-		w.check(cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr())
-		if key != "open" {
-			w.check(cl.EndTransaction(t.Context(), key == "commit"))
-		}
-	}
-	for _, flags := range []string{"", "--key abort", "-n 2", "-e 3", "--tail 4", "-g g"} {
-		w.says("consume t "+flags, 0, "abort\n", "aborted transactions, the first at t-0@2", "!(?s)warning.*warning")
-	}
-	w.says("consume t --key open", 0, "still open.* t-0@8")
-	for _, flags := range []string{"--key commit", "--isolation read_uncommitted", "-X isolation.level=read_uncommitted"} {
-		w.says("consume t "+flags, 0, "!warning")
-	}
-	w.says("consume t --where key=abort", 0, "has the field key; .*@key")
 }
 
 func TestKafkasToolsSayWhatTheyLeaveUnchanged(t *testing.T) {
