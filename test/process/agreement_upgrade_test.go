@@ -3,9 +3,12 @@ package process
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
@@ -71,6 +74,35 @@ func TestUpgradeAndDowngradeKeepTheLongestRetention(t *testing.T) {
 	aged.end()
 }
 
+// takeLeadership makes a broker the leader of the partitions, and removes no replica. A leader of
+// 0.7.0 cannot confirm a handover, so a reassignment could not replace it.
+func takeLeadership(t *testing.T, cl *kgo.Client, partitions kadm.TopicsSet, leader int32) {
+	t.Helper()
+	admin := kadm.NewClient(cl)
+	testkit.AwaitCostly(t, func() error {
+		topics, err := admin.ListTopics(within(t), partitions.Topics()...)
+		if err = cmp.Or(err, topics.Error()); err != nil {
+			return err
+		}
+		var moves kadm.AlterPartitionAssignmentsReq
+		others := map[int32]bool{}
+		topics.EachPartition(func(p kadm.PartitionDetail) {
+			if p.Replicas[0] != leader {
+				rest := slices.DeleteFunc(slices.Clone(p.Replicas), func(id int32) bool { return id == leader })
+				moves.Assign(p.Topic, p.Partition, append([]int32{leader}, rest...))
+			}
+			if p.Leader != leader {
+				others[p.Leader] = true
+			}
+		})
+		if _, err := admin.AlterPartitionAssignments(within(t), moves); err != nil {
+			return err
+		}
+		electPreferred(t, cl, partitions, slices.Collect(maps.Keys(others)))
+		return testkit.Unless(len(others) == 0, "other brokers still lead: %v", others)
+	})
+}
+
 // demandRetentionOn is demandRetention with one broker as the leader of all partitions, because only
 // a leader applies retention.
 func demandRetentionOn(t *testing.T, c *proc.Cluster, leader int) {
@@ -90,12 +122,12 @@ func demandRetentionOn(t *testing.T, c *proc.Cluster, leader int) {
 			partitions.Add(topic, p)
 		}
 	}
+	takeLeadership(t, cl, partitions, int32(leader))
 	testkit.AwaitCostly(t, func() error {
 		moved, err := admin.AlterPartitionAssignments(within(t), moves)
 		return cmp.Or(err, moved.Error())
 	})
 	testkit.AwaitCostly(t, func() error {
-		_, _ = admin.ElectLeaders(within(t), kadm.ElectPreferredReplica, partitions) // fails until it is in sync
 		m, err := kmsg.NewPtrMetadataRequest().RequestWith(within(t), cl)
 		if err != nil {
 			return err
