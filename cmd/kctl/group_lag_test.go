@@ -28,58 +28,64 @@ func (w witness) subscribe(group string, topics ...string) *kgo.Client {
 
 func TestChangelogTopicsAreNotCountedInTheLag(t *testing.T) {
 	t.Parallel()
-	s := sceneOf(t, 1, karsttest.Topic("in", 1), karsttest.Topic("plain", 1),
-		karsttest.Topic("table", 2, "cleanup.policy=compact"),
-		karsttest.Topic("window", 1, "cleanup.policy=compact,delete"))
-	for _, topic := range []string{"in", "plain", "table", "window"} {
+	s := sceneOf(t, 1, karsttest.Topic("in", 1), karsttest.Topic("plain-changelog", 1),
+		karsttest.Topic("t-changelog", 2, "cleanup.policy=compact"),
+		karsttest.Topic("prices", 1, "cleanup.policy=compact"),
+		karsttest.Topic("w-changelog", 1, "cleanup.policy=compact,delete"))
+	for _, topic := range []string{"in", "prices", "plain-changelog", "t-changelog", "w-changelog"} {
 		r := &kgo.Record{Topic: topic, Key: []byte("k"), Value: []byte("v"), Timestamp: s.now().Add(-time.Hour)}
 		s.check(s.cl.ProduceSync(t.Context(), r).FirstErr())
 	}
-	for _, group := range []string{"app", "second", "reader"} {
+	for _, group := range []string{"app", "second", "reader", "stuck"} {
 		s.commit(group, "in", 1)
 	}
-	s.check(s.adm.CommitAllOffsets(t.Context(), "reader", kadm.Offsets{"table": {1: {Partition: 1, LeaderEpoch: -1}}}))
-	s.subscribe("app", "in", "table", "window")
-	s.subscribe("second", "in", "plain") // the topic is not compacted
-	s.subscribe("reader", "in", "table") // the group has an offset in the topic
-	s.subscribe("new", "table")          // the group has no offset at all
+	s.check(s.adm.CommitAllOffsets(t.Context(), "reader",
+		kadm.Offsets{"t-changelog": {1: {Partition: 1, LeaderEpoch: -1}}}))
+	s.subscribe("app", "in", "t-changelog", "w-changelog")
+	s.subscribe("second", "in", "plain-changelog") // the topic is not compacted
+	s.subscribe("reader", "in", "t-changelog")     // the group has an offset in the topic
+	s.subscribe("stuck", "in", "prices")           // a compacted input
+	s.subscribe("new", "t-changelog")              // the group has no offset at all
 
 	s.says("check lag app --crit 1 --time-lag 10m", exit.OK, "lag=0")
 	s.says("group list app -o jsonl", 0, `"topics":3,"lag":0,"time_lag_seconds":0,`, `"progress":"up-to-date"`)
-	s.says("group describe app", 0, "^Up to date", `total lag 0 \(max 0\)`, "not counted: table,window",
-		`table +0 +no offset +1 +1 +60m`)
+	s.says("group describe app", 0, "^Up to date", `total lag 0 \(max 0\)`, "not counted: t-changelog,w-changelog",
+		`t-changelog +0 +no offset +1 +1 +60m`)
 	_, stderr, status := execute(t, "", s.argv("group wait app")...)
-	if status != 0 || !strings.Contains(stderr, "table, window") {
+	if status != 0 || !strings.Contains(stderr, "t-changelog, w-changelog") {
 		t.Errorf("group wait exits with %d: %s", status, stderr)
 	}
 	testkit.AwaitCostly(t, func() error {
 		scrape, list := s.page("/metrics"), s.page("/groups?format=csv")
-		for group, topic := range map[string]string{"second": "plain", "reader": "table", "new": "table"} {
+		for group, topic := range map[string]string{
+			"second": "plain-changelog", "reader": "t-changelog", "new": "t-changelog", "stuck": "prices",
+		} {
 			if sample(scrape, fmt.Sprintf("karst_group_time_lag_seconds{group=%q,topic=%q}", group, topic)) != 3600 {
 				return fmt.Errorf("the metrics lack the time lag of %s:\n%s", group, scrape)
 			}
 		}
-		changelogs := regexp.MustCompile(`karst_group_.*group="app",topic="(table|window)".*`).FindAllString(scrape, -1)
+		changelogs := regexp.MustCompile(`karst_group_.*group="app",topic="[tw]-changelog".*`).FindAllString(scrape, -1)
 		return testkit.Unless(changelogs == nil && strings.Contains(list, "app,Stable,classic,1,3,0,0,up-to-date"),
 			"the metrics have %q, and the console lists\n%s", changelogs, list)
 	})
 	if page := s.page("/group?name=app"); !strings.Contains(page, ">changelog, excluded from group lag<") {
 		t.Errorf("the console does not mark the changelog topics:\n%s", page)
 	}
-	for _, group := range []string{"second", "reader", "new"} {
+	s.says("group wait stuck --lag 0 --timeout 1s", exit.Timeout)
+	for _, group := range []string{"second", "reader", "new", "stuck"} {
 		s.says("check lag --time-lag 10m "+group, checkcmd.Critical, "lag=1")
 	}
 }
 
 func TestTopicWithAnUnreadableCleanupPolicyCountsInTheLag(t *testing.T) {
 	t.Parallel()
-	w := witnessOfOne(t, karsttest.Topic("in", 1), karsttest.Topic("table", 1, "cleanup.policy=compact"),
+	w := witnessOfOne(t, karsttest.Topic("in", 1), karsttest.Topic("t-changelog", 1, "cleanup.policy=compact"),
 		karsttest.Setting("authorizer.class.name", "karst"), karsttest.Setting("allow.everyone.if.no.acl.found", "true"))
-	w.check(w.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "table", Key: []byte("k")}).FirstErr())
+	w.check(w.cl.ProduceSync(t.Context(), &kgo.Record{Topic: "t-changelog", Key: []byte("k")}).FirstErr())
 	w.commit("app", "in", 0)
-	w.subscribe("app", "in", "table")
+	w.subscribe("app", "in", "t-changelog")
 	w.says("check lag app --crit 1", exit.OK, "lag=0")
-	w.says("kafka-acls --add --allow-principal User:ANONYMOUS --operation Read --topic table", 0)
+	w.says("kafka-acls --add --allow-principal User:ANONYMOUS --operation Read --topic t-changelog", 0)
 	w.says("check lag app --crit 1", checkcmd.Critical, "lag=1")
 }
 

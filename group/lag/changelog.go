@@ -1,7 +1,10 @@
 package lag
 
+import "strings"
+
 // TopicUse describes how a group uses one of its topics.
 type TopicUse struct {
+	Name           string
 	Compacted      bool // cleanup.policy includes compact; false if the policy is unknown
 	Share          bool // the group is a share group
 	OffsetsInTopic int  // partitions of this topic in which the group has a committed offset
@@ -13,8 +16,10 @@ type TopicUse struct {
 // in it, so its lag would grow indefinitely.
 //
 // The rule is narrow, because a consumer that fails on the first record of a topic has no offset there
-// either. That consumer still lags if the topic is not compacted, or if the group has no offsets at all.
-// A share group cannot restore state from a topic, so it has no changelogs.
+// either. So the topic must be compacted, and named as Kafka Streams, Quix Streams and Faust name
+// their changelogs. A changelog with another name shows a false lag, which is safer than hiding a
+// real one. A share group cannot restore state from a topic, so it has no changelogs.
 func (u TopicUse) IsChangelog() bool {
-	return u.Compacted && !u.Share && u.OffsetsInTopic == 0 && u.OffsetsInGroup > 0
+	return u.Compacted && !u.Share && u.OffsetsInTopic == 0 && u.OffsetsInGroup > 0 &&
+		strings.Contains(u.Name, "changelog")
 }

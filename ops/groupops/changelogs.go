@@ -41,7 +41,7 @@ func (g *ConsumerGroup) changelogsIf(compacted func(topic string) bool) (topics 
 	}
 	for _, p := range g.Partitions {
 		use := lag.TopicUse{
-			Compacted: compacted(p.Topic), Share: g.Kind == Share,
+			Name: p.Topic, Compacted: compacted(p.Topic), Share: g.Kind == Share,
 			OffsetsInTopic: inTopic[p.Topic], OffsetsInGroup: inGroup,
 		}
 		if p.exists && use.IsChangelog() {
