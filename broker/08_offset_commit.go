@@ -1,6 +1,7 @@
 package broker
 
 import (
+	"hash/fnv"
 	"slices"
 	"time"
 
@@ -26,7 +27,7 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 	o.set.guard, o.set.denied = h.guard, h.guard.checkCommit(c, req, o.set.im)
 	r := &group.Commit{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation, Retention: -1, KnowsEpochs: req.Version >= 9,
-		Reset: req.Generation < 0 && isKctl(c), ClientID: c.ClientID(),
+		Reset: req.Generation < 0 && isKctl(c), ClientID: c.ClientID(), Committer: principalHash(c),
 	}
 	if req.RetentionTimeMillis >= 0 && req.Version >= 2 && req.Version <= 4 {
 		r.Retention = time.Duration(min(req.RetentionTimeMillis, maxRetentionMillis)) * time.Millisecond
@@ -39,6 +40,17 @@ func (h *groupAPI) offsetCommit(c *protocol.Call, req *kmsg.OffsetCommitRequest)
 		return
 	}
 	h.sendToCoordinator(req.Group, r, h.changes.watchCommit(c, req.Group, r, o.sendResponse))
+}
+
+// principalHash returns the group.Offset.Committer of a commit.
+func principalHash(c *protocol.Call) uint32 {
+	principal := c.Identity().Principal
+	if principal == protocol.Anonymous {
+		return 0
+	}
+	hash := fnv.New32a()
+	_, _ = hash.Write([]byte(principal)) // it never fails
+	return hash.Sum32()
 }
 
 // maxRetentionMillis keeps a client's retention within what a time.Duration can hold.

@@ -26,6 +26,7 @@ func (h *txnAPI) txnOffsetCommit(c *protocol.Call, req *kmsg.TxnOffsetCommitRequ
 	o.set.guard, o.set.denied = h.guard, h.mayCommitOffsets(c, req.TransactionalID, req.Group)
 	p := txn.Producer{ID: req.ProducerID, Epoch: req.ProducerEpoch}
 	r := &group.TxnCommit{Producer: group.Producer(p), MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Generation: req.Generation}
+	r.Committer = principalHash(c)
 	if req.Version < 3 {
 		r.Generation = -1
 	}

@@ -123,6 +123,18 @@ func (l *Layers) longerAtPeer(o *Option) (value string, src Source, found bool) 
 	return value, src, found
 }
 
+// SetOnAllBrokers reports whether every broker sets a compared broker option. If the built-in
+// default keeps more than any value, one broker that leaves the option unset keeps it in effect.
+func (l *Layers) SetOnAllBrokers(name string) bool {
+	o := mustFind(ScopeBroker, name)
+	isDefault := func(p Peer) bool {
+		other := Layers{Broker: p.Broker, ClusterDefault: l.ClusterDefault, Static: p.Static}
+		_, _, source := other.inheritedValue(o)
+		return source == SourceDefault
+	}
+	return !isDefault(Peer{l.Broker, l.Static}) && (l.Peers == nil || !slices.ContainsFunc(l.Peers(), isDefault))
+}
+
 // endless is the life of a setting without a limit.
 const endless = math.MaxUint64
 

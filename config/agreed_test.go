@@ -53,6 +53,19 @@ func TestTheLongestLifeIsInForceOnBothBrokers(t *testing.T) {
 	}
 }
 
+func TestOneBrokerWithoutAnOptionKeepsItUnset(t *testing.T) {
+	const name = "offsets.retention.minutes"
+	set := map[string]string{name: "10080"}
+	for _, own := range []map[string]string{nil, set} {
+		for _, other := range []map[string]string{nil, set} {
+			l := Layers{Static: own, Peers: func() []Peer { return []Peer{{Static: set}, {Static: other}} }}
+			if got := l.SetOnAllBrokers(name); got != (own != nil && other != nil) {
+				t.Errorf("%v beside %v gives %t", own, other, got)
+			}
+		}
+	}
+}
+
 func TestABrokerDescribesItsOwnValue(t *testing.T) {
 	const name = "offsets.retention.minutes"
 	l := Layers{Peers: func() []Peer { return []Peer{{Static: map[string]string{name: "99999"}}} }}

@@ -14,6 +14,11 @@ type Term struct {
 	// Restored is when offsets were last restored from a backup. No retention counts from earlier,
 	// because no group could commit while its cluster was gone.
 	Restored int64
+	// KeepLongLived exempts the offsets of long-lived groups from expiration.
+	KeepLongLived bool
+	// OutOfLog reports whether an offset is known to be outside its log, which ends that exemption.
+	// It may be nil.
+	OutOfLog func(CommittedOffset) bool
 }
 
 // Expire removes expired offsets, and the group together with its last offset. The expiry time depends on the group
@@ -23,8 +28,9 @@ type Term struct {
 //   - a group that never had members: counted from the commit;
 //   - an offset with a retention of its own: at its time, under the same conditions.
 //
-// Offsets with a write in flight or a pending transactional commit do not expire. If the decision has
-// a write, t gets an *ExpireAnswer once that is committed.
+// Offsets with a write in flight or a pending transactional commit do not expire, nor do those that
+// a long-lived group keeps. If the decision has a write, t gets an *ExpireAnswer once that is
+// committed.
 func (g *Group) Expire(now Now, t Ticket, term Term) Decision {
 	s := &step{now: now}
 	if !g.exists() || g.writes.deleting != 0 || g.kind.typ == Share {
@@ -63,6 +69,9 @@ func (g *Group) removeOffsets(s *step, f *pendingWrite) {
 func (g *Group) Margin(o *CommittedOffset, term Term) (int64, bool) {
 	since, ok := g.unusedSince(o)
 	if !ok || g.Unstable(o.Topic, o.Partition) || g.Subscribed(o.Topic) {
+		return 0, false
+	}
+	if g.keeps(o, term) && (term.OutOfLog == nil || !term.OutOfLog(*o)) {
 		return 0, false
 	}
 	if o.ExpireTime >= 0 {

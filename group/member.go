@@ -63,11 +63,11 @@ func (m *member) sameProtocols(ps []Protocol) bool {
 // records.
 type classic struct {
 	state        State // Empty when there is nothing yet
+	generation   int32
 	since        int64 // when the state began, milliseconds; -1 unknown
 	protocolType string
 	protocol     string
 	leader       string // member id; empty: none yet
-	generation   int32
 
 	members   map[string]*member
 	instances map[string]string // instance id -> member id

@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"iter"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -14,8 +15,13 @@ type offsets struct {
 	commits  int64
 	lastMs   int64 // the newest commit time
 	missedMs int64 // the newest time of a loss
-	wasReset bool  // one has come from a live reset
 	byTopic  SmallMap[string, *topicOffsets]
+	wasReset bool // one has come from a live reset
+
+	// These sum up the offsets that the group has had since it last had none.
+	longLived bool
+	committer uint32 // the last one that is known
+	firstMs   int64  // the oldest commit time
 }
 
 type topicOffsets struct {
@@ -37,11 +43,13 @@ type offsetDetails struct {
 	topicID    uuid.UUID
 	copied     bool
 	origin     Origin
+	longLived  bool
+	committer  uint32
 	missed     private.Missed
 }
 
 func (t *topicOffsets) pack(o *Offset) packedOffset {
-	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Origin, o.Missed}
+	details := offsetDetails{o.Metadata, o.ExpireTime, o.TopicID, o.Copied, o.Origin, o.LongLived, o.Committer, o.Missed}
 	if t.usual == nil || *t.usual != details {
 		t.usual = new(details)
 	}
@@ -52,7 +60,7 @@ func (p packedOffset) unpack() Offset {
 	return Offset{
 		Offset: p.offset, LeaderEpoch: p.leaderEpoch, Metadata: p.metadata, CommitTime: p.commitTime,
 		ExpireTime: p.expireTime, TopicID: p.topicID, UnseenEpoch: p.unseenEpoch, Copied: p.copied, Missed: p.missed,
-		Origin: p.origin,
+		Origin: p.origin, LongLived: p.longLived, Committer: p.committer,
 	}
 }
 
@@ -71,13 +79,17 @@ func (o *offsets) set(tp TopicPartition, v *Offset) {
 		}
 		o.wasReset = o.wasReset || v.Origin == ResetUnread || v.Origin == ResetRead
 		o.lastMs, o.missedMs = max(o.lastMs, v.CommitTime), max(o.missedMs, v.Missed.LastMs)
+		o.firstMs, o.committer = earliest(o.firstMs, v.CommitTime), cmp.Or(v.Committer, o.committer)
+		o.longLived = o.longLived || v.LongLived || v.Copied
 	} else {
 		t.byPartition.Delete(tp.Partition)
 		if t.byPartition.Len() == 0 {
 			o.byTopic.Delete(tp.Topic)
 		}
 	}
-	o.count += t.byPartition.Len()
+	if o.count += t.byPartition.Len(); o.count == 0 {
+		o.longLived, o.committer, o.firstMs = false, 0, 0
+	}
 }
 
 func (o *offsets) get(topic string, partition int32) (Offset, bool) {

@@ -30,6 +30,11 @@ type Offset struct {
 	Missed private.Missed
 	// Origin is stored only with a TopicID.
 	Origin Origin
+	// LongLived says that the group is long-lived. It is stored only with a TopicID.
+	LongLived bool
+	// Committer is a hash of the user who committed the offset, or 0 if the user is anonymous or
+	// unknown. It is stored only with a TopicID.
+	Committer uint32
 }
 
 // IsOf reports whether the offset was committed for t, and not for a deleted topic of the same
@@ -147,6 +152,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		f.held = []Reply{{Ticket: s.ticket, Answer: a}}
 	}
 	var rs []Record
+	longLived, committer := g.longLivedAt(s.now.Wall), cmp.Or(r.Committer, g.commit.committer)
 	for i := range offsets {
 		o := &offsets[i]
 		if n := utf16Length(o.Metadata); n > g.conf.MaxMetadataLength || len(o.Metadata) > maxString {
@@ -156,7 +162,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		v := &Offset{
 			Offset: o.Offset, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata, ExpireTime: -1, TopicID: o.TopicID,
 			CommitTime: cmp.Or(o.CommitTime, s.now.Wall), UnseenEpoch: o.UnseenEpoch, Copied: o.Copied,
-			Missed: g.missedAfter(o, s.now.Wall), Origin: r.origin,
+			Missed: g.missedAfter(o, s.now.Wall), Origin: r.origin, LongLived: longLived, Committer: committer,
 		}
 		if retention >= 0 {
 			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send
@@ -175,6 +181,9 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 	if offsets[0].Copied { // the consumers are in another cluster
 		g.active = attendance{}
 	} else if !r.Reset && !g.active.present {
+		if g.active.LastMs == 0 && !g.commit.longLived { // a first commit is stored without an Activity
+			g.active.FirstMs = g.commit.firstMs
+		}
 		g.active.commit(s.now.Wall)
 	}
 	if first := rs[0].(*OffsetRecord); !first.Offset.TopicID.IsZero() {

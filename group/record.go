@@ -19,14 +19,16 @@ const (
 // Tagged fields of an offset. Kafka and older releases skip all but the first. They need
 // version 4 of the value. tagUnseenEpoch is an int32: one more than the leader epoch of the record
 // before the offset. tagCopied is empty, and marks an offset that a mirror has written.
-// tagMissed is two int64: the number of lost records, and a time. tagOrigin is an int8. See also
-// TagActivity and TagCounts.
+// tagMissed is two int64: the number of lost records, and a time. tagOrigin is an int8.
+// tagLongLived is empty, and tagCommitter is an int32. See also TagActivity and TagCounts.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100
 	tagCopied      = 101
 	tagMissed      = 103
 	tagOrigin      = 105
+	tagLongLived   = 106
+	tagCommitter   = 107
 )
 
 // Record is something that __consumer_offsets says about a group: *OffsetRecord, *MetadataRecord or *KindRecord.
@@ -167,6 +169,14 @@ func appendOffset(dst []byte, o *Offset, a private.Activity) []byte {
 	if o.Origin != 0 {
 		dst[tags]++
 		dst = append(dst, tagOrigin, 1, byte(o.Origin))
+	}
+	if o.LongLived {
+		dst[tags]++
+		dst = append(dst, tagLongLived, 0)
+	}
+	if o.Committer != 0 {
+		dst[tags]++
+		dst = appendInt32(append(dst, tagCommitter, 4), int32(o.Committer))
 	}
 	return dst
 }

@@ -80,6 +80,10 @@ func decodeOffset(typ int16, value []byte, activity *private.Activity) (*Offset,
 			*activity = decodeActivity(data)
 		case tag == tagOrigin && len(data) == 1 && !o.TopicID.IsZero():
 			o.Origin = Origin(data[0])
+		case tag == tagLongLived && !o.TopicID.IsZero():
+			o.LongLived = true
+		case tag == tagCommitter && len(data) == 4 && !o.TopicID.IsZero():
+			o.Committer = binary.BigEndian.Uint32(data)
 		case tag == tagMissed && !o.TopicID.IsZero():
 			fields := codec.ReadTag(data)
 			o.Missed = private.Missed{Records: fields.Int64(), LastMs: fields.Int64()}

@@ -83,7 +83,8 @@ type Commit struct {
 	ResetIf     ResetIf
 	Retention   time.Duration // versions 2 to 4; negative: the broker's
 	Offsets     []CommitOffset
-	Reset       bool // it is known to come from a tool, and not from a consumer
+	Reset       bool   // it is known to come from a tool, and not from a consumer
+	Committer   uint32 // see Offset
 
 	origin Origin
 }

@@ -18,6 +18,7 @@ type TxnCommit struct {
 	InstanceID string
 	Generation int32 // -1, with neither id: a client that does not say which member it is (before KIP-447)
 	Offsets    []CommitOffset
+	Committer  uint32 // see Offset
 }
 
 func (*TxnCommit) isRequest() {}
@@ -75,7 +76,9 @@ func (g *Group) txnCommit(s *step, r *TxnCommit) error {
 	if len(g.id) > maxString {
 		return ErrInvalidGroupID
 	}
-	commit := &Commit{MemberID: r.MemberID, Generation: r.Generation, Offsets: r.Offsets, Retention: -1}
+	commit := &Commit{
+		MemberID: r.MemberID, Generation: r.Generation, Offsets: r.Offsets, Retention: -1, Committer: r.Committer,
+	}
 	if err := g.guardReset(s.now, commit, g.mayCommitInTxn(s, r)); err != nil {
 		return err
 	}

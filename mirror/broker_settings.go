@@ -63,6 +63,9 @@ func RiskyBrokerSettings(source map[string]SourceSetting, local config.Layers) (
 	}
 	for _, o := range config.Options(config.ScopeBroker) {
 		here, _ := local.BrokerValue(o.Name)
+		if o.Name == "offsets.retention.minutes" && !local.SetOnAllBrokers(o.Name) {
+			continue // copied offsets are kept while they are within the log
+		}
 		if harm := o.Weaker(here.Value, source[o.Name].Value); harm != "" {
 			warn(o.Name, here.Value, source[o.Name].Value, harm)
 		}

@@ -44,7 +44,13 @@ func TestStoredEmptyFilterKeepsItsMeaning(t *testing.T) {
 }
 
 func TestOnlyRiskyBrokerSettingsAreNamed(t *testing.T) {
-	local := config.Layers{Static: map[string]string{"unclean.leader.election.enable": "true"}}
+	longer := map[string]SourceSetting{"offsets.retention.minutes": {Value: "43200"}}
+	if notes := RiskyBrokerSettings(longer, config.Layers{}); len(notes) > 0 {
+		t.Errorf("copied offsets do not expire by default, but the notes are %v", notes)
+	}
+	local := config.Layers{Static: map[string]string{
+		"unclean.leader.election.enable": "true", "offsets.retention.minutes": "10080",
+	}}
 	for setting, want := range map[string]string{
 		"offsets.retention.minutes=43200":      "offsets.retention.minutes=10080 in this cluster (43200 on the source)",
 		"offsets.retention.minutes=1440":       "",

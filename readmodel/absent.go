@@ -69,11 +69,11 @@ func (a *absence) observe(o *observation, nowMs int64) {
 
 // expiringOffsets returns the milliseconds that are left to those offsets of a group without members
 // that expire soon. With a short retention, that is in its second half.
-func (m *Model) expiringOffsets(g *group.Group) (expiring map[group.TopicPartition]int64) {
+func expiringOffsets(g *group.Group, term group.Term, retention time.Duration,
+) (expiring map[group.TopicPartition]int64) {
 	if g.Members() > 0 {
 		return nil
 	}
-	term, retention := m.o.Groups.Term()
 	soon := term.Cutoff(retention - min(expiryHorizon, retention/2)).UnixMilli()
 	g.Progress(func(o group.CommittedOffset) {
 		if margin, ok := g.Margin(&o, term); ok && term.Oldest+margin < soon {

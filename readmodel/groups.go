@@ -125,10 +125,14 @@ func (s *groupState) addMissed(topic string, loss private.Missed) {
 // absent reports whether the group has had consumers, and has no members now.
 func (s *groupState) absent() bool { return s.Members == 0 && s.Progress.Activity.LastMs != 0 }
 
-// readGroup copies a group under its coordinator's lock. It leaves out deleted topics.
+// readGroup copies a group under its coordinator's lock. It leaves out deleted topics, and
+// those that the group no longer consumes.
 func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) *groupState {
 	s := &groupState{shared: coordinator.SharePartitions(g), Group: m.unmeasuredGroup(g)}
 	s.Lag, s.TimeLagMs, s.Progress.LeftOut = 0, 0, false
+	term, retention := m.o.Groups.Term()
+	s.Progress.Dormant = g.Dormant(term)
+	former := g.FormerTopics(term)
 	topics := map[string]*TopicLag{}
 	var last *TopicLag // cached, because the offsets arrive grouped by topic
 	topic := func(name string) *TopicLag {
@@ -152,8 +156,11 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 	for _, p := range s.shared {
 		topic(p.Name)
 	}
-	s.expiring = m.expiringOffsets(g)
+	s.expiring = expiringOffsets(g, term, retention)
 	g.Progress(func(o group.CommittedOffset) {
+		if slices.Contains(former, o.Topic) {
+			return
+		}
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
 		s.addMissed(o.Topic, o.Missed)
 		unseen := coordinator.Unseen(&o.Offset)

@@ -117,8 +117,14 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	seen := map[[2]string]bool{} // a duplicate would fail the whole scrape
-	leftOut := len(r.Groups) - len(r.measured)
+	leftOut := 0
+	for i := range r.Groups {
+		leftOut += oneIf(r.Groups[i].Progress.LeftOut && !r.Groups[i].Progress.Dormant)
+	}
 	for _, g := range r.measured {
+		if g.Progress.Dormant {
+			continue
+		}
 		leftOut += oneIf(len(seen)+len(g.Topics) > maxLagSeries)
 		for _, t := range g.Topics {
 			if labels := [2]string{Label(g.ID), t.Topic}; !t.Changelog && len(seen) < maxLagSeries && !seen[labels] {

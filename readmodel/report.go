@@ -96,10 +96,12 @@ func (r *reporter) groups(ctx context.Context, out *report) {
 	im, nowMs := r.o.Set.Image(), r.o.Wall().UnixMilli()
 	claims := make([]claim, 0, r.listed)
 	out.Groups = make([]Group, 0, r.listed)
+	term, _ := r.o.Groups.Term()
 	out.Loading = r.o.Groups.Each(func(g *group.Group) {
-		c := claimOf(g, im, nowMs)
-		c.index = len(claims)
+		c, dormant := claimOf(g, im, nowMs), g.Dormant(term)
+		c.index, c.notable = len(claims), c.notable && !dormant
 		claims, out.Groups = append(claims, c), append(out.Groups, r.unmeasuredGroup(g))
+		out.Groups[c.index].Progress.Dormant = dormant
 		out.Groups[c.index].Progress.Unsure = c.live || c.notable // until it is measured
 	}) != nil
 	r.listed = len(claims)

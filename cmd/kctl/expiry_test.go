@@ -1,9 +1,13 @@
 package main
 
 import (
+	"context"
 	"regexp"
+	"strings"
 	"testing"
 	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/testkit"
@@ -47,4 +51,51 @@ func TestExpiryOfOffsetsIsForetoldAndRecordedAndSkipsAPause(t *testing.T) {
 	s.pass(8 * 24 * time.Hour)
 	s.cluster.Restart()
 	await("group describe service", "committed offsets will expire in [1-4] minute")
+}
+
+func TestLongLivedGroupResumesAfterAPauseWithoutAlerts(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := sceneOf(t, 1, karsttest.Topic("t", 1, "retention.ms", "-1"), karsttest.Topic("next", 1),
+		karsttest.Setting("offsets.retention.check.interval.ms", "50"))
+	passDays := func(days int) { // a step of more than an hour would be taken for a wrong clock
+		for range days * 25 {
+			s.pass(24 * time.Hour / 25)
+			s.measure()
+		}
+	}
+	s.write(s.cl, "t", 0, 10)
+	for range 3 {
+		s.commit("service", "t", 4)
+		s.commit("moved", "t", 4)
+		passDays(1)
+	}
+	s.commit("service", "t", 4)
+	s.commit("trial", "t", 4)
+	s.commit("moved", "next", 0)
+	s.subscribe("moved", "next")
+	passDays(5)
+	s.write(s.cl, "t", 0, 1)
+	s.passMinute()
+	const doctor = "doctor --only offsets-expiring,group-stopped,group-trouble -o jsonl"
+	s.says(doctor, exit.Unhealthy, `group-stopped.*group service`, `offsets-expiring.*group trial`,
+		`!offsets-expiring.*group service`)
+
+	passDays(3)
+	s.until("the offset of the short-lived group expires", func() bool { return s.offsets("trial") == "" })
+	s.says(doctor, 0, "!service", "!moved")
+	s.says("group describe service", 0, "^The group is dormant.* 7 records left", "total lag 7")
+	s.says("group describe moved", 0, "total lag 0", "former topics not counted: t", `t +0 +4 +11`)
+	s.says("check lag moved --crit 1", exit.OK)
+	s.says("check lag service", exit.OK, "lag=7")
+	testkit.AwaitCostly(t, func() error {
+		series := regexp.MustCompile(`karst_group_(time_)?lag\w*\{.*`).FindAllString(s.page("/metrics"), -1)
+		return testkit.Unless(len(series) == 2 && strings.Contains(series[0], `group="moved",topic="next"`),
+			"the metrics have %q", series)
+	})
+	cl := s.client(kgo.ConsumerGroup("service"), kgo.ConsumeTopics("t"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if got := cl.PollRecords(ctx, 1).Records(); len(got) != 1 || got[0].Offset != 4 {
+		t.Errorf("the consumer does not resume at offset 4: %v", got)
+	}
 }

@@ -356,12 +356,12 @@ func TestClockJumpExpiresNoOffsets(t *testing.T) {
 	r.ask("g", commit(5))
 	s := (*r.shards.Load())[0]
 	r.jump.Store(3 * time.Hour.Milliseconds())
-	s.expireOffsets()
+	s.expireOffsets(t.Context())
 	if r.offset("g") != 5 {
 		t.Fatal("expired by the jump")
 	}
 	r.wall.Add(time.Hour.Milliseconds())
-	s.expireOffsets()
+	s.expireOffsets(t.Context())
 	if r.offset("g") != -1 {
 		t.Error("not expired in its time")
 	}
@@ -375,7 +375,7 @@ func TestOffsetWithAPendingCommitDoesNotExpire(t *testing.T) {
 		t.Fatal(a.err)
 	}
 	r.wall.Add(2 * time.Hour.Milliseconds())
-	(*r.shards.Load())[0].expireOffsets()
+	(*r.shards.Load())[0].expireOffsets(t.Context())
 	if r.offset("g") != 5 {
 		t.Error("expired under an open transaction")
 	}

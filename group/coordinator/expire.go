@@ -24,8 +24,11 @@ const (
 func (c *Coordinator) Term() (group.Term, time.Duration) {
 	im := c.set.Image()
 	layers := c.set.Layers(im, "")
-	retention := layers.BrokerDuration("offsets.retention.minutes")
-	term := group.Term{Oldest: c.cutoff(retention).UnixMilli(), Cutoff: c.cutoff}
+	const option = "offsets.retention.minutes"
+	retention := layers.BrokerDuration(option)
+	term := group.Term{
+		Oldest: c.cutoff(retention).UnixMilli(), Cutoff: c.cutoff, KeepLongLived: !layers.SetOnAllBrokers(option),
+	}
 	if r := metadata.RestoreOf(im); r != nil {
 		term.Restored = r.GroupsMillis
 	}
@@ -37,7 +40,7 @@ func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 	for tick.Sleep(ctx.Done(), c.conf.RetentionCheck) {
 		for _, s := range *c.shards.Load() {
 			if s != nil && ctx.Err() == nil {
-				for some := range slices.Chunk(s.expireOffsets(), expireChunk) {
+				for some := range slices.Chunk(s.expireOffsets(ctx), expireChunk) {
 					c.recordExpiries(ctx, some)
 				}
 			}
@@ -47,18 +50,30 @@ func (c *Coordinator) expireOffsetsLoop(ctx context.Context) {
 
 // expiry is the removal of a group's offsets. Its channel gets nil if the write has failed.
 type expiry struct {
-	group  string
-	answer chan group.Answer
+	group   string
+	answer  chan group.Answer
+	evicted bool
 }
 
-// expireOffsets begins to remove the offsets whose retention has passed.
-func (s *shard) expireOffsets() (begun []expiry) {
+// expireOffsets begins to remove the offsets whose retention has passed, except those that
+// long-lived groups keep.
+func (s *shard) expireOffsets(ctx context.Context) (begun []expiry) {
 	term, _ := s.c.Term()
+	var evictions map[string]bool
+	if term.KeepLongLived {
+		starts := s.overdueLogStarts(ctx, term)
+		evictions = chooseEvictions(s.dormantGroups(term, starts), maxDormantGroups)
+		term.OutOfLog = starts.passed
+	}
 	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
 		s.mu.tickets++
-		d := e.Expire(now, s.mu.tickets, term)
+		own, evicted := term, evictions[e.ID()] && e.Dormant(term) // its consumers may just have returned
+		if evicted {
+			own.KeepLongLived = false
+		}
+		d := e.Expire(now, s.mu.tickets, own)
 		if d.Write != 0 {
-			x := expiry{e.ID(), make(chan group.Answer, 1)}
+			x := expiry{e.ID(), make(chan group.Answer, 1), evicted}
 			s.mu.calls[s.mu.tickets] = func(a group.Answer, _ error) { x.answer <- a }
 			begun = append(begun, x)
 		}
@@ -85,12 +100,16 @@ func (c *Coordinator) recordExpiries(ctx context.Context, begun []expiry) {
 	defer cancel()
 	c.MeasureAll(ctx, lags)
 	for i, x := range begun {
-		c.recordExpiry(x.group, lags[bounds[i]:bounds[i+1]])
+		c.recordExpiry(x, lags[bounds[i]:bounds[i+1]])
 	}
 }
 
 // recordExpiry names a group's expired offsets, so that a user can set them again.
-func (c *Coordinator) recordExpiry(id string, lags []Lag) {
+func (c *Coordinator) recordExpiry(x expiry, lags []Lag) {
+	id, cause := x.group, ""
+	if x.evicted {
+		cause = "; it was evicted because its partition of " + Topic + " has too many dormant groups"
+	}
 	e := private.Event{Kind: private.EventBroker, Name: "offsets-expired", Subject: "group " + id, Group: id}
 	var offsets []string
 	records, known := int64(0), true
@@ -114,12 +133,13 @@ func (c *Coordinator) recordExpiry(id string, lags []Lag) {
 		unread = humanize.Count(records, "record")
 	}
 	c.logger.Warn("committed offsets of a group expired before the group had consumed all records", "group", id, "reason",
-		unread+" left, in "+strings.Join(offsets, ", "))
+		unread+" left, in "+strings.Join(offsets, ", ")+cause)
 	if more := len(offsets) - namedOffsets; more > 0 {
 		offsets = append(offsets[:namedOffsets], fmt.Sprintf("and %d more in the broker's log", more))
 	}
 	e.Severity = "info"
-	e.Text = fmt.Sprintf("offsets of group %s expired: it had %s to read, in %s", id, unread, strings.Join(offsets, ", "))
+	e.Text = fmt.Sprintf("offsets of group %s expired: it had %s to read, in %s%s", id, unread,
+		strings.Join(offsets, ", "), cause)
 	if c.record != nil {
 		c.record(e)
 	}

@@ -64,7 +64,7 @@ func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
 		"with the topic": func(r *rig) { r.dropOffsetsOfTopics([]string{"other", "t"}) },
 		"by age": func(r *rig) {
 			r.wall.Add(2 * time.Hour.Milliseconds())
-			(*r.shards.Load())[0].expireOffsets()
+			(*r.shards.Load())[0].expireOffsets(r.t.Context())
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

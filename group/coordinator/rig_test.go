@@ -41,6 +41,7 @@ type rigOptions struct {
 	durable bool // __consumer_offsets is committed when it is synced
 	conf    func(*config.Groups)
 	configs map[string]string
+	static  map[string]string // nil: offsets expire after an hour
 }
 
 func newRig(t *testing.T, o rigOptions) *rig {
@@ -50,9 +51,11 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	r.dirs = logkit.OpenDirs(t, storage.DirsOptions{
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
+	if o.static == nil {
+		o.static = map[string]string{"offsets.retention.minutes": "60"}
+	}
 	r.set = replica.NewSet(replica.Options{
-		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler),
-		Static: map[string]string{"offsets.retention.minutes": "60"},
+		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler), Static: o.static,
 	})
 	r.register()
 	configs := map[string]string{"cleanup.policy": "compact"}

@@ -160,7 +160,7 @@ func sizeOf(rs []group.Record) int {
 		const frame = 40 // lengths, deltas, types and fixed fields
 		switch r := r.(type) {
 		case *group.OffsetRecord:
-			n += frame + 128 + len(r.Group) + len(r.Topic)
+			n += frame + 136 + len(r.Group) + len(r.Topic)
 			if r.Offset != nil {
 				n += len(r.Offset.Metadata)
 			}

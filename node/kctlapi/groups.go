@@ -20,6 +20,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 	a := private.Groups{Groups: []private.Group{}}
 	now, who := h.o.Wall(), h.o.Guard.Caller(c)
 	answered := map[string]bool{} // a repeated id would multiply the answer
+	term, _ := h.o.Groups.Term()
 	for _, id := range q.Groups {
 		if answered[id] {
 			continue
@@ -31,10 +32,12 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 		}
 		g, copied := private.Group{Group: id}, map[group.TopicPartition]bool{}
 		isShare := false
+		var former []string
 		lags, err := h.o.Groups.Lag(ctx, id)
 		if err == nil {
 			err = h.o.Groups.View(id, func(v *group.Group) {
 				g.State, isShare = v.State().String(), v.Type() == group.Share
+				former = v.FormerTopics(term)
 				for _, o := range v.Offsets() {
 					copied[o.TopicPartition] = o.Copied
 				}
@@ -49,6 +52,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 				Topic: l.Topic, Partition: l.Partition, Committed: l.Offset, CommittedMs: l.Committed.UnixMilli(), End: -1, Lag: -1, TimeLagMs: -1,
 			}
 			p.Copied = new(copied[group.TopicPartition{Topic: l.Topic, Partition: l.Partition}])
+			p.Former = slices.Contains(former, l.Topic)
 			p.Unread = isShare && l.LeaderEpoch <= 0 // setting a start offset stores no leader epoch
 			if l.Known {
 				at := l.Position()

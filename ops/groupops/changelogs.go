@@ -70,12 +70,15 @@ func compactedTopics(ctx context.Context, c ops.Client, topics []string) map[str
 	return compacted
 }
 
-// Counted returns the partitions that count towards the group's lag: all except those of its Changelogs.
+// Counted returns the partitions that count towards the group's lag: all except those of its
+// Changelogs and FormerTopics.
 func (g *ConsumerGroup) Counted() []GroupPartition {
-	if len(g.Changelogs) == 0 {
+	if len(g.Changelogs)+len(g.FormerTopics) == 0 {
 		return g.Partitions
 	}
-	return slices.DeleteFunc(slices.Clone(g.Partitions), g.inChangelog)
+	return slices.DeleteFunc(slices.Clone(g.Partitions), func(p GroupPartition) bool {
+		return g.inChangelog(p) || slices.Contains(g.FormerTopics, p.Topic)
+	})
 }
 
 func (g *ConsumerGroup) inChangelog(p GroupPartition) bool {

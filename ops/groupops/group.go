@@ -54,6 +54,7 @@ type ConsumerGroup struct {
 	Rebalances   []private.Rebalance
 	Topics       int               // topics with an offset or an assignment
 	Changelogs   []string          // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
+	FormerTopics []string          // also excluded: the group has stopped consuming them
 	Why          []health.Sentence // the most urgent first; see Explain
 }
 
@@ -69,6 +70,9 @@ func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group, now time.Time) {
 			continue
 		}
 		g.Partitions[i].takeReport(r, now)
+		if r.Former && !slices.Contains(g.FormerTopics, r.Topic) {
+			g.FormerTopics = append(g.FormerTopics, r.Topic)
+		}
 		if g.Kind != Share && r.End >= 0 {
 			g.Partitions[i].CommittedAt = new(humanize.Timestamp(r.CommittedMs))
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 // The sentences about consumers that have gone, and about what they have missed.
@@ -38,6 +39,22 @@ func (t topicProgress) stopped() (s Sentence, ok bool) {
 			roundedDuration(float64(a.PauseMs)/1000))
 	}
 	return s, true
+}
+
+// dormant is the only sentence about a dormant group. No finding is made of it.
+func dormant(p private.GroupProgress) Sentence {
+	var unread int64
+	for _, t := range p.Topics {
+		unread += t.Lag
+	}
+	s := Sentence{
+		Reason: NoMembers, Severity: Info,
+		Text: "The group is dormant: it raises no alerts, and keeps its offsets while they are within the log.",
+	}
+	if unread > 0 {
+		s.Text += " It has " + humanize.Count(unread, "record") + " left to consume."
+	}
+	return s
 }
 
 // expiring foretells the expiry of offsets with unread records behind them. That is a warning for a

@@ -102,8 +102,7 @@ func groupsLeftOut(s *Snapshot) []Finding {
 		Severity: Info, Subject: theCluster,
 		Evidence: "the lag of " + humanize.Count(s.GroupsLeftOut, "group") + " is not monitored, because the cluster " +
 			"has too many groups; ",
-		Fix: "run `kctl group list` to see the lag of every group; unused groups expire after " +
-			"offsets.retention.minutes",
+		Fix: "run `kctl group list` to see the lag of every group, and delete the groups that are no longer used",
 	}
 	if s.LiveGroupsLeftOut == 0 {
 		f.Evidence += "none of the unmonitored groups has active members"

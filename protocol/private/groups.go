@@ -75,6 +75,8 @@ type GroupLag struct {
 	Copied *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
+	// Former says that the group has stopped consuming the topic, which is excluded from its lag.
+	Former bool `json:"former,omitempty"`
 	// Next, Back and Waits are as in Distance.
 	Next    *int64  `json:"next,omitempty"`
 	Back    *int64  `json:"back,omitempty"`

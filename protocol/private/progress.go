@@ -15,6 +15,8 @@ type GroupProgress struct {
 	Activity Activity `json:"activity,omitzero"`
 	// Replaced says that the group's application has gone on under a newly generated group id.
 	Replaced bool `json:"replaced,omitempty"`
+	// Dormant says that the group keeps its offsets beyond their retention, and raises no alerts.
+	Dormant bool `json:"dormant,omitempty"`
 	// LeftOut says that the budget for measuring lag did not reach the group. AtMs is then 0.
 	LeftOut bool `json:"left_out,omitempty"`
 	// Unsure says that the group may have a warning which this measurement could not show.

@@ -25,7 +25,7 @@ func (s *scrape) addExporterMetrics() {
 		}
 	}
 	for _, g := range s.view.Groups {
-		if s.includesOwner(g.Coordinator) {
+		if s.includesOwner(g.Coordinator) && !g.Progress.Dormant {
 			s.gaugeIfKnown("kafka_consumergroup_members", count(g.Members), "consumergroup", g.ID)
 			for _, t := range g.Topics {
 				s.exporterLag(t)

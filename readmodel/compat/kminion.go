@@ -33,7 +33,7 @@ func (s *scrape) addKminionMetrics() {
 		}
 	}
 	for _, g := range v.Groups {
-		if s.includesOwner(g.Coordinator) {
+		if s.includesOwner(g.Coordinator) && !g.Progress.Dormant {
 			s.kminionGroup(g)
 		}
 	}

@@ -114,6 +114,24 @@ func (m *month) abandonedGroup() {
 	m.once(at+9*day, at+9*day, want(false))
 }
 
+// dormantGroup commits for some days and is then away for weeks. It keeps its offset, whatever
+// restarts lie between, and raises no alert.
+func (m *month) dormantGroup() {
+	m.stock.create("audits", 1, deleting)
+	var offsets kadm.Offsets
+	offsets.AddOffset("audits", 0, 0, -1)
+	onDay := func(n int, do func()) { m.agenda[n*stepsPerDay] = append(m.agenda[n*stepsPerDay], do) }
+	for n := 1; n <= 4; n++ {
+		onDay(n, func() { m.Must(m.Admin.CommitAllOffsets(m.Ctx(), "auditor", offsets)) })
+	}
+	onDay(24, func() { m.Must(m.direct.ProduceSync(m.Ctx(), &kgo.Record{Topic: "audits"}).FirstErr()) })
+	onDay(29, func() {
+		found, err := m.Admin.FetchOffsets(m.Ctx(), "auditor")
+		m.Must(err)
+		m.Must(testkit.Unless(len(found) > 0, "the dormant group has lost its offset"))
+	})
+}
+
 // invoices is quiet for longer than offsets and producers are kept. Its reader has nothing to commit
 // meanwhile, and is down when the next records come.
 func (m *month) invoices() {

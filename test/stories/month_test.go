@@ -54,7 +54,7 @@ func TestMonth(t *testing.T) {
 		t.Cleanup(m.direct.Close)
 		for _, plan := range []func(){
 			m.orders, m.service, m.sink, m.report, m.abandonedGroup, m.invoices, m.prices, m.payments, m.queue,
-			m.profiles, m.backfills, m.snapshots, m.trims, m.machines,
+			m.dormantGroup, m.profiles, m.backfills, m.snapshots, m.trims, m.machines,
 		} {
 			plan()
 		}

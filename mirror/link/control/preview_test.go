@@ -107,7 +107,7 @@ func TestPreviewAsksForSizesOnlyIfTheSourceHasThem(t *testing.T) {
 }
 
 func TestPreviewComparesTheSettingsOfBrokers(t *testing.T) {
-	r := newRig(t)
+	r := newRigWith(t, map[string]string{"offsets.retention.minutes": "10080"})
 	for code, want := range map[int16]string{
 		0:                                    "offsets.retention.minutes=10080 in this cluster (43200",
 		kerr.ClusterAuthorizationFailed.Code: "were not compared with this cluster's: the mirror's user needs DescribeConfigs",

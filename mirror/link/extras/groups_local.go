@@ -79,6 +79,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 	copied map[string]bool,
 ) error {
 	l.offsets = map[group.TopicPartition]localOffset{}
+	term, _ := s.o.Groups.Term()
 	for _, o := range l.committed {
 		if t, _ := im.Topic(o.Topic); t == nil || !coordinator.Current(t, &o.Offset) {
 			continue
@@ -89,7 +90,7 @@ func (s *Service) loadOffsets(ctx context.Context, im *metadata.Image, name stri
 			WrittenMillis: o.CommitTime, AdoptedMillis: adoptedMillis(im, name, o.Topic), ByMirror: o.Copied,
 			CopiedBefore: copied[o.Topic], PastLostRecords: s.pointsPastLostRecords(im, name, o),
 		}.At(at)
-		local.Aging = s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2
+		local.Aging = !term.KeepLongLived && s.o.Wall().UnixMilli()-o.CommitTime > s.o.Retention.Milliseconds()/2
 		l.offsets[o.TopicPartition] = localOffset{LocalOffset: local, stored: o.Offset}
 	}
 	if len(l.states) == 0 {

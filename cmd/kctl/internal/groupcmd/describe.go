@@ -171,6 +171,9 @@ func summary(g *groupops.ConsumerGroup) []string {
 	if len(g.Changelogs) > 0 {
 		parts = append(parts, "changelogs not counted: "+strings.Join(g.Changelogs, ","))
 	}
+	if len(g.FormerTopics) > 0 {
+		parts = append(parts, "former topics not counted: "+strings.Join(g.FormerTopics, ","))
+	}
 	return parts
 }
 
@@ -185,8 +188,8 @@ func groupDescribeCommand(s *ui.Session) *cli.Command {
 			"of the next record to be read, and is 0 for a group that has caught up.\n\n"+
 			"In the topics that the group consumes, the lag of a partition without a committed offset is counted "+
 			"from the log start offset. Changelog topics are shown, but excluded from the totals. A compacted topic "+
-			"is treated as a changelog if the group has no committed offsets in that topic, but has some in other "+
-			"topics.\n\n"+
+			"is treated as a changelog if its name contains \"changelog\", and the group has committed offsets only "+
+			"in other topics.\n\n"+
 			"Only committed offsets are shown. Records that a member has read but not yet committed still count as "+
 			"lag.",
 			"kctl group describe billing",
@@ -408,7 +411,7 @@ func groupWait(s *ui.Session, c *cli.Context) ([]groupops.ConsumerGroup, error) 
 		return nil, err
 	}
 	if len(groups) > 0 && len(groups[0].Changelogs) > 0 {
-		s.Warn("the lag of group %s excludes compacted topics in which it has no committed offset: %s",
+		s.Warn("the lag of group %s excludes changelog topics in which it has no committed offset: %s",
 			groups[0].ID, strings.Join(groups[0].Changelogs, ", "))
 	}
 	if lacks != "" {
