@@ -212,21 +212,12 @@ func (m *month) profiles() {
 	})
 }
 
-// backfills write records that have expired already, so the next round of retention deletes them.
-// Each waits for a round, which it knows by the deletion of one such record.
+// backfills write records that have expired already, so only their grace period keeps them.
 func (m *month) backfills() {
 	m.stock.create("history", 1, deleting)
 	m.stock.topics["history"][0].Slack = day // no newer record holds their segment
 	old := func(int) *kgo.Record { return &kgo.Record{Topic: "history", Timestamp: time.Now().Add(-30 * day)} }
-	m.every(5*day, 10*day, func() {
-		probe := old(0)
-		m.Must(m.direct.ProduceSync(m.Ctx(), probe).FirstErr())
-		testkit.Poll(m.T, time.Second, time.Minute, func() error {
-			starts, err := m.Admin.ListStartOffsets(m.Ctx(), "history")
-			return testkit.Unless(starts["history"][0].Offset > probe.Offset, "an expired record stays: %v", err)
-		})
-		m.burst("history", old)
-	})
+	m.every(5*day, 10*day, func() { m.burst("history", old) })
 }
 
 // snapshots fill a new compacted topic with changes, all of which its reader needs.
