@@ -171,10 +171,7 @@ func sendRecord(v *visit, r *kgo.Record) error {
 	}
 	v.redirect = addressByName("/topic/messages", r.Topic)
 	v.setSuccessMessage("%s", said)
-	var warnings []string
-	if ineffective := keys.CheckSettings(v.ctx, v.ops()); ineffective != "" {
-		warnings = append(warnings, ineffective)
-	}
+	warnings := keys.CheckSettings(v.ctx, v.ops(), r.Timestamp)
 	if warning != "" {
 		warnings = append(warnings, warning+". Use the Partition field to select a partition")
 	}

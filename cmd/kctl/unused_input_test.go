@@ -28,6 +28,7 @@ func TestInputWithoutEffectIsNamed(t *testing.T) {
 		"topic list -X sasl.username=u":              "no effect with security.protocol=PLAINTEXT",
 		"produce t -X partitioner=random":            "partitioner has no effect",
 		`produce t --parse %d:%v\n --timestamp now`:  "--timestamp has no effect",
+		"produce t -p 0 --timestamp -8d":             "will expire in",
 		"produce t -k k --tombstone":                 "deletes nothing",
 		"kafka-topics --describe --topic t,missing":  `"missing" in --topic matches no topic`,
 

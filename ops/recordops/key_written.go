@@ -31,6 +31,7 @@ type WrittenKeys struct {
 
 	// These cover all records, also those whose partition the user has chosen.
 	topic   string
+	oldest  time.Time
 	deletes bool // some record has a key and a null value
 }
 

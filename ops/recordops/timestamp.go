@@ -40,7 +40,7 @@ func CheckTimestamp(text string, t time.Time) error {
 // and not like milliseconds.
 func WarnOf1970(t time.Time, warn textfile.Warn) {
 	if t.UTC().Year() == 1970 {
-		warn("timestamp %d is in 1970, so retention may delete the record immediately; numeric timestamps are "+
+		warn("timestamp %d is in 1970, so retention may delete the record within a day; numeric timestamps are "+
 			"milliseconds, not seconds or days", t.UnixMilli())
 	}
 }

@@ -76,7 +76,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"already has those keys in other partitions. If the input is a single tombstone, the command searches "+
 			"for its key for at most 10 seconds, and also sends the tombstone to every partition that contains the "+
 			"key.\n\n"+
-			"The command warns about tombstones sent to a topic that is not compacted.\n\n"+
+			"The command warns about tombstones sent to a topic that is not compacted, and about records that will "+
+			"expire early because their timestamps are old.\n\n"+
 			"With --value-schema, each value must be JSON, and is encoded with a schema from the subject "+
 			"TOPIC-value. Lines written by kctl consume --decode -o jsonl specify their own schemas.\n\n"+
 			"You can replay dead-letter records to their original topic. If a dead-letter record does not contain a "+
@@ -437,7 +438,7 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 		l.Session.Say("%s", &w.mu.account)
 	}
 	// An endless input ends with an interrupt, and its records are written too.
-	if warning := w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops()); warning != "" {
+	for _, warning := range w.mu.keys.CheckSettings(context.WithoutCancel(ctx), l.Ops(), begin) {
 		l.Session.Warn("%s", warning)
 	}
 	return w.mu.produceResult, err
