@@ -74,7 +74,7 @@ func TestSettingsAreShownAndChangedInPeoplesUnits(t *testing.T) {
 	stored("cleanup.policy", "compact,delete")
 	const first, page = "/topic?name=t", "/topic/settings?name=t"
 	u.matches(first, `Retention</dt>\s*<dd>30 days`)
-	u.matches(page, `How long records are retained before.*?>30 days <small>2592000000<.*?value="30 days"`, ">never <")
+	u.matches(page, `How long records are retained, measured.*?>30 days <small>2592000000<.*?value="30 days"`, ">never <")
 	u.answers(200, page, "do=Change setting&setting=retention.ms&value=7", "is now 7 milliseconds; it was 30 days.")
 	u.answers(200, first, "do=Change retention&retention=forever", "retention.ms of topic t is now forever")
 	stored("retention.ms", "-1")
