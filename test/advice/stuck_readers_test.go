@@ -86,16 +86,15 @@ func TestReadersAreStuckAtADamagedOnlyCopy(t *testing.T) {
 	if got := s.kctl("consume t -s 2 --exit"); got != "c\n" {
 		t.Errorf("the records after the damage are %q", got)
 	}
-	report, _, _ := s.Kctl("doctor", "-o", "json")
-	const skip = "group reset GROUP --topic=t:0 --to 2 --live --yes"
-	s.demandText(report, skip)
 	s.kctl("consume t -g g -n 1")
-	s.kctl(strings.Replace(skip, "GROUP", "g", 1))
-	if got := s.kctl("consume t -g g --exit"); got != "c\n" {
-		t.Errorf("after the reset, the group reads %q", got)
-	}
-
-	stop()
+	s.FollowAdviceBy("readers-stuck", func(f proc.Finding) {
+		commands := f.Commands()
+		s.MustShell(strings.Replace(commands[len(commands)-1], "GROUP", "g", 1))
+		if got := s.kctl("consume t -g g --exit"); got != "c\n" {
+			t.Errorf("after the reset, the group reads %q", got)
+		}
+		stop()
+	})
 	s.AwaitHealth()
 	said := s.MustShell("kctl cluster health 2>&1")
 	if !strings.Contains(said, "log-damaged") || strings.HasSuffix(said, "\nHEALTHY\n") {

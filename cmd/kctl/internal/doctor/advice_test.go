@@ -40,7 +40,6 @@ var noCommand = map[string]string{
 	"background-failing":    "remove the cause that the evidence names; package test/background does",
 	"memory-over-limit":     "raise the limit, or delete what the user can do without",
 	"registry-full":         "raise the limit, or choose the subjects to delete; package test/background does",
-	"readers-stuck":         "follow the fix of the loss; the tests named TestReadersAreStuck do",
 	"replica-ahead":         "stop the leader, if it does not hand over",
 	"several-clusters":      "move data directories; TestThreeClustersThatWereMeantToBeOne does",
 	"broker-alone":          "move data directories; TestThreeClustersThatWereMeantToBeOne does",
