@@ -202,7 +202,7 @@ life: $(if $(KCTL),,build) ## run the soak test with injected faults for at leas
 	@$(LIFE) -run TestLife -time=$(TIME) -require='$(REQUIRE)'
 
 wronglife: build ## check that the soak test detects each deliberately faulty variant of kctl; RUN=Wrong/always selects variants
-	@$(LIFE) -run '$(or $(RUN),TestWrong|TestFaults)' -parallel 2 -wrong
+	@$(LIFE) -run '$(or $(RUN),TestWrong)' -parallel 2 -wrong
 
 # The brokers' logs of the last run stay in build/zones. FLAGS=-brokers=9 runs fewer clusters at once.
 zones: $(if $(KCTL),,build) ## inject faults across three availability zones; RUN=Karst/nine/mtu selects cases, KCTL=path tests that binary

@@ -57,7 +57,7 @@ func (c *container) runsAs(uid string) {
 // The released image had its addresses and --data in its command, so they won over the variables.
 func TestVolumesOfTheReleasedImage(t *testing.T) {
 	t.Parallel()
-	released := run(t, "../scripts/released.sh")
+	released := run(t, "../scripts/released.sh", "3b7efb8") // 0.1.0
 	for name, env := range map[string]variables{
 		"no variables": nil,
 		"variables":    {"KAFKA_LOG_DIRS": "/data/elsewhere", "KAFKA_LISTENERS": "PLAINTEXT://0.0.0.0:9092"},

@@ -1,10 +1,10 @@
 #!/bin/sh
 # Builds kctl of a release from git history, once, and prints its path. Compatibility tests run against it.
-#   scripts/released.sh [COMMIT]
-# test/internal/proc/released.go lists the commits. The default is that of 0.1.0.
+#   scripts/released.sh COMMIT
+# test/internal/proc/released.go lists the commits.
 # The status is 3 if the history is missing.
 set -eu
-commit=${1:-3b7efb8}
+commit=$1
 cd "$(dirname "$0")/.."
 out=$PWD/build/released-$commit/kctl
 if [ ! -x "$out" ]; then

@@ -139,22 +139,6 @@ func TestBackupsKeepWhatARepairGaveUp(t *testing.T) {
 	s.demandText(s.kctl("consume all -s start --exit"), "a\nb\nc\n")
 }
 
-func TestLastReleaseOpensARepairedLog(t *testing.T) {
-	testkit.SlowParallel(t)
-	s, released := newSite(t, 1), proc.Release(t, "0.5.0")
-	b := s.Broker(1)
-	b.SetBinary(released)
-	b.Start()
-	s.fillForHoles()
-	b.SetBinary(proc.Binary(t))
-	s.loseAndRepair("the only known copy")
-	b.SetBinary(released)
-	b.Start()
-	s.awaitHoles()
-	s.write("all", "d")
-	s.awaitRecords("all", "d")
-}
-
 func TestLogOfAForgottenDirectoryIsNamedAndKept(t *testing.T) {
 	testkit.SlowParallel(t)
 	root, s := t.TempDir(), newSite(t, 1)

@@ -152,17 +152,15 @@ func TestHangingTransactionIsEnded(t *testing.T) {
 func TestValuesOfAReleaseAreWrittenOut(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := newSite(t, 1, "log.cleaner.backoff.ms=6M")
-	b := s.Broker(1)
-	b.SetBinary(proc.Release(t, "0.2.0"))
-	b.Start()
+	s.SetBinary(proc.Release(t, "0.2.0"))
+	s.Start()
 	s.kctl("topic create -c max.message.bytes=0 -c retention.ms=0 -c retention.bytes=0 -- -t")
 	s.kctl("config set broker default log.retention.ms=0 log.retention.bytes=0 max.connections.per.ip=0")
 	s.kctl("config set broker 1 message.max.bytes=0")
 	s.kctl("topic create plain")
 	s.write("-t", "a")
 	s.write("plain", "a")
-	b.SetBinary(proc.Binary(t))
-	s.restart(1)
+	s.Upgrade()
 
 	s.FollowAdviceBy("setting-outdated", func(f proc.Finding) {
 		if f.Subject == "broker 1 log.cleaner.backoff.ms" {

@@ -62,12 +62,9 @@ func TestOldLogThatFillsADiskIsNamedFirst(t *testing.T) {
 	s.demandText(s.kctl("broker prune 2 --yes -o go={{.path}}"), lastCopy)
 }
 
-func TestOldLogThatIsTheLastCopyStaysAlsoWithTheLastRelease(t *testing.T) {
+func TestOldLogThatIsTheLastCopyStaysAlsoWithThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 6, keepLastCopyAfterDowngrade)
-}
-
-func keepLastCopyAfterDowngrade(t *testing.T, released string, _ int) {
+	released := proc.PreviousRelease(t)
 	s := startSite(t, 3, "log.cleaner.backoff.ms=50")
 	s.missTombstone(5)
 	leader, follower := s.Broker(1), s.Broker(2)

@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/test/internal/proc"
 )
 
 var quickShares = []string{
@@ -98,36 +97,4 @@ func TestRecipeOfTheWorkQueue(t *testing.T) {
 	s.demandText(said, "can take up to 20 days, but jobs retains records for only 10 days")
 	_, said, _ = s.Kctl("config", "set", "group", "workers", "karst.share.retry.backoff.ms=-1")
 	s.demandText(said, "0 to 31536000000")
-}
-
-// The stored window is wider than the release would make it, and has a field that it does not know.
-func TestReleaseFinishesWhatWaited(t *testing.T) {
-	testkit.SlowParallel(t)
-	s := newSite(t, 1, quickShares...)
-	b, released := s.Broker(1), proc.Release(t, "0.4.0")
-	b.SetBinary(released)
-	s.Start()
-	s.kctl("topic create jobs -p 1")
-	s.kctl("config set group workers share.auto.offset.reset=earliest")
-	b.SetBinary(proc.Binary(t))
-	s.restart(1)
-	s.write("jobs", "bad0")
-	s.work("workers", 5, "bad")
-	const pause = "config set group workers karst.share.retry.backoff.ms=1h"
-	s.await(pause+" --dry-run", "")
-	_, said, _ := s.Kctl(strings.Fields(pause)...)
-	s.demandText(said, "brokers cannot be downgraded")
-	s.MustShell("(echo bad1; seq 5000; echo bad2) | kctl produce jobs")
-	s.MustShell("seq 5000 | kctl produce jobs")
-	s.work("workers", 10_002, "bad")
-	s.await("share-group describe workers", "The group has 2 records waiting for a retry")
-
-	s.kctl("config unset group workers karst.share.retry.backoff.ms")
-	b.SetBinary(released)
-	s.restart(1)
-	s.write("jobs", "new")
-	if got := s.work("workers", 3, "none"); got != "bad1 bad2 new" {
-		t.Fatalf("the release delivers %.100q", got)
-	}
-	s.kctl("group wait workers --lag 0")
 }

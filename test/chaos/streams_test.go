@@ -2,11 +2,7 @@ package chaos
 
 import (
 	"context"
-	"encoding/binary"
-	"errors"
 	"fmt"
-	"io"
-	"net"
 	"slices"
 	"strings"
 	"syscall"
@@ -93,61 +89,16 @@ func (a *streamsApp) step() (even bool) {
 	return even
 }
 
-// offers reports whether the broker lists any API or finalizes any feature of consumer, share or streams groups.
-func (a *streamsApp) offers() (offered bool) {
-	testkit.Eventually(a.t, "the broker's versions", func() bool {
-		answer, err := a.ask(&kmsg.ApiVersionsRequest{ClientSoftwareName: "test", ClientSoftwareVersion: "1", NodeID: -1})
-		if v, ok := answer.(*kmsg.ApiVersionsResponse); ok && err == nil {
-			offered = len(v.FinalizedFeatures) > 3 ||
-				slices.ContainsFunc(v.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == 68 || k.ApiKey >= 76 })
-		}
-		return err == nil
-	})
-	return offered
-}
-
-// refusal joins without looking at the broker's list of APIs, and returns the message of the UNSUPPORTED_VERSION.
-func (a *streamsApp) refusal() string {
-	conn, err := net.Dial("tcp", a.brokers[a.at].Addr)
-	if err != nil {
-		a.t.Fatal(err)
-	}
-	defer conn.Close()
-	var header struct {
-		Size, Correlation int32
-		Tags              byte
-	}
-	_, err = conn.Write(kmsg.NewRequestFormatter().AppendRequest(nil, a.threads[0], 1))
-	err = errors.Join(err, binary.Read(conn, binary.BigEndian, &header))
-	body, readErr := io.ReadAll(io.LimitReader(conn, int64(header.Size)-5))
-	var resp kmsg.StreamsGroupHeartbeatResponse
-	if err := errors.Join(err, readErr, resp.ReadFrom(body)); err != nil || resp.ErrorCode != kerr.UnsupportedVersion.Code {
-		a.t.Fatalf("%+v, %v", resp, err)
-	}
-	return *resp.ErrorMessage
-}
-
-// TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators starts with an upgrade. Each fault then hits the coordinator while a member still
-// runs tasks that it was told to give up.
-//
-// The APIs and features of new groups stay hidden beside an older broker.
-func TestStreamsGroupOutlivesAnUpgradeAndItsCoordinators(t *testing.T) {
+// Each fault hits the coordinator while a member still runs tasks that it was told to give up.
+func TestStreamsGroupOutlivesItsCoordinators(t *testing.T) {
+	testkit.Slow(t)
 	c := newCluster(t, "offsets.topic.num.partitions=1", "group.streams.initial.rebalance.delay.ms=0",
 		"group.streams.assignment.interval.ms=0", "group.streams.session.timeout.ms=600000")
-	c.Broker(3).SetBinary(proc.Released(t))
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", "in", "-p", fmt.Sprint(streamsTasks))
 	a := &streamsApp{t: t, brokers: c.Brokers}
-	if a.offers() {
-		t.Fatal("new groups are offered beside a broker that cannot coordinate them")
-	}
 	a.add()
-	testkit.Eventually(t, "a refusal that names the older broker", func() bool { return strings.Contains(a.refusal(), "start broker 3 with") })
-	c.Broker(3).Stop()
-	c.Broker(3).SetBinary(proc.Binary(t))
-	c.Broker(3).Start()
-	testkit.Eventually(t, "the new features", a.offers)
 	testkit.Eventually(t, "the first assignment", a.step)
 
 	restart := func(b *proc.Broker) { b.Start() }

@@ -80,8 +80,7 @@ func newComparison(t *testing.T) comparison {
 	switch *benchEarlier {
 	case "none":
 	case "":
-		version, path := proc.LastRelease(t)
-		c.kinds[sideEarlier], c.names[sideEarlier] = karstFromDisk(t, path), version
+		c.kinds[sideEarlier], c.names[sideEarlier] = karstFromDisk(t, proc.PreviousRelease(t)), proc.PreviousVersion
 	default:
 		c.kinds[sideEarlier] = karstFromDisk(t, *benchEarlier)
 		c.names[sideEarlier] = strings.TrimPrefix(filepath.Base(*benchEarlier), "kctl-")

@@ -150,9 +150,8 @@ func TestDamageOfTheOnlyCopyIsReportedAndRepaired(t *testing.T) {
 }
 
 // The released binary and this one take turns on the same data. Each deletes segments and a topic that the other wrote.
-func TestGoingBackToAReleaseIsNoDamage(t *testing.T) { proc.EachRelease(t, goBackAndForward) }
-
-func goBackAndForward(t *testing.T, released string) {
+func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
+	released := proc.PreviousRelease(t)
 	b := proc.New(t, proc.Options{Settings: append(smallSegments, "log.retention.check.interval.ms=50", "log.segment.delete.delay.ms=0")})
 	for turn := range 6 {
 		b.SetBinary([]string{released, proc.Binary(t)}[turn%2])

@@ -132,9 +132,9 @@ func TestLongSpreadJobsRunOnceInJava(t *testing.T) {
 }
 
 // Both clusters work at the same time, so a busy machine slows both alike.
-func TestLongSpreadJobsAreAsFastAsInRelease050(t *testing.T) {
+func TestLongSpreadJobsAreAsFastAsInThePreviousRelease(t *testing.T) {
 	const batches, size = 180, 100
-	clusters := []*cluster{serveQueues(t, proc.Release(t, "0.5.0")), serveQueues(t, proc.Binary(t))}
+	clusters := []*cluster{serveQueues(t, proc.PreviousRelease(t)), serveQueues(t, proc.Binary(t))}
 	for _, client := range []string{"java", "librdkafka", "franz-go"} {
 		t.Run(client, func(t *testing.T) {
 			var queues [2]*spreadJobs
@@ -150,7 +150,7 @@ func TestLongSpreadJobsAreAsFastAsInRelease050(t *testing.T) {
 				s.awaitRuns(batches * size)
 				rates[i] = 1000 * batches * size / (s.lastMs.Load() - beganMs[i])
 			}
-			t.Logf("%d jobs/s with 0.5.0, and %d now", rates[0], rates[1])
+			t.Logf("%d jobs/s with the release, and %d now", rates[0], rates[1])
 			if rates[1] < rates[0]*8/10 {
 				t.Error("that is over a fifth less")
 			}

@@ -168,7 +168,7 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 	if w.isRelease && w.requires(setUpHeading, upgrade.name) {
 		w.leaveOut("because the binary is a release", upgrade.name)
 	} else if w.requires(setUpHeading, upgrade.name) {
-		_, w.binary = proc.LastRelease(t)
+		w.binary = proc.PreviousRelease(t)
 	}
 	for _, name := range []string{mainSite, standbySite, drillSite} {
 		w.trust(&site{name: name})

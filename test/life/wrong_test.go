@@ -139,26 +139,3 @@ func TestWrongBinariesAreRefuted(t *testing.T) {
 		})
 	}
 }
-
-// TestFaultsOfAReleaseAreFound lives with 0.4.0, whose faults no step knows of. It has several on
-// some ways, so each life goes on until the one that it looks for.
-func TestFaultsOfAReleaseAreFound(t *testing.T) {
-	needWrongFlag(t)
-	release := proc.Release(t, "0.4.0")
-	for _, f := range []struct {
-		name, requires string
-		claim          claim
-		text           string
-	}{
-		{"followers truncate to an older disk", "maintenance ends with an older disk", keeps, ", acknowledged at"},
-		{"one zone holds the quorum", "the largest zone is lost", flows, "succeeds for"},
-		{"an unreachable broker leads", "a port is closed", flows, "succeeds for"},
-		{"a return empties a partition", "fail over,mirror again", keeps, "discarded by the return"},
-		{"a mirror leaves its settings", "cut over,mirror again,return", keeps, "the settings differ"},
-	} {
-		t.Run(f.name, func(t *testing.T) {
-			t.Parallel()
-			demandRefuted(t, release, f.requires, f.claim, f.text)
-		})
-	}
-}

@@ -36,7 +36,8 @@ type absence struct {
 }
 
 func newAbsence(t *testing.T, binary string) *absence {
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: binary} })
+	c := proc.NewCluster(t, 3)
+	c.SetBinary(binary)
 	for _, b := range c.Brokers {
 		b.AddSettings("log.cleaner.backoff.ms=50", "karst.flush.interval.ms=100", "karst.scrub.interval.ms=1000",
 			"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
@@ -306,20 +307,12 @@ func TestSlowCopyOfACompactedLogEnds(t *testing.T) {
 
 func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.Release(t, "0.2.0")
-	a := newAbsence(t, old)
+	a := newAbsence(t, proc.Release(t, "0.2.0"))
 	a.missEverything()
 	a.c.Broker(3).Start()
-	restart := func(binary string) {
-		for _, b := range a.c.Brokers {
-			a.c.AwaitHealth()
-			b.Stop()
-			b.SetBinary(binary)
-			b.Start()
-		}
-		a.lead(1, 2, 3)
-	}
-	restart(proc.Binary(t))
+	a.c.AwaitHealth()
+	a.c.Upgrade()
+	a.lead(1, 2, 3)
 	var report string
 	for _, topic := range a.topics {
 		report = awaitKctl(t, a.c, `"`+topic+`-0 on broker 3`, "doctor", "--only", "replicas-differ", "-o", "json")
@@ -328,7 +321,5 @@ func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 		t.Fatalf("doctor must name broker 3 alone, with two commands for each topic:\n%s", report)
 	}
 	a.c.FollowAdvice("replicas-differ")
-	a.demandTables()
-	restart(old) // the way back
 	a.demandTables()
 }

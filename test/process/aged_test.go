@@ -30,7 +30,7 @@ const (
 // eachLeads are orders of the replicas in which each broker leads once.
 var eachLeads = [][]int32{{2, 3, 1}, {3, 1, 2}, {1, 2, 3}}
 
-// agedCluster is three brokers of a release whose data has a past. Rolling upgrades begin from it,
+// agedCluster is three brokers of a release whose data has a past. Upgrade tests begin from it,
 // because on new logs every start and epoch is 0, so that a value which is lost or mixed up does no
 // harm. Its topics stay idle, since new records could mend what an upgrade has broken.
 type agedCluster struct {
@@ -46,9 +46,8 @@ func newAgedCluster(t *testing.T, released string, settings ...string) *agedClus
 	t.Helper()
 	settings = slices.Concat(quickCleaner, settings,
 		[]string{"offsets.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0"})
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options {
-		return proc.Options{Binary: released, Settings: slices.Clone(settings)}
-	})
+	c := proc.NewCluster(t, 3, settings...)
+	c.SetBinary(released)
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("topic", "create", agedWhole, agedTrimmed, agedTxns, "-p", "1", "-r", "3")

@@ -5,18 +5,59 @@ import (
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestBackupCommandsNameTheLevelThatAReleaseLacks(t *testing.T) {
+func TestStoreOfAReleaseIsContinuedAndRestored(t *testing.T) {
 	testkit.SlowParallel(t)
-	c, _ := releasedBroker(t)
-	c.Start()
-	for _, line := range []string{"backup list", "backup create", "backup restore --take-over", "store check"} {
-		if _, said, status := c.Kctl(strings.Fields(line)...); status != 7 || !strings.Contains(said, "cluster level 3") {
-			t.Errorf("kctl %s: status %d, %s", line, status, said)
-		}
+	// 0.3.0 is the only release that writes no heartbeats into the store.
+	for _, version := range []string{"0.3.0", proc.PreviousVersion} {
+		t.Run(version, func(t *testing.T) { continueAndRestoreStore(t, version) })
 	}
-	c.MustKctl("topic", "create", "t")
-	c.MustKctl("topic", "describe", "t")
-	c.MustKctl("topic", "delete", "t", "--yes")
+}
+
+func continueAndRestoreStore(t *testing.T, version string) {
+	released := proc.Release(t, version)
+	settings := []string{
+		"karst.store=file://" + t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0",
+		"remote.log.manager.task.interval.ms=50", "log.retention.check.interval.ms=100",
+	}
+	succeeds := func(s mirrorSite, command string) (said string) { // it waits out elections and the level's rise
+		testkit.Eventually(t, "kctl "+command+" succeeds", func() (ok bool) {
+			var status int
+			_, said, status = s.Kctl(strings.Fields(command)...)
+			return status == 0
+		})
+		return said
+	}
+	aged := newAgedCluster(t, released, settings...)
+	s := mirrorSite{t: t, Cluster: aged.c}
+	succeeds(s, "topic create t -r 3 -c remote.storage.enable=true -c local.retention.ms=1")
+	s.write("t", "a")
+	succeeds(s, "backup create")
+
+	next := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, settings...)}
+	next.whole()
+	if version == "0.3.0" { // the plan warns that it may still run
+		demandText(t, succeeds(next, "backup restore --take-over --dry-run"), "writes no heartbeats")
+	}
+
+	const values = "a b"
+	s.Upgrade()
+	s.whole()
+	s.write("t", "b")
+	succeeds(s, "backup create")
+	succeeds(s, "backup restore --topic t --as restored")
+	s.demandValues("restored", values)
+	succeeds(s, "backup create")
+	s.demandValues("t", values)
+	aged.end()
+	s.MustKctl("backup", "verify", "--all", "--deep")
+	for _, b := range s.Brokers {
+		b.Kill()
+	}
+
+	next.MustKctl("backup", "restore", "--take-over", "--owner-is-gone")
+	next.demandValues("t", values)
+	next.demandValues("restored", values)
 }

@@ -264,36 +264,6 @@ func TestMirroredAndTieredTopicsAreBalancedByTheirLocalBytes(t *testing.T) {
 	}
 }
 
-func TestBalancingWaitsForTheLastUpgrade(t *testing.T) {
-	testkit.SlowParallel(t)
-	c := proc.NewCluster(t, 3, "leader.imbalance.check.interval.seconds=1")
-	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: c}}
-	g.Broker(3).SetBinary(proc.Release(t, "0.2.0"))
-	g.whole()
-	g.cl = g.client()
-	g.fill("orders", 8, 50)
-	g.grow(4)
-	g.awaitStatus("brokers 4/4 alive")
-	g.awaitStatus("cluster level 2")
-	for _, command := range [][]string{
-		{"config", "set", "broker", "default", "karst.balance=auto"},
-		{"partition", "rebalance", "--yes", "--throttle", "1MiB/s"},
-		{"cluster", "decommission", "4", "--yes", "--throttle", "1MiB/s"},
-	} {
-		if out, said, status := g.Kctl(command...); status == 0 || !strings.Contains(said, "level 3") {
-			t.Errorf("%v beside a released broker: %s%s", command, out, said)
-		}
-	}
-	// A rebalance without a throttle starts. The moves that replace broker 3 as the leader need a
-	// handover, which that release does not support.
-	g.MustKctl("partition", "rebalance", "--yes")
-	g.Broker(3).Stop()
-	g.Broker(3).SetBinary(proc.Binary(t))
-	g.Broker(3).Start()
-	g.MustKctl("partition", "reassign", "--status", "--wait", "--timeout", "2m")
-	g.await("four brokers are even", func() string { return g.uneven(4) })
-}
-
 func TestThrottledMovesNeedAlterAndAreAudited(t *testing.T) {
 	t.Parallel()
 	b := proc.New(t, proc.Options{

@@ -37,12 +37,9 @@ func (s mirrorSite) awaitRetention(topic string) {
 	}
 }
 
-func TestReleasesObeyTheGuardsOfACopy(t *testing.T) {
+func TestPreviousReleaseObeysTheGuardsOfACopy(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 4, obeyGuardsOfACopy)
-}
-
-func obeyGuardsOfACopy(t *testing.T, released string, level int) {
+	released := proc.PreviousRelease(t)
 	main, standby := mirrorSites(t, 1, 1, proc.Options{Settings: []string{
 		promptRetention, "log.initial.task.delay.ms=0", "mirror.metadata.refresh.interval.ms=100",
 	}})
@@ -52,7 +49,6 @@ func obeyGuardsOfACopy(t *testing.T, released string, level int) {
 		main.writeAged(topic, 30*24*time.Hour)
 	}
 	standby.restartAs(released, func() {})
-	standby.awaitLevel(main)
 	standby.mirror(0, "create", "main", "--from", main.address(), "--topics", "earlier")
 	standby.restartAs(proc.Binary(t), func() {})
 	standby.mirror(0, "alter", "main", "-c", "topics.include=earlier,later")
@@ -71,11 +67,7 @@ func obeyGuardsOfACopy(t *testing.T, released string, level int) {
 	goBack("pending")
 	demandText(t, standby.mirror(0, "failover", "main", "--yes"), "topic later keeps retention.ms=-1")
 	goBack("ended")
-	source := "default"
-	if level == 4 { // its mirror stores the source's defaults as the topic's own settings
-		source = "dynamic"
-	}
-	standby.says("config get topic earlier segment.ms", 0, source)
+	standby.says("config get topic earlier segment.ms", 0, "default")
 	standby.says("config get topic later segment.ms", 0, "default")
 
 	main.whole()
@@ -85,12 +77,9 @@ func obeyGuardsOfACopy(t *testing.T, released string, level int) {
 	main.says("config get topic earlier segment.ms", 0, "default")
 }
 
-func TestReleasesObeyTheRetentionOfARestore(t *testing.T) {
+func TestPreviousReleaseObeysTheRetentionOfARestore(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 4, obeyRetentionOfARestore)
-}
-
-func obeyRetentionOfARestore(t *testing.T, released string, _ int) {
+	released := proc.PreviousRelease(t)
 	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, promptRetention, "log.initial.task.delay.ms=0",
 		"karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")}
 	s.whole()

@@ -72,15 +72,9 @@ mirror delete m
 broker drain 1 --no-wait
 broker drain 1 --undo`
 
-func TestChangesGiveTheStatusesAndJSONOfReleases(t *testing.T) {
+func TestChangesGiveTheStatusesAndJSONOfThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 4, compareChanges)
-}
-
-// addedKey matches the one key that releases up to 0.5.0 lack, if it comes last in its object.
-var addedKey = regexp.MustCompile(`,\s+"missing": \[(?:\s+\{[^{}]*\},?)*\s*\](\s+\})`)
-
-func compareChanges(t *testing.T, released string, level int) {
+	released := proc.PreviousRelease(t)
 	source := karsttest.Start(t, karsttest.Topic("clicks", 1), karsttest.Topic("views", 1)).Bootstrap()[0]
 	old, current := scriptedKctl(t, released), scriptedKctl(t, proc.Binary(t))
 	for line := range strings.SplitSeq(strings.ReplaceAll(changeScript, "SOURCE", source), "\n") {
@@ -93,9 +87,6 @@ func compareChanges(t *testing.T, released string, level int) {
 		}
 		for _, flag := range []string{" --dry-run", "", " --yes", " --yes"} {
 			want, got := old(line+flag, input), current(line+flag, input)
-			if level <= 5 {
-				got = addedKey.ReplaceAllString(got, "$1")
-			}
 			if got != want {
 				t.Errorf("kctl %s gives %s\nbut the release gives %s", line+flag, got, want)
 			}

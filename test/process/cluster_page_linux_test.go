@@ -66,8 +66,8 @@ func TestClusterPage(t *testing.T) {
 func TestClusterPageAdoptsARelease(t *testing.T) {
 	p := newPackageSite(t)
 	defer p.showJournals()
-	p.makeOldPackage(proc.Release(t, "0.6.0")) // the last release without `kctl cluster setup`
-	byHand, err := os.ReadFile("testdata/site/cluster-0.6.0.sh")
+	p.makeOldPackage(proc.PreviousRelease(t))
+	byHand, err := os.ReadFile("testdata/site/manual-setup.sh")
 	p.check(err)
 	p.sh("RECEIVER=http://" + receiver + "\n" + string(byHand))
 	p.startLoad()
@@ -220,9 +220,9 @@ func (p *packageSite) showJournals() {
 func (p *packageSite) makeOldPackage(kctl string) {
 	p.sh(fmt.Sprintf(`dpkg-deb --raw-extract karst_0.9.0_amd64.deb first
 		install '%s' first/usr/bin/kctl; sed -i /^#/d first/etc/karst/server.properties
-		rm first/DEBIAN/md5sums first/usr/sbin/karst-configure
-		sed -i 's/^Version: .*/Version: 0.6.0/' first/DEBIAN/control
-		dpkg-deb -Znone --build first karst_0.6.0_amd64.deb`, kctl))
+		rm first/DEBIAN/md5sums
+		sed -i 's/^Version: .*/Version: %s/' first/DEBIAN/control
+		dpkg-deb -Znone --build first previous.deb`, kctl, proc.PreviousVersion))
 }
 
 // startLoad lets franz-go and kcat write about 20 records a second each. Those of kcat are long,

@@ -2,7 +2,6 @@ package process
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -21,9 +20,8 @@ import (
 
 func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {
 	t.Helper()
-	c := proc.NewClusterOf(t, 1, func(int) proc.Options {
-		return proc.Options{Binary: proc.Release(t, "0.2.0"), Settings: settings}
-	})
+	c := proc.NewCluster(t, 1, settings...)
+	c.SetBinary(proc.Release(t, "0.2.0"))
 	c.Broker(1).SetFlags("--bootstrap")
 	return c, c.Broker(1)
 }
@@ -63,19 +61,13 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	noError(t, os.RemoveAll(logs))
 	noError(t, os.CopyFS(logs, os.DirFS(before)))
 	b.Start()
-	const only = "--only=hanging-transaction"
-	demandText(t, awaitKctl(t, c, "__consumer_offsets-0", "doctor", only), "out-0",
-		"last transaction, which is probably this one, was committed", "kctl txn commit")
 
-	// Today's broker writes the markers itself while the metadata log has the decision. A snapshot of
+	// This build writes the markers itself while the metadata log has the decision. A snapshot of
 	// the release drops it; recovering the quorum is the quick way to one.
 	b.Stop()
-	released := proc.Release(t, "0.2.0")
-	if out, err := exec.Command(released, "cluster", "recover", "--data", b.Data, "--yes").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, out)
-	}
-	b.SetBinary(proc.Binary(t))
-	b.Start()
+	c.MustKctl("cluster", "recover", "--data", b.Data, "--yes")
+	c.Upgrade()
+	const only = "--only=hanging-transaction"
 	c.AwaitHealth()
 	doctor, _, status := c.Kctl("doctor", only)
 	demandText(t, doctor, "out-0", "__consumer_offsets-0", "the coordinator committed the transaction")
@@ -114,9 +106,7 @@ func TestDoctorNamesWhatAReleaseImportedAndStored(t *testing.T) {
 	_, err := kadm.NewClient(client(t, b.Addr)).CreateTopic(within(t), 1, 1,
 		map[string]*string{"max.message.bytes": new("0")}, "own")
 	noError(t, err)
-	b.Stop()
-	b.SetBinary(proc.Binary(t))
-	b.Start()
+	c.Upgrade()
 
 	settings := awaitKctl(t, c, "topic own max.message.bytes", "doctor", "--only=setting-outdated")
 	demandText(t, settings, "broker 1 log.cleaner.backoff.ms")

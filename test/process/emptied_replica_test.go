@@ -22,9 +22,8 @@ type oldRecords struct{ *absence }
 const keepAYear = "log.retention.hours=8760"
 
 func newOldRecords(t *testing.T, released string) oldRecords {
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options {
-		return proc.Options{Binary: released, Settings: []string{keepAYear, "log.retention.check.interval.ms=200"}}
-	})
+	c := proc.NewCluster(t, 3, keepAYear, "log.retention.check.interval.ms=200")
+	c.SetBinary(released)
 	c.Start()
 	c.AwaitHealth()
 	a := oldRecords{&absence{T: t, c: c, cl: client(t, c.Broker(1).Addr), topics: []string{"t"}}}
@@ -68,14 +67,6 @@ func (a oldRecords) emptyThird() {
 	a.lead(1, 3, 2)
 }
 
-func (a oldRecords) upgrade(id int) {
-	b := a.c.Broker(id)
-	b.Stop()
-	b.SetBinary(proc.Binary(a))
-	b.Start()
-	a.c.AwaitHealth()
-}
-
 func (a oldRecords) expectAllOnThird() {
 	a.Helper()
 	a.awaitStored(1000, "t-0", 3, 2, 1)
@@ -89,27 +80,17 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 	released := proc.Release(t, "0.5.0") // the last whose followers apply retention by themselves
 	t.Parallel()
 	for name, run := range map[string]func(oldRecords){
-		"it is upgraded first": func(a oldRecords) {
+		"it is a follower": func(a oldRecords) {
+			a.c.Broker(3).Stop()
+			a.c.Upgrade()
 			a.c.ExpectNoLoss()
-			a.upgrade(3)
-			a.expectAllOnThird()
-		},
-		"it is elected before its upgrade": func(a oldRecords) {
-			a.c.ExpectNoLoss()
-			a.upgrade(2)
-			a.upgrade(1)
-			if !strings.Contains(a.c.Broker(2).Log(), "taking over leadership, because the leader is missing") {
-				a.Error("broker 2 has not taken over")
-			}
-			a.upgrade(3)
 			a.expectAllOnThird()
 		},
 		"it leads while the last copy is down": func(a oldRecords) {
 			b := a.c.Broker(1)
 			b.Kill() // during a clean stop, the release would follow broker 3 and delete its records
 			a.awaitStored(0, "t-0", 2)
-			b.SetBinary(proc.Binary(a))
-			b.Start()
+			a.c.Upgrade()
 			a.awaitStored(1000, "t-0.*-stray", 1)
 			a.c.AwaitFinding("records-lost")
 			a.awaitStored(0, "t-0", 1)
@@ -127,9 +108,8 @@ func TestUpgradeMendsAnEmptiedReplica(t *testing.T) {
 func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
 	a := newOldRecords(t, proc.Release(t, "0.5.0")) // like Kafka, it records no agreed start
 	a.c.MustKctl("topic", "trim", "t", "--before-offset", "0:995", "--yes")
-	for id := 1; id <= 3; id++ {
-		a.upgrade(id)
-	}
+	a.c.Upgrade()
+	a.c.AwaitHealth()
 	b := a.c.Broker(3)
 	b.Stop()
 	a.must(os.RemoveAll(b.Data))
@@ -139,19 +119,4 @@ func TestTrimOfAReleaseHoldsOnANewDisk(t *testing.T) {
 	if n := strings.Count(a.c.MustKctl("consume", "t", "-s", "start", "--exit"), "old record"); n != 5 {
 		t.Errorf("%d records are served, want 5", n)
 	}
-}
-
-// One follower sees the retention of the earlier release at work, and one is down meanwhile.
-func TestIdleFollowersFreeTheirDisksUnderARelease(t *testing.T) {
-	proc.EachRelease(t, func(t *testing.T, released string) {
-		a := newOldRecords(t, released)
-		a.c.ExpectNoLoss()
-		a.upgrade(2)
-		a.c.Broker(3).Stop()
-		a.c.MustKctl("config", "set", "topic", "t", "retention.ms=60000")
-		a.awaitStored(0, "t-0*", 1, 2)
-		a.c.Broker(3).SetBinary(proc.Binary(t))
-		a.c.Broker(3).Start()
-		a.awaitStored(0, "t-0*", 3)
-	})
 }

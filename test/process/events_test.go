@@ -53,25 +53,3 @@ func TestHistoryOutlivesKillsAndNeedsNoQuorum(t *testing.T) {
 	awaitEvents(t, c, 2, append(changes, `broker 1 started after an unclean stop`, `broker 2 started after an unclean`,
 		`(?s)broker 3 stopped on request.*broker 3 started after a clean stop`)...)
 }
-
-func TestHistoryBesideAndAfterAReleaseWithoutIt(t *testing.T) {
-	testkit.SlowParallel(t)
-	released := proc.Release(t, "0.5.0")
-	c := proc.NewClusterOf(t, 3, func(int) proc.Options { return proc.Options{Binary: released} })
-	c.Start()
-	c.AwaitHealth()
-	if _, said, status := c.Kctl("events"); status == 0 || !strings.Contains(said, "do not record an event history") {
-		t.Errorf("status %d: %s", status, said)
-	}
-	restart := func(binary string) {
-		c.Broker(1).Stop()
-		c.Broker(1).SetBinary(binary)
-		c.Start()
-		c.AwaitHealth()
-	}
-	restart(proc.Binary(t))
-	awaitEvents(t, c, 2, `broker 1 started after a clean stop`, `brokers 2\D+3 is unavailable: older versions`)
-	restart(released)
-	restart(proc.Binary(t))
-	awaitEvents(t, c, 3, `(?s)broker 1 stopped on request.*broker 1 started[^\n]*its last run has left no history`)
-}

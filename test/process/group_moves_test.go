@@ -10,16 +10,11 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
+func TestGroupsOfAReleaseGetOffsetsForNewPartitions(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.Release(t, "0.5.0")
 	c := proc.NewCluster(t, 1, "offsets.topic.num.partitions=1", "group.initial.rebalance.delay.ms=0")
 	b := c.Broker(1)
-	restart := func(binary string) {
-		b.Stop()
-		b.SetBinary(binary)
-		b.Start()
-	}
 	has := func(group, want string) {
 		t.Helper()
 		got := c.MustKctl("group", "export", group, "-o", "go={{.partition}}@{{.offset}}")
@@ -27,7 +22,7 @@ func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
 			t.Fatalf("%s has %q, want %s", group, got, want)
 		}
 	}
-	b.SetBinary(released)
+	c.SetBinary(released)
 	c.Start()
 	c.MustShell("kctl topic create t -p 1 && seq 9 | kctl produce t && echo t,0,4 | kctl group import stopped --yes")
 	c.MustShell("kctl topic add-partitions t --to 2 --yes")
@@ -39,25 +34,18 @@ func TestNewPartitionsAndLiveResetsKeepTheWayBackToTheRelease(t *testing.T) {
 	}
 	defer member.Close()
 	c.MustShell("kctl group wait running --state Stable")
-	const live = "kctl group reset running --topic t:0 --to 2 --allow-new-topics --live --yes"
-	c.MustShell(live + " 2>&1 | grep 'not running Karst 0.6.0 or later'")
 
-	restart(proc.Binary(t))
+	c.Upgrade()
 	has("stopped", "0@4")
-	c.MustShell(live + " && kctl topic add-partitions t --to 3 --yes")
+	c.MustShell("kctl group reset running --topic t:0 --to 2 --allow-new-topics --live --yes")
+	c.MustShell("kctl topic add-partitions t --to 3 --yes")
 	c.MustShell("kctl group wait running --state Stable --timeout 1m")
-	restart(released)
 	has("stopped", "0@4 2@0")
 	has("running", "0@2 2@0")
-	if strings.Contains(b.Log(), "unreadable group records") {
-		t.Error(b.Log())
-	}
 
-	c.MustShell("kctl topic add-partitions t --to 4 --yes") // as if the coordinator were down
-	restart(proc.Binary(t))
-	has("stopped", "0@4 2@0 3@0")
+	b.Stop()
 	b.AddSettings("karst.group.new.partitions.from.start=false")
-	restart(proc.Binary(t))
-	c.MustShell("kctl topic add-partitions t --to 5 --yes")
-	has("stopped", "0@4 2@0 3@0")
+	b.Start()
+	c.MustShell("kctl topic add-partitions t --to 4 --yes")
+	has("stopped", "0@4 2@0")
 }

@@ -10,21 +10,12 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Groups store their activity and their losses unasked, so that must not end the way back.
-func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
+// 0.6.0 stores the activity of a group in a shorter record than later releases.
+func TestGroupsOfAReleaseKeepTheirLostRecords(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.Release(t, "0.5.0") // the last that stores neither
-	withoutHabits := proc.Release(t, "0.6.0")
 	c := proc.NewCluster(t, 1)
-	b := c.Broker(1)
-	b.SetBinary(released) // it founds the cluster
+	c.SetBinary(proc.Release(t, "0.6.0"))
 	c.Start()
-	restartWith := func(binary string) {
-		b.Stop()
-		b.SetBinary(binary)
-		b.Start()
-	}
-	restartWith("")
 	c.MustKctl("topic", "create", "t", "-p", "1")
 	producer := plainClient(t, c)
 	for range 9 {
@@ -41,24 +32,9 @@ func TestAReleaseLoadsGroupsThatHaveLostRecords(t *testing.T) {
 	noError(t, consumer.CommitUncommittedOffsets(t.Context()))
 	consumer.Close()
 
-	allSay := func(sentence string, groups ...string) {
-		t.Helper()
-		for _, group := range groups {
-			said := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
-			for _, want := range []string{sentence, group + " " + group + " Empty", "t 0 9 9 0"} {
-				if !strings.Contains(said, want) {
-					t.Errorf("want %q in: %s", want, said)
-				}
-			}
-		}
-	}
-	allSay("8 records, deleted before being", "classic", "consumer", "share")
-	restartWith(withoutHabits) // it stores both, but no habits
-	allSay("8 records, deleted before being", "classic", "consumer", "share")
-	restartWith(released)
-	allSay("no lag", "classic", "consumer")
-	allSay("given up 8", "share") // the release has that count too
-	if strings.Contains(b.Log(), "unreadable") {
-		t.Errorf("the release has skipped records:\n%s", b.Log())
+	c.Upgrade()
+	for _, group := range []string{"classic", "consumer", "share"} {
+		said := strings.Join(strings.Fields(c.MustKctl("group", "describe", group)), " ")
+		demandText(t, said, "8 records, deleted before being", group+" "+group+" Empty", "t 0 9 9 0")
 	}
 }

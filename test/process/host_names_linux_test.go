@@ -37,7 +37,7 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 			{"listeners=k3:9092 karst.cluster.advertise=k3:9093", "k3"},
 		},
 	}
-	proc.EachRelease(t, func(t *testing.T, released string) {
+	proc.EachRelease(t, func(t *testing.T, released string, _ int) {
 		for name, brokers := range clusters {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
@@ -54,12 +54,17 @@ func TestUpgradeKeepsBrokersReachable(t *testing.T) {
 					s.startService(hosts[i], settings...)
 				}
 				s.sh("kctl cluster health --wait --brokers 3; kctl topic create load -p 3 -r 3")
-				d, finish := s.load("load", "9092", s.dialer(nil))
-				for _, host := range hosts {
-					s.sh(on(host, "mount --bind /usr/local/bin/kctl-new /usr/local/bin/kctl; systemctl restart karst") +
-						"; kctl cluster health --wait --brokers 3")
-					d.Progress(20)
+				for _, command := range []string{
+					"systemctl stop karst", "mount --bind /usr/local/bin/kctl-new /usr/local/bin/kctl",
+					"systemctl start --no-block karst",
+				} {
+					for _, host := range hosts {
+						s.sh(on(host, command))
+					}
 				}
+				s.sh("kctl cluster health --wait --brokers 3")
+				d, finish := s.load("load", "9092", s.dialer(nil))
+				d.Progress(20)
 				finish()
 			})
 		}

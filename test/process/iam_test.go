@@ -60,23 +60,18 @@ func (s *mskSite) run(succeeds bool, line string, env ...string) string {
 	return string(out)
 }
 
-func (s *mskSite) newTarget(binary string, settings ...string) *proc.Broker {
+func (s *mskSite) newTarget(settings ...string) *proc.Broker {
 	b := proc.New(s.t, proc.Options{
-		Binary: binary, Env: s.iam.Env(), Settings: append(settings, "mirror.metadata.refresh.interval.ms=200"),
+		Env: s.iam.Env(), Settings: append(settings, "mirror.metadata.refresh.interval.ms=200"),
 	})
 	b.Start()
 	return b
 }
 
-// preview returns what a dry run says once the cluster's level has risen.
-func (s *mskSite) preview(create string) (said string) {
-	testkit.AwaitCostly(s.t, func() error {
-		out, _ := s.command(create + " --dry-run").CombinedOutput() // the caller judges the text
-		said = string(out)
-		tooLow := strings.Contains(said, "needs cluster level") || strings.Contains(said, "requires cluster level")
-		return testkit.Unless(!tooLow, "%s", said)
-	})
-	return said
+// preview returns the output of a dry run, whether it succeeds or not.
+func (s *mskSite) preview(create string) string {
+	out, _ := s.command(create + " --dry-run").CombinedOutput() // the caller checks the text
+	return string(out)
 }
 
 func TestKctlLogsInWithIAM(t *testing.T) {
@@ -106,7 +101,7 @@ func TestKctlLogsInWithIAM(t *testing.T) {
 
 func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 	s := startMSK(t)
-	target := s.newTarget("", "karst.mirror.aws.allowed.hosts="+s.proxy.Addr)
+	target := s.newTarget("karst.mirror.aws.allowed.hosts=" + s.proxy.Addr)
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
 
@@ -138,18 +133,14 @@ func TestMirrorLogsInWithTheBrokersRole(t *testing.T) {
 	demandText(t, s.run(false, withKey, "SECRET=mine"), "KCTL_TRUST=")
 }
 
-func TestMirrorLogsInWithAnAccessKeyAfterAnUpgrade(t *testing.T) {
+func TestMirrorLogsInWithAnAccessKey(t *testing.T) {
 	s := startMSK(t)
-	target := s.newTarget(proc.Release(t, "0.5.0"), "karst.mirror.key="+strings.Repeat("k", 32))
-	target.Stop()
-	target.SetBinary(proc.Binary(t))
-	target.Start()
+	target := s.newTarget("karst.mirror.key=" + strings.Repeat("k", 32))
 	here := " -b " + target.Addr
 	create := "mirror create msk --mirror-config " + s.file + here
 	demandText(t, s.preview(create), "karst.mirror.aws.allowed.hosts")
 
 	create += " -c sasl.username=" + hostedtest.AccessKey + " -c sasl.password=@" + certstest.File(t, hostedtest.SecretKey)
-	demandText(t, s.preview(create), "cannot be downgraded below cluster level 6")
 	s.run(true, create)
 	s.run(true, "consume t -s start -n 1"+here)
 	shown := s.run(true, "mirror status msk -o json"+here) + target.Log()

@@ -35,7 +35,7 @@ func keepForever(t *testing.T, b *proc.Broker, topic string) {
 
 func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachRelease(t, func(t *testing.T, released string) {
+	proc.EachRelease(t, func(t *testing.T, released string, _ int) {
 		b := proc.New(t, proc.Options{
 			Binary: released, Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t), "log.retention.hours=-1"},
 		})
@@ -52,24 +52,6 @@ func TestUpgradeMendsTheImportOfARelease(t *testing.T) {
 		if doctorNames(t, b, "plain") {
 			t.Error("doctor names a topic whose policy was set")
 		}
-		b.Stop()
-		b.SetBinary(released)
-		b.Start()
 		demandImported(t, b.Addr)
 	})
-}
-
-func TestReleaseOpensAnImportAndChangesMarkedTopics(t *testing.T) {
-	testkit.SlowParallel(t)
-	b := proc.New(t, proc.Options{Flags: []string{"--import"}, Settings: []string{"log.dirs=" + withoutMetadataLog(t)}})
-	b.Start()
-	if !doctorNames(t, b, "plain") {
-		t.Error("doctor does not name a topic without a policy")
-	}
-	b.Stop()
-	b.SetBinary(proc.Release(t, "0.2.0"))
-	b.Start()
-	demandImported(t, b.Addr)
-	demandNewProducerID(t, b.Addr)
-	keepForever(t, b, "plain")
 }

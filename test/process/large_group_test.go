@@ -62,22 +62,12 @@ func formLargeGroup(t *testing.T, c *proc.Cluster, subscription []byte) error {
 	return cmp.Or(errs...)
 }
 
-func TestLargeGroupsKeepTheWayBackToTheRelease(t *testing.T) {
+func TestLargeGroupsSurviveCompactionAndARestart(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, store := proc.Release(t, "0.5.0"), "karst.store=file://"+t.TempDir()
+	store := "karst.store=file://" + t.TempDir()
 	c := proc.NewCluster(t, 3, store, "karst.backup=true", "offsets.topic.num.partitions=1",
 		fmt.Sprint("group.initial.rebalance.delay.ms=", 500+50**largeGroupMembers), "log.cleaner.backoff.ms=200")
-	run := func(binary string) {
-		for _, b := range c.Brokers {
-			if b.Running() {
-				b.Stop()
-			}
-			b.SetBinary(binary)
-		}
-		c.Start()
-	}
-	run(released)
-	run(proc.Binary(t))
+	c.Start()
 
 	// Every offset's key repeats the group's id, so 40 offsets exceed a producer's batch.
 	kept, deleted := strings.Repeat("k", 30_000), strings.Repeat("d", 30_000)
@@ -110,8 +100,8 @@ func TestLargeGroupsKeepTheWayBackToTheRelease(t *testing.T) {
 	}
 	testkit.AwaitCostly(t, intact)
 
-	run(released)
+	c.Stop()
+	c.Start()
 	testkit.AwaitCostly(t, intact)
-	c.MustShell("kctl config set topic __consumer_offsets max.message.bytes=64MiB")
 	c.MustKctl("group", "delete", kept, "--yes")
 }

@@ -110,13 +110,10 @@ func TestLogDirsCanBeCordonedButNotAll(t *testing.T) {
 func TestLogDirsThatAReleaseHasAllCordonedStillServe(t *testing.T) {
 	c, _, _ := twoRelativeDirs(t)
 	released := proc.Release(t, "0.6.0") // the last release that allows cordoning all log directories
-	b := c.Broker(1)
-	b.SetBinary(released)
-	b.Start()
+	c.SetBinary(released)
+	c.Start()
 	c.MustKctl("config", "set", "broker", "1", "cordoned.log.dirs=*")
-	b.Stop()
-	b.SetBinary(proc.Binary(t))
-	b.Start()
+	c.Upgrade()
 	c.MustKctl("config", "set", "broker", "1", "log.cleaner.threads=2")
 	c.MustKctl("topic", "create", "t")
 	c.MustKctl("produce", "t", "--gen", "keys=1")

@@ -3,7 +3,6 @@ package process
 import (
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"strings"
 	"testing"
 
@@ -23,15 +22,10 @@ func TestOversizedConfigValueFromAReleaseCanBeRemoved(t *testing.T) {
 	oversized := partitionops.LeaderReplicas + "=" + strings.Join(pairs, ",")
 	c := proc.NewCluster(t, 1)
 	b := c.Broker(1)
-	b.SetBinary(released)
-	b.Start()
-	create := exec.Command(released, "topic", "create", "t", "-c", oversized, "-c", "retention.ms=86400000", "-b", b.Addr)
-	if out, err := create.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %.300s", err, out)
-	}
-	b.Stop()
-	b.SetBinary(proc.Binary(t))
-	b.Start()
+	c.SetBinary(released)
+	c.Start()
+	c.MustKctl("topic", "create", "t", "-c", oversized, "-c", "retention.ms=86400000")
+	c.Upgrade()
 
 	demandText(t, c.MustKctl("config", "get", "topic", "t"), "86400000", "(hidden)")
 	c.MustKctl("config", "set", "topic", "t", "retention.ms=172800000")

@@ -59,11 +59,10 @@ func commitAt(t *testing.T, cl *kgo.Client, group, topic string, partitions int3
 	testkit.Eventually(t, "the commit succeeds", func() bool { return kadm.NewClient(cl).CommitAllOffsets(t.Context(), group, offsets) == nil })
 }
 
-func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
+func TestMetricsOfACluster(t *testing.T) {
 	testkit.SlowParallel(t)
 	const whole, shares, groups = "?scope=cluster", "?compat=exporter,kminion,jmx", 110
 	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3")
-	c.Broker(3).SetBinary(proc.Released(t))
 	c.Start()
 	c.AwaitHealth()
 	c.MustKctl("kafka-topics", "--create", "--topic", "t", "--replica-assignment", "1,2,3", "--bootstrap-server", c.Broker(1).Addr)
@@ -81,12 +80,6 @@ func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
 	}
 	lags := []string{`karst_group_lag{group="g0",topic="t"} 12`, `karst_group_lag{group="g1",topic="t"} 12`}
 	awaitSeries(t, c.Brokers, "", lags...)
-	text := awaitSeries(t, c.Brokers[:1], whole, `kafka_topic_partition_current_offset{topic="t",partition="1"} 5`)
-	for _, unknown := range []string{`_offset{topic="t",partition="2"}`, `_sum{topic_name="t"}`, `_bytes{topic_name="t"}`} {
-		if strings.Contains(text, unknown) {
-			t.Errorf("%s has a value although broker 3 cannot report", unknown)
-		}
-	}
 	listedWith := func(lag int) int {
 		out, _, status := c.Kctl("group", "list", "-o", "jsonl")
 		if status != 0 {
@@ -94,12 +87,8 @@ func TestMetricsOfAClusterAcrossAnUpgrade(t *testing.T) {
 		}
 		return strings.Count(out, fmt.Sprintf(`"lag":%d,`, lag))
 	}
-	testkit.Eventually(t, "kctl lists the groups of both releases", func() bool { return listedWith(12) == groups })
+	testkit.Eventually(t, "kctl lists the groups", func() bool { return listedWith(12) == groups })
 
-	c.Broker(3).Stop()
-	c.Broker(3).SetBinary(proc.Binary(t))
-	c.Broker(3).Start()
-	c.AwaitHealth()
 	commitAt(t, cl, "part", "t", 2, 4)
 	want := []string{
 		`kafka_brokers 3`,

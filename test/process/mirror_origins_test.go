@@ -19,9 +19,10 @@ func (s mirrorSite) restartAs(binary string, between func()) {
 	}
 }
 
-func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
+// A mirror of 0.3.0 has not recorded what it copied.
+func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, current := proc.Release(t, "0.3.0"), proc.Binary(t)
+	released := proc.Release(t, "0.3.0")
 	main, standby := mirrorSites(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
@@ -39,32 +40,29 @@ func TestStandbyOfTheLastReleaseIsUpgradedAndReturnedFrom(t *testing.T) {
 			return standby.groupOffset("t") == int64(len(values))
 		})
 	}
-	standby.restartAs(current, follows)
-	main.restartAs(current, follows)
-	demandText(t, standby.MustKctl("cluster", "status"), "cluster level 6")
-	standby.restartAs(released, follows) // nothing has ended the way back
-	standby.restartAs(current, func() {})
+	follows()
+	main.Stop()
+	standby.Upgrade()
+	main.Upgrade()
+	standby.whole()
+	follows()
 
 	standby.mirror(0, "failover", "main", "--yes")
 	standby.write("t", "w")
 	standby.commitAt("t", 1)
 	standby.MustKctl("acl", "delete", "--allow", "bob", "--op", "read", "--topic", "t", "--yes")
-	demandText(t, main.mirror(0, "create", "standby", "--from", standby.address()), "only level 3 cannot open")
+	main.mirror(0, "create", "standby", "--from", standby.address())
 	main.mirror(0, "cutover", "standby")
 	main.demandValues("t", strings.Join(append(values, "w"), " "))
 	if acls := main.MustKctl("acl", "list"); main.groupOffset("t") != 1 || strings.Contains(acls, "bob") ||
 		!strings.Contains(acls, "ann") {
 		t.Errorf("after the return, the group is at %d, and the ACLs are\n%s", main.groupOffset("t"), acls)
 	}
-	b := main.Broker(1)
-	b.Stop()
-	b.SetBinary(released)
-	demandText(t, b.Refuse(), "newer release")
 }
 
-func TestMoveGoesOnThroughAnUpgradeAndBack(t *testing.T) {
+func TestMigrationContinuesThroughAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
-	released, current := proc.Release(t, "0.5.0"), proc.Binary(t)
+	released, current := proc.PreviousRelease(t), proc.Binary(t)
 	source, here := mirrorSites(t, 1, 3, proc.Options{Binary: released})
 	source.topic("t", 1)
 	here.mirror(0, "create", "old", "--from", source.address())

@@ -41,6 +41,7 @@ func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, loc
 	}
 	site := func(n int) mirrorSite {
 		c := proc.NewClusterOf(t, n, func(int) proc.Options { return o })
+		c.SetBinary(o.Binary)
 		for _, b := range c.Brokers {
 			b.Launch()
 		}

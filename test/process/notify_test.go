@@ -132,12 +132,9 @@ func TestABrokerThatKeepsCrashingIsAFinding(t *testing.T) {
 	}
 }
 
-func TestAcceptedFindingsOutlastAnUpgradeAndTheWayBack(t *testing.T) {
+func TestAcceptedFindingsOutlastAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 6, keepAcceptedFindings)
-}
-
-func keepAcceptedFindings(t *testing.T, old string, _ int) {
+	old := proc.PreviousRelease(t)
 	c := proc.NewCluster(t, 3)
 	c.Broker(1).SetBinary(old)
 	c.Broker(2).SetBinary(old)

@@ -103,9 +103,9 @@ func TestLoneBrokerRefusesMetadataThatIsOlderThanItsLogs(t *testing.T) {
 }
 
 // The release gets the directory straight from the recovery, and again after a run of this version.
-func TestReleaseServesARecoveredDirectory(t *testing.T) {
+func TestPreviousReleaseServesARecoveredDirectory(t *testing.T) {
 	testkit.SlowParallel(t)
-	released := proc.Release(t, "0.5.0")
+	released := proc.PreviousRelease(t)
 	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1)}
 	b := s.Broker(1)
 	b.SetBinary(released)

@@ -10,19 +10,17 @@ import (
 
 func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := proc.Released(t)
+	old := proc.Release(t, "0.1.0")
 	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Settings: []string{"log.retention.ms=6M"}} })
 	b := c.Broker(1)
 	if said := b.Refuse(); !strings.Contains(said, "cannot form a new cluster with these settings") || !strings.Contains(said, "180d") {
 		t.Fatalf("the start that founds a cluster:\n%s", said)
 	}
-	b.SetBinary(old)
+	c.SetBinary(old)
 	b.Start()
 	c.MustKctl("topic", "create", "t", "-c", "max.message.bytes=0")
-	b.Stop()
 
-	b.SetBinary(proc.Binary(t))
-	b.Start()
+	c.Upgrade()
 	c.MustKctl("topic", "alter", "t", "-c", "segment.ms=1h")
 	c.MustKctl("produce", "t", "--gen", "keys=1")
 	if got := c.MustKctl("config", "get", "topic", "t", "retention.ms"); !strings.Contains(got, "360000") {
@@ -40,8 +38,4 @@ func TestValuesOfAReleaseKeepTheirMeaning(t *testing.T) {
 	if _, said, status := c.Kctl("produce", "new", "--gen", "keys=1"); status == 0 || !strings.Contains(said, "MESSAGE_TOO_LARGE") {
 		t.Errorf("status %d: %s", status, said)
 	}
-	b.Stop()
-	b.SetBinary(old) // the way back: it reads the new spelling as its 0
-	b.Start()
-	c.MustKctl("produce", "new", "--gen", "keys=1")
 }

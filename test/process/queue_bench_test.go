@@ -154,8 +154,7 @@ func BenchmarkQueueWithDelayedJobs(b *testing.B) {
 
 func BenchmarkQueueWithoutWaitsBesideTheRelease(b *testing.B) {
 	const jobs = 3_000_000
-	version, released := proc.LastRelease(b)
-	for name, binary := range map[string]string{version: released, "now": proc.Binary(b)} {
+	for name, binary := range map[string]string{proc.PreviousVersion: proc.PreviousRelease(b), "now": proc.Binary(b)} {
 		b.Run(name, func(b *testing.B) {
 			q := startWorkQueue(b, binary, "")
 			q.startWorkers(0)

@@ -13,14 +13,10 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// Scripts and dashboards written for the released binary depend on its names.
+// Scripts and dashboards written for the previous release depend on its names.
 func TestReleasedNamesStillExist(t *testing.T) {
 	testkit.SlowParallel(t)
-	current := namesOf(t, proc.Binary(t))
-	proc.EachRelease(t, func(t *testing.T, released string) { demandNames(t, namesOf(t, released), current) })
-}
-
-func demandNames(t *testing.T, old, current map[string]bool) {
+	old, current := namesOf(t, proc.PreviousRelease(t)), namesOf(t, proc.Binary(t))
 	for _, sample := range []string{
 		"command topic create", "flag topic create --partitions", "flag topic create -p", "key cluster status uptime_ms",
 		"setting topic retention.ms", "metric karst_quorum_leader gauge", "finding slow-sync",

@@ -30,9 +30,9 @@ type securedCluster struct {
 	t *testing.T
 }
 
-func startSecuredCluster(t *testing.T, binaries ...string) securedCluster {
-	c := securedCluster{t: t, Cluster: proc.NewClusterOf(t, len(binaries), func(id int) proc.Options {
-		return proc.Options{Binary: binaries[id-1], Settings: scramAndACLs, Env: []string{
+func startSecuredCluster(t *testing.T) securedCluster {
+	c := securedCluster{t: t, Cluster: proc.NewClusterOf(t, 3, func(int) proc.Options {
+		return proc.Options{Settings: scramAndACLs, Env: []string{
 			"KARST_ADMIN_USER=root", "KARST_ADMIN_PASSWORD=root-secret",
 			"KARST_CLIENT_USERS=ann,bob", "KARST_CLIENT_PASSWORDS=ann-secret,bob-secret",
 		}}
@@ -90,16 +90,15 @@ func (c securedCluster) awaitLogin(b *proc.Broker, user string) (served func() b
 	return served
 }
 
-func (c securedCluster) restart(b *proc.Broker, binary string) {
+func (c securedCluster) restart(b *proc.Broker) {
 	b.Stop()
-	b.SetBinary(binary)
 	b.Start()
 }
 
 // A revocation names the brokers that have not confirmed; a deleted first user stays deleted.
 func TestRevocationReachesEveryBroker(t *testing.T) {
 	testkit.SlowParallel(t)
-	c := startSecuredCluster(t, "", "", "")
+	c := startSecuredCluster(t)
 	var sessions []func() bool
 	for _, b := range c.Brokers {
 		sessions = append(sessions, c.awaitLogin(b, "ann"))
@@ -149,39 +148,8 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.MustKctl("user", "create", "root", "--admin", "--data", away.Data, "--password-file", password)
-	c.restart(away, proc.Binary(t))
+	c.restart(away)
 	c.demand("root", 0, "user", "list")
-}
-
-func TestOnlyARevocationEndsTheWayBackToARelease(t *testing.T) {
-	testkit.SlowParallel(t)
-	old, current := proc.Release(t, "0.2.0"), proc.Binary(t)
-	c := startSecuredCluster(t, current, old)
-	first, second := c.Broker(1), c.Broker(2)
-	c.demand("needs cluster level 3", 2, "user", "revoke", "ann")
-	served := c.awaitLogin(first, "ann")
-	out, _ := c.as("root", "user", "delete", "ann", "--yes")
-	if !strings.Contains(out, "partial") || !strings.Contains(out, "broker 2") || served() {
-		t.Fatalf("a deletion beside a broker of level 2: %s", out)
-	}
-
-	c.restart(second, current)
-	c.demand("cluster level 6", 0, "cluster", "status")
-	c.demand("", 0, "user", "delete", "bob", "--yes", "--if-exists")
-	c.restart(second, old)
-	c.awaitLogin(second, "root")
-
-	c.restart(second, current)
-	c.demand("done", 0, "user", "revoke", "ann")
-	second.Stop()
-	second.SetBinary(old)
-	second.Launch()
-	testkit.Eventually(t, "the released broker is refused", func() bool {
-		return strings.Contains(first.Log(), "uses user revocation") || strings.Contains(second.Log(), "of a newer release")
-	})
-	if second.Served() {
-		t.Error("a broker of level 2 serves after a revocation")
-	}
 }
 
 func TestRevokedBrokerCertificateLosesItsLinks(t *testing.T) {

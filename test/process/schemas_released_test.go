@@ -21,7 +21,8 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 		}
 	}
 	released := proc.Release(t, "0.3.0")
-	c := proc.NewClusterOf(t, 1, func(int) proc.Options { return proc.Options{Binary: released} })
+	c := proc.NewCluster(t, 1)
+	c.SetBinary(released)
 	c.Start()
 	b := c.Broker(1)
 	call := func(method, uri, body string) string { return awaitRegistry(t, b, http.StatusOK, method, uri, body) }
@@ -66,6 +67,16 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	if got := c.MustShell(here.Replace(blocks[0][1])); got != "1\t:.other:gone\t1\n1\tevents-value\t1\n" {
 		t.Errorf("the page lists\n%s", got)
 	}
+
+	c.Upgrade()
+	after := registerAll()
+	// The only difference is that the response for the event has a warning.
+	warning := regexp.MustCompile(`,"warnings":\["[^"]*Python[^"]*Event\.Paid[^"]*"\]`).FindString(after)
+	demandText(t, warning, "Event.Paid")
+	if after = strings.Replace(after, warning, "", 1); after != before {
+		t.Errorf("the registry responds with\n%s\ninstead of\n%s", after, before)
+	}
+
 	c.MustKctl("topic", "create", "events", "-p", "6")
 	// Only the offsets 100 to 249 of partition 2 are miscounted. All are meant as Event.Paid.
 	const key = `{"id": 9007199254740993, "p":1.50}`
@@ -78,34 +89,17 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	produce(proc.Binary(t), "-p 2")
 	produce(proc.Binary(t), "-p 5")
 
-	for _, binary := range []string{proc.Binary(t), released} {
-		b.Stop()
-		b.SetBinary(binary)
-		b.Start()
-		after := registerAll()
-		if binary != released { // the one difference: the answer for the event has a warning
-			warning := regexp.MustCompile(`,"warnings":\["[^"]*Python[^"]*Event\.Paid[^"]*"\]`).FindString(after)
-			demandText(t, warning, "Event.Paid")
-			after = strings.Replace(after, warning, "", 1)
+	c.MustShell("bash <<'END'\n" + here.Replace(blocks[1][1]) + "END")
+	read := func(topic, flags string) string {
+		return c.MustShell("kctl consume " + topic + " -s start --exit " + flags + " | sort")
+	}
+	for topic, want := range map[string]int{"events": 102, "events-corrected": 252} {
+		if got := strings.Count(read(topic, "--decode -o jsonl"), "Event.Paid"); got != want {
+			t.Errorf("%s has %d records of Event.Paid, want %d", topic, got, want)
 		}
-		if after != before {
-			t.Errorf("%s answers\n%s\nin place of\n%s", binary, after, before)
-		}
-		if binary == released {
-			break
-		}
-		c.MustShell("bash <<'END'\n" + here.Replace(blocks[1][1]) + "END")
-		read := func(topic, flags string) string {
-			return c.MustShell("kctl consume " + topic + " -s start --exit " + flags + " | sort")
-		}
-		for topic, want := range map[string]int{"events": 102, "events-corrected": 252} {
-			if got := strings.Count(read(topic, "--decode -o jsonl"), "Event.Paid"); got != want {
-				t.Errorf("%s has %d records of Event.Paid, want %d", topic, got, want)
-			}
-		}
-		const rest = `-f '%p %o %d %k %h{%k=%v}\n'`
-		if got, want := read("events-corrected", rest), read("events", rest); got != want {
-			t.Errorf("the copy has\n%.200s\nin place of\n%.200s", got, want)
-		}
+	}
+	const rest = `-f '%p %o %d %k %h{%k=%v}\n'`
+	if got, want := read("events-corrected", rest), read("events", rest); got != want {
+		t.Errorf("the copy has\n%.200s\nin place of\n%.200s", got, want)
 	}
 }

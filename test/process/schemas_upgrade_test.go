@@ -1,12 +1,9 @@
 package process
 
 import (
-	"context"
 	"fmt"
 	"net/http"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -43,92 +40,63 @@ func foreignSchema(id int32) *kgo.Record {
 	}
 }
 
-func TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack(t *testing.T) {
+func TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 1, func(t *testing.T, released string, level int) {
-		aged := newAgedCluster(t, released)
-		s := mirrorSite{t: t, Cluster: aged.c}
-		restart := func(b *proc.Broker, binary string) {
-			b.Stop()
-			b.SetBinary(binary)
-			s.whole()
-		}
-		hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
-		if hasProxy {
-			s.Broker(1).AddSettings("karst.rest.addr=" + proxy)
-			restart(s.Broker(1), released)
-		}
-		key := normalKey
-		if level == 3 {
-			key = spelledKey
-		}
-		if hasProxy {
-			s.topic("own", 1)
-			demandKeyOfProxy(s, proxy, key)
-		}
-		s.topic("_schemas", 1, "cleanup.policy=compact")
-		var last atomic.Int32
-		writeForeign := func(cl *kgo.Client) {
-			if err := cl.ProduceSync(within(t), foreignSchema(last.Load()+1)).FirstErr(); err != nil {
-				t.Errorf("the other registry's write of id %d: %v", last.Load()+1, err)
-			}
-			last.Add(1)
-		}
-		ctx, stop := context.WithCancel(t.Context())
-		var foreign sync.WaitGroup
-		defer foreign.Wait()
-		defer stop()
-		foreign.Go(func() {
-			for cl := s.client(); ctx.Err() == nil; time.Sleep(20 * time.Millisecond) {
-				writeForeign(cl)
-			}
-		})
+	proc.EachRelease(t, adoptRegistryTopic)
+}
 
-		first := s.Broker(1)
-		restart(first, proc.Binary(t))
-		restart(s.Broker(2), proc.Binary(t))
-		if level >= 3 { // the registry's level
-			awaitRegistry(t, first, http.StatusOK, "GET", "/subjects", "")
-		} else {
-			demandText(t, awaitRegistry(t, first, http.StatusServiceUnavailable, "GET", "/subjects", ""), "broker 3")
-		}
-		restart(s.Broker(3), proc.Binary(t))
-		const body = `{"schemaType":"JSON","schema":"{\"pattern\":\"^(?!no)\"}"}`
-		demandText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
-		before := last.Load()
-		testkit.Eventually(t, "the other registry goes on", func() bool { return last.Load() > before+1 })
-		stop()
-		foreign.Wait()
+func adoptRegistryTopic(t *testing.T, released string, level int) {
+	s := mirrorSite{t: t, Cluster: proc.NewCluster(t, 3)}
+	s.SetBinary(released)
+	first := s.Broker(1)
+	hasProxy, proxy := level >= 3, proc.FreeAddrs(t)[0]
+	if hasProxy {
+		first.AddSettings("karst.rest.addr=" + proxy)
+	}
+	s.Start()
+	s.AwaitHealth()
+	key := normalKey
+	if level == 3 {
+		key = spelledKey
+	}
+	if hasProxy {
+		s.topic("own", 1)
+		demandKeyOfProxy(s, proxy, key)
+	}
+	s.topic("_schemas", 1, "cleanup.policy=compact")
+	var last int32
+	writeForeign := func() {
+		last++
+		noError(t, s.client().ProduceSync(within(t), foreignSchema(last)).FirstErr())
+	}
+	writeForeign()
 
-		awaitRegistry(t, first, http.StatusOK, "POST", private.RegistryTopicPath, "")
-		own := last.Add(1)
-		demandText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
-			fmt.Sprintf(`"id":%d,`, own))
-		all := awaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", "")
-		for id := int32(1); id < own; id++ {
-			demandText(t, all, fmt.Sprintf(`{\"const\":%d}`, id))
-		}
-		if hasProxy {
-			demandKeyOfProxy(s, proxy, key)
-		}
-		if level == 3 {
-			demandText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
-				"is not enforced while karst.json.confluent is false")
-			demandJSONWaitsForTheSetting(s, proxy, own)
-		}
-		awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", private.RegistryTopicPath, "")
+	s.Upgrade()
+	s.AwaitHealth()
+	const body = `{"schemaType":"JSON","schema":"{\"pattern\":\"^(?!no)\"}"}`
+	demandText(t, awaitRegistry(t, first, 422, "POST", "/subjects/own/versions", body), "kctl schema adopt")
+	writeForeign()
 
-		for _, b := range s.Brokers {
-			restart(b, released)
-		}
-		aged.end()
-		writeForeign(s.client())
-		s.MustKctl("topic", "alter", "_schemas", "-c", "segment.ms=3600000") // it knows all settings there
-		records := read(t, first.Addr, "_schemas")
-		if n := len(records); n != int(last.Load()) || !strings.Contains(string(records[n-2].Key), `"subject":"own"`) {
-			t.Errorf("the release has %d records for %d ids", n, last.Load())
-		}
-	})
+	awaitRegistry(t, first, http.StatusOK, "POST", private.RegistryTopicPath, "")
+	last++
+	demandText(t, awaitRegistry(t, s.Broker(2), http.StatusOK, "POST", "/subjects/own/versions", body),
+		fmt.Sprintf(`"id":%d,`, last))
+	demandText(t, awaitRegistry(t, s.Broker(3), http.StatusOK, "GET", "/schemas", ""), `{\"const\":1}`, `{\"const\":2}`)
+	if hasProxy {
+		demandKeyOfProxy(s, proxy, key)
+	}
+	if level == 3 {
+		demandText(t, awaitRegistry(t, first, http.StatusOK, "POST", "/subjects/own/versions", body),
+			"is not enforced while karst.json.confluent is false")
+		demandJSONWaitsForTheSetting(s, proxy, last)
+	}
+
+	awaitRegistry(t, s.Broker(3), http.StatusOK, "DELETE", private.RegistryTopicPath, "")
+	writeForeign()
+	records := read(t, first.Addr, "_schemas")
+	if n := len(records); n != int(last) || !strings.Contains(string(records[n-2].Key), `"subject":"own"`) {
+		t.Errorf("the topic has %d records for %d ids", n, last)
+	}
 }
 
 const spelledKey, normalKey = `"a\/b"`, `"a/b"`

@@ -126,7 +126,7 @@ func TestKafkasVotersFormOneCluster(t *testing.T) {
 // The released binary ignored the voters. Its data keeps its cluster of one.
 func TestReleasedDataIsNotMergedByVoters(t *testing.T) {
 	testkit.SlowParallel(t)
-	old := kafkaBrokers(t, 3, 3, proc.Released(t))[0]
+	old := kafkaBrokers(t, 3, 3, proc.Release(t, "0.1.0"))[0]
 	old.Start()
 	produceTopic(t, old.Addr, "t", 10)
 	old.Stop()

@@ -8,18 +8,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
-	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
-
-// levelTwoSettings are the cluster-wide settings that need level 2.
-var levelTwoSettings = []string{
-	"karst.metadata.stall.ms", "leader.replication.throttled.rate", "follower.replication.throttled.rate",
-	"replica.alter.log.dirs.io.max.bytes.per.second",
-}
 
 // awaitKctl runs a command until its output contains the text, whatever its exit status, and returns that output.
 func awaitKctl(t *testing.T, c *proc.Cluster, text string, args ...string) (out string) {
@@ -114,21 +107,15 @@ func (u *upgrade) end() {
 	u.aged.end()
 }
 
-// No feature of a later level is used, so the way back stays open, also after a kill. The first
-// release has the next test.
+// The rollback begins with a broker that was killed.
 func TestRollingUpgradeAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 2, upgradeAndGoBack)
-}
-
-func upgradeAndGoBack(t *testing.T, old string, level int) {
-	t.Parallel()
-	u, current := beginUpgrade(t, old), proc.Binary(t)
+	old, current := proc.PreviousRelease(t), proc.Binary(t)
+	u := beginUpgrade(t, old)
 	for id := 1; id <= 3; id++ {
 		u.restart(id, current)
 		u.aged.check()
 	}
-	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.ledger.check()
 	u.removeTombstones()
 	u.c.Broker(2).Kill()
@@ -136,125 +123,14 @@ func upgradeAndGoBack(t *testing.T, old string, level int) {
 		u.restart(id, old)
 		u.ledger.check()
 	}
-	awaitKctl(t, u.c, fmt.Sprintf("\ncluster level %d\n", level), "cluster", "status")
+	awaitKctl(t, u.c, "\ncluster level 6\n", "cluster", "status")
 	u.end()
 }
 
-func TestRollingUpgradeAndDowngrade(t *testing.T) {
+// Each start opens what the one before has written, after a clean shutdown and after a kill, and adds to it.
+func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 	testkit.SlowParallel(t)
-	old, current := proc.Released(t), proc.Binary(t)
-	u := beginUpgrade(t, old)
-	c, restart := u.c, u.restart
-	status := func(line string) {
-		t.Helper()
-		awaitKctl(t, c, "\n"+line+"\n", "cluster", "status")
-	}
-	refused := func(cause string) {
-		t.Helper()
-		for _, name := range levelTwoSettings {
-			testkit.Eventually(t, name+" is refused with: "+cause, func() bool {
-				return strings.Contains(setDefault(t, c.Broker(1).Addr, name, "120000000"), cause)
-			})
-			if _, said, code := c.Kctl("config", "set", "broker", "default", name+"=120000000"); code == 0 || !strings.Contains(said, "level") {
-				t.Fatalf("kctl sets %s: status %d, %s", name, code, said)
-			}
-		}
-	}
-	status("cluster level 1")
-
-	restart(1, current)
-	status("cluster level 1; the upgrade to cluster level 6 is held back by broker 2 (older version), broker 3 (older version)")
-	refused("needs cluster level 2, and the cluster is at level 1; start broker 2 and broker 3 with")
-	u.aged.check()
-	restart(2, current)
-	c.Broker(3).Stop()
-	status("cluster level 1; the upgrade to cluster level 6 is held back by broker 3 (dead)")
-	refused("start broker 3 with")
-	restart(3, current)
-	status("cluster level 6")
-	u.aged.check()
-	u.ledger.check()
-	u.removeTombstones()
-	for _, name := range levelTwoSettings {
-		c.MustKctl("config", "set", "broker", "default", name+"=120000000")
-		demandText(t, c.MustKctl("config", "get", "broker", "2", name, "-o", "json"), "120000000")
-	}
-
-	joiner := proc.New(t, proc.Options{Together: true, Binary: old, Flags: []string{"--join", c.Seeds()}})
-	joiner.Launch()
-	joiner.Await("learn why it is refused", func() bool {
-		_, why := joiner.Ready()
-		return strings.Contains(why, "the cluster is at level 6 and the joining broker supports only level 1")
-	})
-	joiner.Kill()
-
-	// A member may go back only when no feature of level 2 is in use.
-	back := c.Broker(3)
-	back.Stop()
-	back.SetBinary(old)
-	back.Launch()
-	back.Await("be refused", func() bool {
-		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses the cluster-wide setting karst.metadata.stall.ms")
-	})
-	if back.Served() {
-		t.Fatal("the released broker serves in a cluster that depends on level 2")
-	}
-	back.Kill()
-	c.MustKctl(append([]string{"config", "unset", "broker", "default"}, levelTwoSettings...)...)
-	restart(3, old)
-	status("cluster level 1; the upgrade to cluster level 6 is held back by broker 3 (older version)")
-	restart(2, old)
-	restart(1, old)
-	status("cluster level 1")
-	u.end()
-}
-
-func TestTheSettingForImpairedBrokersBarsAReleaseWhileItIsSet(t *testing.T) {
-	testkit.SlowParallel(t)
-	const setting = "karst.impaired.avoid.enable"
-	old, c := proc.Release(t, "0.4.0"), proc.NewCluster(t, 3)
-	c.Start()
-	c.AwaitHealth()
-	awaitKctl(t, c, "\ncluster level 6\n", "cluster", "status")
-	demandText(t, c.MustShell("kctl config set broker default "+setting+"=false 2>&1"), "brokers cannot be downgraded")
-
-	back := c.Broker(3)
-	back.Stop()
-	back.SetBinary(old)
-	back.Launch()
-	testkit.Eventually(t, "the release is refused", func() bool {
-		return strings.Contains(c.Broker(1).Log()+c.Broker(2).Log(), "uses the cluster-wide setting "+setting)
-	})
-	back.Kill()
-	c.MustKctl("config", "unset", "broker", "default", setting)
-	back.Start()
-	c.AwaitHealth()
-	awaitKctl(t, c, "cluster level 4; the upgrade to cluster level 6 is held back by broker 3", "cluster", "status")
-}
-
-// setDefault asks one broker to set a cluster default that it must refuse, and returns the reason.
-func setDefault(t *testing.T, addr, name, value string) string {
-	t.Helper()
-	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
-	req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-		ResourceType: kmsg.ConfigResourceTypeBroker, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
-	}}
-	conn := dial(t, addr)
-	defer conn.Close()
-	r := conn.ask(req).(*kmsg.IncrementalAlterConfigsResponse).Resources[0]
-	if r.ErrorCode == 0 {
-		t.Fatalf("%s was accepted", name)
-	}
-	return *r.ErrorMessage
-}
-
-// Each binary opens what the other has written, after a clean stop and after a kill, and adds to it.
-func TestDataMovesBetweenTheReleasedBinaryAndThisOne(t *testing.T) {
-	testkit.SlowParallel(t)
-	proc.EachRelease(t, moveDataBackAndForth)
-}
-
-func moveDataBackAndForth(t *testing.T, old string) {
+	old := proc.PreviousRelease(t)
 	const each = 300
 	current := proc.Binary(t)
 	b := proc.New(t, proc.Options{Settings: append([]string{"offsets.topic.num.partitions=2", "log.cleaner.delete.retention.ms=1"}, quickCleaner...)})

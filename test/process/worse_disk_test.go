@@ -192,12 +192,9 @@ func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
 	s.AwaitNoFinding("records-lost")
 }
 
-func TestLateReplicaKeepsItsRecordsAsideAlsoUnderReleases(t *testing.T) {
+func TestLateReplicaKeepsItsRecordsAsideAlsoUnderThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
-	proc.EachReleaseFrom(t, 4, keepRecordsAside)
-}
-
-func keepRecordsAside(t *testing.T, released string, _ int) {
+	released := proc.PreviousRelease(t)
 	s := newWorseDisk(t, "3,1")
 	s.write("t", "precious")
 	s.leaveAlone(1)

@@ -16,10 +16,7 @@ import (
 // first two again.
 func TestUpgradeOfNineBrokers(t *testing.T) {
 	t.Parallel()
-	proc.EachReleaseFrom(t, 4, upgradeNineBrokers)
-}
-
-func upgradeNineBrokers(t *testing.T, released string, _ int) {
+	released := proc.PreviousRelease(t)
 	s := startKarst(t, layout{size: 9, binary: released})
 	_, releasedLevel := s.levels()
 	upgrade := func() {

@@ -1,6 +1,7 @@
 package proc
 
 import (
+	"cmp"
 	"encoding/json"
 	"os"
 	"os/exec"
@@ -127,7 +128,7 @@ func (c *Cluster) runAdvice(found []Finding, pick []string) (printed string) {
 func (c *Cluster) MustShell(line string) string {
 	c.t.Helper()
 	bin := c.t.TempDir()
-	kctl, err := filepath.Abs(Binary(c.t))
+	kctl, err := filepath.Abs(cmp.Or(c.kctl, Binary(c.t)))
 	if err == nil {
 		err = os.Symlink(kctl, filepath.Join(bin, "kctl"))
 	}

@@ -2,9 +2,11 @@ package proc
 
 import (
 	"bytes"
+	"cmp"
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync"
 	"testing"
 )
 
@@ -12,6 +14,7 @@ import (
 type Cluster struct {
 	Brokers []*Broker
 	t       testing.TB
+	kctl    string // the binary that runs commands; empty: this build
 }
 
 // NewCluster makes n brokers, with the ids 1 to n, that form a cluster when they are started. settings are given to each.
@@ -81,13 +84,25 @@ func (c *Cluster) Start() {
 	}
 }
 
+// Stop shuts all running brokers down at the same time, and waits until they have exited.
+func (c *Cluster) Stop() {
+	c.t.Helper()
+	var stopping sync.WaitGroup
+	for _, b := range c.Brokers {
+		if b.Running() {
+			stopping.Go(func() { b.Stop() })
+		}
+	}
+	stopping.Wait()
+}
+
 // Broker is the one with an id.
 func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
 
 // Kctl runs a command of kctl against the cluster and returns what it wrote and its exit status.
 func (c *Cluster) Kctl(args ...string) (stdout, stderr string, status int) {
 	c.t.Helper()
-	cmd := exec.Command(Binary(c.t), args...)
+	cmd := exec.Command(cmp.Or(c.kctl, Binary(c.t)), args...)
 	cmd.Env = append(cmd.Environ(), "KCTL_BOOTSTRAP_SERVER="+strings.Join(c.Bootstrap(), ","))
 	var out, said bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &said

@@ -1,6 +1,6 @@
-# Sets up a cluster as the manual of 0.6.0 did, with backups and a webhook at $RECEIVER. The broker
-# ids are not in the order of the hosts.
-export PACKAGE=karst_0.6.0_amd64.deb
+# Sets up a cluster with `kctl cluster certs` instead of `kctl cluster setup`, with backups and a
+# webhook at $RECEIVER. The broker ids are not in the order of the hosts.
+export PACKAGE=previous.deb
 install_package() {
   ssh $1 'cat >package.deb &&
     sudo apt-get install -y -o Dpkg::Options::=--force-confold ./package.deb' <$PACKAGE
