@@ -1,8 +1,9 @@
 package tasks
 
 import (
-	"sync"
-	"sync/atomic"
+	"context"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Each calls do for 0 to n-1 on at most workers goroutines, and returns when all calls have
@@ -14,21 +15,15 @@ func Each(workers, n int, do func(i int)) {
 // UntilError is like Each, but starts no further call once one has failed, and returns the first
 // error.
 func UntilError(workers, n int, do func(i int) error) error {
-	var running sync.WaitGroup
-	var taken atomic.Int64
-	var first atomic.Pointer[error]
-	for range min(workers, n) {
-		running.Go(func() {
-			for i := int(taken.Add(1)); i <= n && first.Load() == nil; i = int(taken.Add(1)) {
-				if err := do(i - 1); err != nil {
-					first.CompareAndSwap(nil, new(err))
-				}
+	g, failed := errgroup.WithContext(context.Background())
+	g.SetLimit(workers)
+	for i := range n {
+		g.Go(func() error {
+			if failed.Err() != nil {
+				return nil
 			}
+			return do(i)
 		})
 	}
-	running.Wait()
-	if err := first.Load(); err != nil {
-		return *err
-	}
-	return nil
+	return g.Wait()
 }
