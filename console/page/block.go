@@ -3,6 +3,8 @@ package page
 import (
 	"html/template"
 	"strings"
+
+	"github.com/aymanbagabas/go-udiff/lcs"
 )
 
 // block is one piece of a page's body. The pieces are shown in the order in which they were added.
@@ -54,58 +56,21 @@ func (p *Page) shownBlocks(top bool) (shown []block) {
 // DiffLine is a line of a comparison. Sign is "-", "+" or " ".
 type DiffLine struct{ Sign, Text string }
 
-// maxDiffCells bounds the memory of a comparison. Beyond it, all lines between the first and the
-// last change count as changed.
-const maxDiffCells = 1 << 20
-
+// diff returns the lines of both texts. The library stops its search after about 100 changed lines,
+// which bounds time and memory, and reports the part that it has not compared as changed.
 func diff(a, b []string) (lines []DiffLine) {
 	add := func(sign string, texts ...string) {
 		for _, text := range texts {
 			lines = append(lines, DiffLine{sign, text})
 		}
 	}
-	for len(a) > 0 && len(b) > 0 && a[0] == b[0] {
-		add(" ", a[0])
-		a, b = a[1:], b[1:]
+	next := 0
+	for _, d := range lcs.DiffLines(a, b) {
+		add(" ", a[next:d.Start]...)
+		add("-", a[d.Start:d.End]...)
+		add("+", b[d.ReplStart:d.ReplEnd]...)
+		next = d.End
 	}
-	same := 0
-	for same < min(len(a), len(b)) && a[len(a)-1-same] == b[len(b)-1-same] {
-		same++
-	}
-	end, i, j := a[len(a)-same:], 0, 0
-	if a, b = a[:len(a)-same], b[:len(b)-same]; len(a)*len(b) <= maxDiffCells {
-		for common := commonLines(a, b); i < len(a) && j < len(b); {
-			switch {
-			case a[i] == b[j]:
-				add(" ", a[i])
-				i, j = i+1, j+1
-			case common[i+1][j] >= common[i][j+1]:
-				add("-", a[i])
-				i++
-			default:
-				add("+", b[j])
-				j++
-			}
-		}
-	}
-	add("-", a[i:]...)
-	add("+", b[j:]...)
-	add(" ", end...)
+	add(" ", a[next:]...)
 	return lines
-}
-
-// commonLines holds, at [i][j], the length of the longest common subsequence of a[i:] and b[j:].
-func commonLines(a, b []string) [][]int32 {
-	n := make([][]int32, len(a)+1)
-	n[len(a)] = make([]int32, len(b)+1)
-	for i := len(a) - 1; i >= 0; i-- {
-		n[i] = make([]int32, len(b)+1)
-		for j := len(b) - 1; j >= 0; j-- {
-			n[i][j] = max(n[i+1][j], n[i][j+1])
-			if a[i] == b[j] {
-				n[i][j] = n[i+1][j+1] + 1
-			}
-		}
-	}
-	return n
 }
