@@ -98,10 +98,7 @@ func TestMetricsCount(t *testing.T) {
 		t.Errorf("%v metadata requests", n)
 	}
 	if n := value(t, reg, "karst_traffic_bytes_total", "Metadata", "in"); n != float64(2*len(request(1, metadata()))) {
-		t.Errorf("%v bytes came in, under the new name", n)
-	}
-	if n := value(t, reg, "karst_request_bytes", "Metadata", "in"); n != float64(2*len(request(1, metadata()))) {
-		t.Errorf("%v bytes", n)
+		t.Errorf("%v bytes came in", n)
 	}
 	if n := value(t, reg, "karst_connections", "PLAINTEXT"); n != 1 {
 		t.Errorf("%v connections", n)

@@ -88,7 +88,8 @@ func runCrowd(t *testing.T, kinds []string) {
 	endProbe()
 	running.Wait()
 
-	t.Logf("%d clients: at most %d MiB; %.0f MiB moved", len(members), peak>>20, b.Metric("karst_request_bytes")/(1<<20))
+	t.Logf("%d clients: at most %d MiB; %.0f MiB moved", len(members), peak>>20,
+		b.Metric("karst_traffic_bytes_total")/(1<<20))
 	if peak > limit {
 		t.Errorf("%d MiB of anonymous memory are above the limit of %d MiB", peak>>20, limit>>20)
 	}
