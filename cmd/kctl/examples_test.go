@@ -320,7 +320,7 @@ func (e *examples) shell(script string, also []int) {
 	cmd.Env = []string{
 		"PATH=" + os.Getenv("PATH"), "HOME=" + e.dir, "KCTL_BOOTSTRAP_SERVER=" + target.addr, "KARST_HTTP_ADDR=" + httpAddr,
 		"KCTL_COMMAND_CONFIG=" + target.config, "TOKEN_ID=" + e.tokenID, "GORACE=atexit_sleep_ms=0",
-		"POINT=" + e.point,
+		"BACKUP=" + e.point,
 	}
 	if out, err := cmd.CombinedOutput(); err != nil && !slices.Contains(also, cmd.ProcessState.ExitCode()) {
 		e.Errorf("%s: %v\n%s", script, err, out[max(0, len(out)-1000):])

@@ -26,7 +26,7 @@ func ThrottleFlag() cli.Flag {
 func SayPlan(s *ui.Session, p private.Plan, rate partitionops.Rate) {
 	var table strings.Builder
 	w := tabwriter.NewWriter(&table, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tFETCHES")
+	fmt.Fprintln(w, "BROKER\tREPLICAS\tLEADERS\tBYTES\tINCOMING")
 	for _, b := range p.Brokers {
 		fmt.Fprintf(w, "%d\t%d -> %d\t%d -> %d\t%s -> %s\t%s\n", b.Broker, b.Before.Replicas, b.After.Replicas,
 			b.Before.Leaders, b.After.Leaders, humanize.Size(b.Before.Bytes), humanize.Size(b.After.Bytes), humanize.Size(b.In))

@@ -45,7 +45,7 @@ func backupColumns(s *ui.Session) []output.Column[private.Point] {
 		return units.FormatSize(p.Bytes)
 	}
 	return []output.Column[point]{
-		{Key: "name", Head: "POINT", Doc: "backup name", Value: func(p point) any { return p.Name }},
+		{Key: "name", Doc: "backup name", Value: func(p point) any { return p.Name }},
 		{Key: "time", Doc: "time at which the backup was taken", Value: func(p point) any { return timeOrNull(p.TimeMs) }},
 		{
 			Key: "state",
@@ -100,8 +100,7 @@ func expiryText(p private.Point, now time.Time) string {
 func listCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name: "list", Usage: "list the backups, oldest first",
-		Description: cmdline.Describe("Lists the backups in the object store. The column POINT shows the name of "+
-			"each backup.\n\n"+
+		Description: cmdline.Describe("Lists the backups in the object store.\n\n"+
 			"With --from, kctl reads the object store directly, so no cluster is required.\n\n"+
 			"Exits with 10 if a backup cannot be read.",
 			"kctl backup list", "kctl backup list --from file:///mnt/karst -o json"),
@@ -162,10 +161,10 @@ func previewBackup(s *ui.Session, c *cli.Context, cluster *archiveops.Client) er
 
 func deleteCommand(s *ui.Session) *cli.Command {
 	return cmdline.Asks.Command(&cli.Command{
-		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "POINT",
+		Name: "delete", Usage: "delete a backup before it expires", ArgsUsage: "NAME",
 		Description: cmdline.Describe("Deletes a backup. The next garbage collection run deletes the records that "+
 			"are no longer needed by any topic or other backup.",
-			`kctl backup delete "$POINT" --dry-run`, `kctl backup delete "$POINT"`),
+			`kctl backup delete "$BACKUP" --dry-run`, `kctl backup delete "$BACKUP"`),
 		Flags:  flags(),
 		Action: output.Listing(s, backupColumns(s), withCluster(deleteBackup)),
 	})

@@ -69,7 +69,7 @@ func statusColumns(s *ui.Session) []output.Column[health.Archive] {
 			Text:  func(a status) string { return health.LastBackupText(a.Backups(), s.Now()) },
 		},
 		{
-			Key: "last_good_point", Head: "POINT", Doc: "name of the last good backup",
+			Key: "last_good_point", Head: "LAST GOOD NAME", Doc: "name of the last good backup",
 			Value: ofBackups(func(b *private.BackupStatus) any { return output.TextOrNull(b.LastGood) }),
 		},
 		{

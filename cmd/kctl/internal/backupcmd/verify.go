@@ -16,7 +16,7 @@ import (
 
 func verifyCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
-		Name: "verify", Usage: "verify that a backup can be restored, without restoring it", ArgsUsage: "[POINT]",
+		Name: "verify", Usage: "verify that a backup can be restored, without restoring it", ArgsUsage: "[NAME]",
 		Description: cmdline.Describe("Verifies the newest complete backup, or the backup that you specify. Checks "+
 			"the backup's catalogs (its lists of objects), and that every object exists and has the expected "+
 			"size.\n\n"+
