@@ -202,8 +202,9 @@ func recoveryReport(r quorum.Recovery) []byte {
 	if !r.Changed.IsZero() {
 		changed = ", as of " + r.Changed.UTC().Format(time.RFC3339)
 	}
-	return fmt.Appendf(nil, "%d\nit was recovered from the metadata of broker %d%s. Records that no remaining disk had "+
-		"are gone. Topics, settings, users and ACLs may be older too, so a revoked permission may be back",
+	return fmt.Appendf(nil, "%d\nit was recovered from the metadata of broker %d%s. Any records that were not on a "+
+		"surviving disk are lost. Topics, settings, users and ACLs may also be out of date, so a revoked permission "+
+		"may be in effect again",
 		r.Generation, r.Server.Broker, changed)
 }
 
@@ -215,8 +216,8 @@ func (n *Node) tellRefusers(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case id := <-n.past.refusers:
-			why := fmt.Sprintf("its metadata has gone back, and broker %d refuses to start because it has applied "+
-				"later changes. New records are not safe until the cluster is recovered", id)
+			why := fmt.Sprintf("its metadata has reverted to an earlier state, and broker %d refuses to start because "+
+				"it has applied later changes. New records may also be lost until the cluster is recovered", id)
 			n.log.Error("the cluster may have lost records", "cause", why, "steps", quorum.GoneBackSteps)
 			if err := n.dirs.TellLossOf(metadata.QuorumTopic, why); err != nil {
 				n.log.Warn("cannot save the report of possible data loss, so `kctl doctor` may not show it", "err", err)

@@ -46,7 +46,7 @@ func (s *slot) keepIfForkedFrom(served *slot) (kept bool, err error) {
 	}
 	lost := mark.Loss{
 		Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Certain: true,
-		Why: "the partition had a second log in another log directory of the broker",
+		Why: "the broker found two conflicting copies of the partition in different log directories",
 	}
 	if last, err := commitlog.EndAtRest(fsys, s.path()); err == nil && last.End > 0 {
 		lost.To = last.End

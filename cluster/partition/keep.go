@@ -79,7 +79,9 @@ func (a FetchResponse) mustKeep(end logEnd, log LogState, recoveredAt int64) Kee
 	switch {
 	case lacked.Empty():
 	case committed || affected || lacked.From < recoveredAt:
-		keep.Loss = mark.Loss{Range: lacked, Certain: committed, Why: "the leader lacked records of a follower"}
+		keep.Loss = mark.Loss{
+			Range: lacked, Certain: committed, Why: "the leader was missing records that a follower had",
+		}
 		return keep
 	case a.Unverified:
 		return keep

@@ -39,11 +39,8 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 ) (last private.Restore, _ error) {
 	defer func() {
 		for _, l := range last.Lost {
-			// The cause is stored in the metadata log, so it is reworded only for display.
-			cause := strings.Replace(l.Cause, "no readable object has them, and: ",
-				"the records are not in any readable backup object, and the partition's object list cannot be read: ", 1)
 			c.Warn("%s-%d: offsets %d to %d could not be restored: %s",
-				l.Topic, l.Partition, l.FirstOffset, l.LastOffset, cause)
+				l.Topic, l.Partition, l.FirstOffset, l.LastOffset, l.Cause)
 		}
 	}()
 	for seen := time.Now(); ; {

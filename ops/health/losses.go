@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -97,36 +96,8 @@ func (s *Snapshot) lossFinding(broker int32, losses []private.LostRecords) Findi
 	return f
 }
 
-// lossReasons rewords the reasons for display. Brokers store and compare the original texts.
-var lossReasons = strings.NewReplacer(
-	fixedtext.NewDisk, "the log was missing when the broker restarted",
-	"the journal was damaged", "Karst's journal of recent writes was corrupt",
-	"the leader lacked records of a follower", "the leader was missing records that a follower had",
-	"the leader lacked records of a former replica", "the leader was missing records that a former replica had",
-	"the leader lacked records that retention keeps, which is no loss if they were trimmed",
-	"the leader was missing old records that had not expired yet (this is not a loss if they were deleted on "+
-		"purpose, with DeleteRecords or kctl topic trim)",
-	"the partition had a second log in another log directory of the broker",
-	"the broker found two conflicting copies of the partition in different log directories",
-	"the broker had run on another disk, or this one is an older copy",
-	"the broker restarted with an outdated disk, such as a restored snapshot or a disk that it used earlier",
-	"recovery found signs of a loss", "log recovery at startup found signs of missing records",
-	"a repair gave up damaged records", "corrupt records were discarded when the log was repaired",
-	"the log had not been copied again completely",
-	"the replica was being rebuilt from the leader and had not caught up yet",
-	"a replica was elected that was not known to be in sync",
-	"a replica that may have been out of sync was elected leader",
-	"the restored metadata does not know whether", "the restored metadata does not record whether",
-	"Records that no remaining disk had are gone", "Any records that were not on a surviving disk are lost",
-	"may be older too, so a revoked permission may be back",
-	"may also be out of date, so a revoked permission may be in effect again",
-	"its metadata has gone back", "its metadata has reverted to an earlier state",
-	"New records are not safe until", "New records may also be lost until",
-)
-
 // DescribeLoss says in one clause what was lost, why and when, and where the records are kept.
 func DescribeLoss(l private.LostRecords) string {
-	l.Reason = lossReasons.Replace(l.Reason)
 	if l.Topic == metadataLog {
 		return fmt.Sprintf("the cluster may have lost records (detected %s): %s",
 			time.UnixMilli(l.AtMs).UTC().Format(time.RFC3339), l.Reason)

@@ -17,8 +17,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
 // Causes is a set of reasons why a log may lack records. Brokers send the bits to each other.
@@ -40,15 +38,18 @@ const (
 
 type cause struct{ word, clause string }
 
+// newDiskClause must not change: it is compared with the reasons of stored data loss reports.
+const newDiskClause = "the broker came back without the log"
+
 var causes = []cause{
-	{"suspect", "recovery found signs of a loss"},
-	{"new", fixedtext.NewDisk},
-	{"older", "the broker had run on another disk, or this one is an older copy"},
-	{"salvaged", "the journal was damaged"},
-	{"repaired", "a repair gave up damaged records"},
-	{"shortened", "the end of the log was damaged"},
-	{"recopied", "the log had not been copied again completely"},
-	{"behind", "a replica was elected that was not known to be in sync"},
+	{"suspect", "log recovery at startup found signs of missing records"},
+	{"new", newDiskClause},
+	{"older", "the broker restarted with an outdated disk, such as a restored snapshot or a disk that it used earlier"},
+	{"salvaged", "Karst's journal of recent writes was corrupt"},
+	{"repaired", "corrupt records were discarded when the log was repaired"},
+	{"shortened", "the end of the log was corrupt"},
+	{"recopied", "the replica was being rebuilt from the leader and had not caught up yet"},
+	{"behind", "a replica that may have been out of sync was elected leader"},
 }
 
 // Lacks reports whether the causes are more than a suspicion.

@@ -180,7 +180,7 @@ func (c *Coordinator) endForgotten(f forgottenTxn, d metadata.Decision, known bo
 
 func (c *Coordinator) tellAborted(l replica.LocalLog, producerID, first int64) error {
 	return c.o.Set.TellAborted(l, mark.Range{From: first, To: l.End()}, fmt.Sprintf("a transaction of producer %d was "+
-		"aborted, because the restored metadata does not know whether it was committed", producerID))
+		"aborted, because the restored metadata does not record whether it was committed", producerID))
 }
 
 // withoutUndecided drops the releases of transactions that were ongoing at a recovery, as long as the

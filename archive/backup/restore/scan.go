@@ -75,7 +75,8 @@ func (s *backupReader) readLayout(ctx context.Context, q stored.LostCatalog, reb
 	salvaged, err := stored.Salvage(ctx, lostAsDamaged{s.store}, points.NewHistory(s.store).OriginOf, q)
 	l := &layout{Catalog: salvaged.Catalog, id: q.ID, rebuilt: true}
 	for _, r := range salvaged.Lost {
-		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("no readable object has them, and: %w", cause)})
+		l.gaps = append(l.gaps, plan.Gap{Range: r, Cause: fmt.Errorf("the records are not in any readable backup "+
+			"object, and the partition's object list cannot be read: %w", cause)})
 	}
 	return l, err
 }
