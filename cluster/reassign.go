@@ -11,7 +11,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/planner"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -116,8 +115,8 @@ type NotEmptyError struct {
 }
 
 func (e *NotEmptyError) Error() string {
-	return fmt.Sprintf("broker %d %s replicas of %d partitions; decommission it first, or stop it",
-		e.Broker, fixedtext.StillHasReplicas, e.Partitions)
+	return fmt.Sprintf("broker %d still has replicas of %d partitions; decommission it first, or stop it",
+		e.Broker, e.Partitions)
 }
 
 // maxEvacuating is how many partitions are moved off a broker at a time.

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"math"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/mark"
 )
@@ -105,6 +104,10 @@ func fillersOf(p Page) (all []mark.Range) {
 	return all
 }
 
+// sourceHasHole ends the reason of a failure whose recovery also discards older records. It must not
+// change, because the recovery reads it from the reason that is stored in the metadata.
+const sourceHasHole = "; this copy may also have records that a repair of the source has given up"
+
 // NoteSourceHole adds to a failure that its recovery would discard records in whose place the
 // source's log has a hole. The source's offsets do not show that, only its batches do.
 //
@@ -122,7 +125,7 @@ func (f *Failure) NoteSourceHole(local LocalLog, source SourceLog) {
 		replaced.To = replaced.From + 1
 	}
 	if found, err := fillsHole(local, source, replaced); found || repaired && err != nil {
-		f.Text += fixedtext.SourceHasHole
+		f.Text += sourceHasHole
 	}
 }
 

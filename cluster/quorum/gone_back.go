@@ -6,8 +6,6 @@ import (
 	"fmt"
 
 	"github.com/hashicorp/raft"
-
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
 // Every leader has every entry that any server has applied, unless disks have gone back in time.
@@ -46,13 +44,17 @@ const GoneBackSteps = "stop all brokers, and run `kctl cluster recover --data DI
 	"--data directory and keep the partition logs. Then start all brokers. See \"Restore disk snapshots\" in " +
 	"docs/backup.md"
 
+// goneBackPrefix begins the text of a GoneBackError. It must not change: Raft transports only the
+// text of an error, so the controller recognizes the error by it.
+const goneBackPrefix = "the cluster's metadata has gone back"
+
 // GoneBackError means that this broker has proof of later metadata than its cluster has.
 type GoneBackError struct{ Proof string }
 
 func (e *GoneBackError) Error() string {
 	return fmt.Sprintf("%s to an earlier state, for example because older disk snapshots were restored: %s. This "+
 		"broker is stopping with its data intact, because running it could lose records. To recover, %s",
-		fixedtext.MetadataGoneBack, e.Proof, GoneBackSteps)
+		goneBackPrefix, e.Proof, GoneBackSteps)
 }
 
 func errLacks(p Position) error {

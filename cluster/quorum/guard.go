@@ -9,7 +9,6 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -158,7 +157,7 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 
 // noteRefusal calls Options.OnGoneBack if a follower's guard has answered with its proof.
 func (t *transport) noteRefusal(by raft.ServerID, err error) {
-	if err != nil && strings.HasPrefix(err.Error(), fixedtext.MetadataGoneBack) && t.guard.q.o.OnGoneBack != nil {
+	if err != nil && strings.HasPrefix(err.Error(), goneBackPrefix) && t.guard.q.o.OnGoneBack != nil {
 		broker, _ := nodeOf(by)
 		t.guard.q.o.OnGoneBack(broker)
 	}

@@ -3,13 +3,13 @@ package share
 import (
 	"strings"
 	"testing"
-
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
-// Both errors have the code INVALID_RECORD_STATE, so workers distinguish them by their messages.
+// Both errors have the code INVALID_RECORD_STATE, so workers distinguish them by their messages,
+// as they do with Apache Kafka.
 func TestOnlyErrNoRenewalMentionsRenewal(t *testing.T) {
-	if !strings.Contains(ErrNoRenewal.Error(), fixedtext.Renew) || strings.Contains(ErrNotAcquired.Error(), fixedtext.Renew) {
-		t.Errorf("%q must contain %q, and %q must not", ErrNoRenewal, fixedtext.Renew, ErrNotAcquired)
+	const word = "renew"
+	if !strings.Contains(ErrNoRenewal.Error(), word) || strings.Contains(ErrNotAcquired.Error(), word) {
+		t.Errorf("%q must contain %q, and %q must not", ErrNoRenewal, word, ErrNotAcquired)
 	}
 }

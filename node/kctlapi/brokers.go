@@ -8,7 +8,6 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -54,7 +53,7 @@ func (h *Handlers) removeBroker(ctx context.Context, q private.RemoveRequest) (a
 		a.Failure = broker.PrivateFailure(&metadata.UnknownBrokerError{Broker: id})
 	case a.Replicas > 0 && !q.Force:
 		a.Failure = broker.PrivateFailure(&cluster.NotEmptyError{})
-		a.Reason = fmt.Sprintf("broker %d %s %s: ", id, fixedtext.StillHasReplicas, humanize.Count(a.Replicas, "replica"))
+		a.Reason = fmt.Sprintf("broker %d still has %s: ", id, humanize.Count(a.Replicas, "replica"))
 		if n := len(h.o.Cluster.View().Stranded(id)); n > 0 {
 			a.Reason += fmt.Sprintf("the broker is unavailable, and %s cannot be moved. The safe choice is to "+
 				"restart the broker, or to wait for it to return. If it is permanently lost, run "+

@@ -3,11 +3,9 @@ package brokerops
 
 import (
 	"errors"
-	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -22,8 +20,6 @@ func Refusal(err error, f private.Failure) error {
 	case f.Code == kerr.BrokerIDNotRegistered.Code:
 		kind = fault.NotFound
 	case f.Code == kerr.NotController.Code, f.Code == kerr.InvalidRequest.Code:
-		kind = fault.Precondition
-	case strings.Contains(f.Reason, fixedtext.StillHasReplicas): // older brokers may send only the text
 		kind = fault.Precondition
 	}
 	return &fault.Error{Kind: kind, Text: f.Reason}

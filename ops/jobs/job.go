@@ -11,7 +11,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -131,7 +130,7 @@ func outcomeOf(resp *kmsg.ShareAcknowledgeResponse) error {
 	// Only the message tells a group without renewals from a lost lock, in Kafka too.
 	p := resp.Topics[0].Partitions[0]
 	if p.ErrorCode == kerr.InvalidRecordState.Code && p.ErrorMessage != nil &&
-		strings.Contains(strings.ToLower(*p.ErrorMessage), fixedtext.Renew) {
+		strings.Contains(strings.ToLower(*p.ErrorMessage), "renew") {
 		return errNoRenewal
 	}
 	return fault.Kafka(p.ErrorCode, p.ErrorMessage)

@@ -9,7 +9,6 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
@@ -22,6 +21,13 @@ const doubtsFile = "karst.doubts"
 // maxDoubts limits how many mere suspicions are stored for a log directory. A single one already
 // has the full effect.
 const maxDoubts = 16
+
+// These suffixes must not change: they classify the lines that are stored in doubtsFile.
+const (
+	wasRepaired = " was repaired" // follows a partition's directory
+	// WasDamaged ends the line about a corrupt journal.
+	WasDamaged = " was damaged"
+)
 
 // Doubts are signs that a log directory has lost records, on their way to the marks of its logs.
 // They are stored until the cluster has registered a later run of the broker.
@@ -41,10 +47,10 @@ func (x *Doubts) List() []string {
 // CausesFor returns what the doubts mean for one of the directory's logs.
 func (x *Doubts) CausesFor(tp files.TopicPartition) (causes mark.Causes) {
 	for _, reason := range x.List() {
-		switch dir, repaired := strings.CutSuffix(reason, fixedtext.WasRepaired); {
+		switch dir, repaired := strings.CutSuffix(reason, wasRepaired); {
 		case repaired && files.PartitionOf(dir) == tp:
 			causes |= mark.Repaired
-		case strings.HasSuffix(reason, fixedtext.WasDamaged):
+		case strings.HasSuffix(reason, WasDamaged):
 			causes |= mark.Salvaged
 		default:
 			causes |= mark.Suspect
@@ -68,7 +74,7 @@ func (x *Doubts) Add(fsys vfs.FS, dir, reason string) error {
 	x.writing.Lock()
 	defer x.writing.Unlock()
 	reasons := x.List()
-	if len(reasons) >= maxDoubts && !strings.HasSuffix(reason, fixedtext.WasDamaged) || slices.Contains(reasons, reason) {
+	if len(reasons) >= maxDoubts && !strings.HasSuffix(reason, WasDamaged) || slices.Contains(reasons, reason) {
 		return nil
 	}
 	reasons = append(slices.Clip(reasons), reason)

@@ -5,7 +5,6 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/files"
 )
@@ -17,7 +16,7 @@ func (s *State) BeginRepair(fsys vfs.FS, dir string) error {
 		return nil // the log is a copy outside any log directory
 	}
 	var d Doubts
-	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+fixedtext.WasRepaired), RemoveShutdownMarkers(fsys, s.path))
+	return errors.Join(d.Load(fsys, s.path), d.Add(fsys, s.path, dir+wasRepaired), RemoveShutdownMarkers(fsys, s.path))
 }
 
 // EndRepair writes the clean shutdown marker again, without the repaired log. The marker's offsets

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
@@ -59,7 +58,7 @@ func (p *Pending) restore(last *dirstate.State) error {
 		if err := d.Load(p.fs, p.dir); err != nil {
 			return err
 		}
-		if err := d.Add(p.fs, p.dir, "the journal of "+p.dir+fixedtext.WasDamaged); err != nil {
+		if err := d.Add(p.fs, p.dir, "the journal of "+p.dir+dirstate.WasDamaged); err != nil {
 			return err
 		}
 	case disk != nil:

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
 )
@@ -39,7 +38,7 @@ func (s *State) register(c Change) (Decision, error) {
 	case mode != ReadWrite:
 		return Decision{}, s.checkWritable(c.Subject)
 	case c.ID > 0:
-		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' accepts an id %s", c.Subject, fixedtext.OnlyInImportMode)
+		return Decision{}, Errorf(CodeNotPermitted, "Subject '%s' accepts an id only in IMPORT mode", c.Subject)
 	}
 	return s.addVersion(c)
 }

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/registry/state"
@@ -20,6 +19,10 @@ import (
 // payloadBytes is the memory that is first reserved for validating payloads. Only JSON is built up
 // as a tree, and only a record with thousands of values needs more.
 const payloadBytes = 1 << 20
+
+// schemaMismatch precedes the schema's name in a validation error. The text after that name may
+// quote the record; see WithoutRecord.
+const schemaMismatch = "it does not match schema "
 
 // maxHeldBytes bounds the parsed schemas of one batch, not counting the first key schema and value
 // schema. It corresponds to about 8 MiB of text.
@@ -205,9 +208,9 @@ func (c *Check) checkFrame(s *keyOrValue, f schema.Frame) error {
 	case err == nil:
 		return nil
 	case s.Strategy == config.RecordNameStrategy: // any user's schema will do, and err names its fields
-		return fmt.Errorf(fixedtext.SchemaMismatch+"%s", nameOf(f))
+		return fmt.Errorf(schemaMismatch+"%s", nameOf(f))
 	default:
-		return fmt.Errorf(fixedtext.SchemaMismatch+"%s: %w", nameOf(f), err)
+		return fmt.Errorf(schemaMismatch+"%s: %w", nameOf(f), err)
 	}
 }
 
@@ -303,10 +306,10 @@ func nameOf(f schema.Frame) string {
 
 // WithoutRecord cuts from the text of a refusal the part that may quote the record.
 func WithoutRecord(reason string) string {
-	before, after, found := strings.Cut(reason, fixedtext.SchemaMismatch)
+	before, after, found := strings.Cut(reason, schemaMismatch)
 	if !found {
 		return reason
 	}
 	name, _, _ := strings.Cut(after, ": ")
-	return before + fixedtext.SchemaMismatch + name
+	return before + schemaMismatch + name
 }

@@ -10,11 +10,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-func TestRefusalIsKnownByCodeOrByText(t *testing.T) {
-	for _, f := range []private.Failure{{Code: 42, Reason: "other words"}, {Code: -1, Reason: "broker 3 still has 2 replicas"}} {
-		if status, _ := exit.Classify(brokerops.Refusal(nil, f)); status != exit.Precondition {
-			t.Errorf("%+v: status %d", f, status)
-		}
+func TestRefusalIsKnownByCode(t *testing.T) {
+	f := private.Failure{Code: 42, Reason: "other words"}
+	if status, _ := exit.Classify(brokerops.Refusal(nil, f)); status != exit.Precondition {
+		t.Errorf("%+v: status %d", f, status)
 	}
 }
 
