@@ -35,7 +35,7 @@ func Parse(text string) ([]Property, error) {
 // need. Then it does not continue on the next line either.
 func ParseMixed(text string, plain func(name string) bool) ([]Property, error) {
 	var out []Property
-	r := reader{rest: strings.TrimPrefix(text, "\ufeff"), plain: plain}
+	r := reader{rest: text, plain: plain}
 	for r.next() {
 		name, value := split(r.logical)
 		assigned := strings.HasPrefix(strings.TrimLeft(r.logical[len(name):], blanks), "=")

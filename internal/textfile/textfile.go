@@ -9,6 +9,7 @@ import (
 	"io"
 
 	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
 // Warn reports input that was skipped or looks unintended.
@@ -20,45 +21,55 @@ var (
 	ErrNotUTF8 = errors.New("the text is not UTF-8; save it as UTF-8")
 )
 
-// NewReader drops a byte order mark and converts UTF-16 that has one to UTF-8. All other bytes pass unchanged.
-// It reads nothing before the first Read, and does not wait for more input than a mark needs.
-func NewReader(r io.Reader) io.Reader { return &reader{raw: bufio.NewReader(r)} }
+// toUTF8 drops a byte order mark, and converts UTF-16 that has one to UTF-8. All other bytes pass
+// unchanged.
+func toUTF8() transform.Transformer { return unicode.BOMOverride(transform.Nop) }
 
-type reader struct {
-	raw  *bufio.Reader
-	text io.Reader // nil until the first byte has arrived
-}
-
-func (r *reader) Read(p []byte) (int, error) {
-	if r.text == nil {
-		if _, err := r.raw.Peek(1); err != nil {
-			return 0, err
-		}
-		r.text = r.raw
-		switch {
-		case r.startsWith("\xff\xfe"), r.startsWith("\xfe\xff"):
-			r.text = unicode.UTF16(unicode.LittleEndian, unicode.ExpectBOM).NewDecoder().Reader(r.raw)
-		case r.startsWith("\ufeff"):
-			_, _ = r.raw.Discard(len("\ufeff")) // buffered, so it cannot fail
-		}
+// ToUTF8 drops a byte order mark, and converts UTF-16 that has one. Without a mark it returns b
+// itself, so that a request body is not copied.
+func ToUTF8(b []byte) []byte {
+	if !HasByteOrderMark(b) {
+		return b
 	}
-	return r.text.Read(p)
+	text, _, _ := transform.Bytes(toUTF8(), b) // invalid UTF-16 becomes U+FFFD, not an error
+	return text
 }
 
-func (r *reader) startsWith(mark string) bool {
-	for n := 1; n <= len(mark); n++ {
-		if b, _ := r.raw.Peek(n); string(b) != mark[:n] {
-			return false
-		}
-	}
-	return true
+// maxMarkBytes is the length of the longest byte order mark.
+const maxMarkBytes = 3
+
+// HasByteOrderMark reports whether decoding changes b.
+func HasByteOrderMark(b []byte) bool {
+	head := b[:min(len(b), maxMarkBytes)]
+	text, _, _ := transform.Bytes(toUTF8(), head) // see ToUTF8
+	return !bytes.Equal(text, head)
 }
 
-// Decode is NewReader for a whole file. It refuses zero bytes, which indicate UTF-16 without a mark or a binary file.
+// Decode is ToUTF8 for a text file. It rejects NUL bytes, which indicate UTF-16 without a byte order
+// mark, or a binary file.
 func Decode(b []byte) ([]byte, error) {
-	text, err := io.ReadAll(NewReader(bytes.NewReader(b)))
-	if err == nil && bytes.IndexByte(text, 0) >= 0 {
+	text := ToUTF8(b)
+	if bytes.IndexByte(text, 0) >= 0 {
 		return nil, errZeroBytes
 	}
-	return text, err
+	return text, nil
+}
+
+// NewReader is ToUTF8 for a stream. It returns each line as soon as the line has arrived.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(bufio.NewReaderSize(r, 64<<10), &shortFirstLine{Transformer: toUTF8()})
+}
+
+// shortFirstLine flushes a first line that is shorter than a byte order mark. BOMOverride would
+// withhold it until more input arrives, which may be never on a terminal or an open pipe.
+type shortFirstLine struct {
+	transform.Transformer
+	started bool
+}
+
+func (t *shortFirstLine) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	flush := !t.started && len(src) < maxMarkBytes && bytes.ContainsAny(src, "\r\n")
+	nDst, nSrc, err = t.Transformer.Transform(dst, src, atEOF || flush)
+	t.started = t.started || nSrc > 0
+	return nDst, nSrc, err
 }

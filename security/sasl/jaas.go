@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // Module is one login module of a JAAS configuration.
@@ -103,7 +104,7 @@ type tokens struct {
 }
 
 func tokenize(text string) *tokens {
-	text = strings.TrimPrefix(text, "\ufeff")
+	text = string(textfile.ToUTF8([]byte(text)))
 	t, line, counted := &tokens{}, 1, 0
 	for _, at := range jaasToken().FindAllStringIndex(text, -1) {
 		line, counted = line+strings.Count(text[counted:at[0]], "\n"), at[0]

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"github.com/go-jose/go-jose/v4"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // go-jose takes only keys that follow the RFCs to the letter. Issuers publish others, which Kafka
@@ -23,7 +25,7 @@ type skippedKey struct{ id, reason string }
 // asks.
 func parseKeySet(text string) (keys []jose.JSONWebKey, skipped []skippedKey, err error) {
 	var set struct{ Keys []any }
-	if err := json.Unmarshal([]byte(strings.TrimPrefix(text, "\ufeff")), &set); err != nil {
+	if err := json.Unmarshal(textfile.ToUTF8([]byte(text)), &set); err != nil {
 		return nil, nil, fmt.Errorf("not a JSON Web Key Set: %w", err)
 	}
 	for _, entry := range set.Keys {

@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/internal/properties"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 )
@@ -151,7 +152,7 @@ func parseMetaProperties(b []byte) (MetaProperties, error) {
 // parseProperties parses a Java properties file. It refuses bytes that are not text, and duplicate
 // keys.
 func parseProperties(b []byte) (map[string]string, error) {
-	if !utf8.Valid(b) {
+	if b = textfile.ToUTF8(b); !utf8.Valid(b) {
 		return nil, fmt.Errorf("the file is not UTF-8 text")
 	}
 	list, err := properties.Parse(string(b))

@@ -39,7 +39,7 @@ func TestMetaPropertiesForms(t *testing.T) {
 	id := "2zlywZe3jBHgzrbVHmA-LQ"
 	for text, want := range map[string]MetaProperties{
 		"version=0\nbroker.id=3\ncluster.id=abc\n":                                   {0, "abc", 3, uuid.UUID{}},
-		"version = 0\r\nbroker.id : 3\r\n":                                           {0, "", 3, uuid.UUID{}},
+		"\ufeffversion = 0\r\nbroker.id : 3\r\n":                                     {0, "", 3, uuid.UUID{}},
 		"! note\n  version=1\ncluster.id=my\\ \\\n   id\nnode.id 2":                  {1, "my id", 2, uuid.UUID{}},
 		"version=1\ncluster.id=\\u00e9\\uD83D\\uDE00\nnode.id=0\ndirectory.id=" + id: {1, "é😀", 0, fixture.ParseUUID(t, id)},
 	} {

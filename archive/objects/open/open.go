@@ -62,7 +62,7 @@ func readKeys(value string) (objects.Keys, error) {
 	if value == "" {
 		return nil, nil
 	}
-	keys, err := objects.ParseKeys(strings.TrimPrefix(value, "\ufeff"))
+	keys, err := objects.ParseKeys(string(textfile.ToUTF8([]byte(value))))
 	if err == nil || strings.ContainsAny(value, "\n,") {
 		return keys, err
 	}

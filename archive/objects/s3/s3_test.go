@@ -203,7 +203,9 @@ func TestKeysComeFromTheSettingOrItsFile(t *testing.T) {
 	}
 	must(t, s3test.Open(t, map[string]string{"karst.store": where, "karst.store.key": key}).Put(t.Context(), "a.b", hello))
 	utf16 := "\xff\xfe" + strings.Join(strings.Split(key+"\r\n", ""), "\x00") + "\x00"
-	for _, value := range []string{key, write(t, key+"\n"), write(t, "\ufeff"+key+"\r\n"), write(t, utf16)} {
+	for _, value := range []string{
+		key, "\ufeff" + key, write(t, key+"\n"), write(t, "\ufeff"+key+"\r\n"), write(t, utf16),
+	} {
 		s, err := from(value)
 		must(t, err)
 		if got, err := s.Get(t.Context(), "a.b"); string(got) != "hello" || s.Delete(t.Context(), "a.b") == nil {

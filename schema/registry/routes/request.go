@@ -1,7 +1,6 @@
 package routes
 
 import (
-	"bytes"
 	"context"
 	"encoding/hex"
 	"encoding/json"
@@ -154,6 +153,7 @@ func (r *request) admittedBody(may func(v state.View, subject string) error) ([]
 	if err != nil {
 		return nil, err
 	}
+	body = textfile.ToUTF8(body)
 	values := min(textfile.CountValues(body), maxBodyValues)
 	return body, r.backend.Reserve(r.ctx, max(perByte*len(body), perValue*values))
 }
@@ -187,7 +187,6 @@ func decode[T any](r *request, may func(v state.View, subject string) error) (v 
 	if r.err != nil {
 		return v
 	}
-	body = bytes.TrimPrefix(body, []byte("\ufeff"))
 	if !utf8.Valid(body) {
 		r.fail(state.CodeBadRequest, "The body is not valid UTF-8")
 	}
