@@ -7,6 +7,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -54,24 +55,18 @@ func runeStart(text []byte, at int) int {
 
 // classifyJSONBytes sets the class of each byte of a JSON document from an index on.
 func classifyJSONBytes(doc []byte, from int, classes []string) {
+	d := textfile.NewDecoder(bytes.NewBuffer(doc))
 	for at := 0; at < from+len(classes); {
-		end, class := at+1, classOf(doc[at])
-		switch class {
-		case "string":
-			for ; doc[end] != '"'; end++ {
-				if doc[end] == '\\' {
-					end++
-				}
-			}
-			if end++; bytes.HasPrefix(bytes.TrimLeft(doc[end:], " \t\r\n"), []byte(":")) {
-				class = "name"
-			}
-		case "number", "literal":
-			for end < len(doc) && classOf(doc[end]) != "" {
-				end++
-			}
+		if _, err := d.ReadToken(); err != nil {
+			return
 		}
-		for i := max(at, from); i < min(end, from+len(classes)); i++ {
+		end := int(d.InputOffset())
+		start := end - len(bytes.TrimLeft(doc[at:end], ",: \t\r\n"))
+		class := classOf(doc[start])
+		if parent, tokens := d.StackIndex(d.StackDepth()); class == "string" && parent == '{' && tokens%2 == 1 {
+			class = "name"
+		}
+		for i := max(start, from); i < min(end, from+len(classes)); i++ {
 			classes[i-from] = class
 		}
 		at = end

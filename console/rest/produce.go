@@ -156,7 +156,7 @@ func (c *call) recordOfQuery() (*kgo.Record, error) {
 // addLines parses lines of JSON into records, as kctl does. The key and partition from the URL's
 // query apply to lines that lack their own, and the query's headers are added to every record.
 func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
-	encoder.DefaultKey = given.Key != nil
+	encoder.DefaultKey, encoder.MaxHeaderValues = given.Key != nil, maxHeaderValues
 	add := func(r *kgo.Record) error {
 		if r.Key == nil {
 			r.Key = given.Key
@@ -167,8 +167,8 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 		r.Headers = append(r.Headers, given.Headers...)
 		return w.add(r)
 	}
-	// As long as each line is one whole record, no JSON decoder is needed to find the records. The
-	// decoder below takes over at the first line that is not.
+	// While each line is one whole record, the records are found without an extra pass over the
+	// JSON. The loop below takes over at the first line that is not.
 	done := 0
 	for line := range bytes.Lines(text) {
 		r, err := w.parseLine(line, encoder)
@@ -182,7 +182,7 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 			return fault.About(fmt.Sprint("line ", done), err)
 		}
 	}
-	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), textfile.NewReader(bytes.NewReader(text)))
+	rest := io.MultiReader(strings.NewReader(strings.Repeat("\n", done)), bytes.NewReader(textfile.ToUTF8(text)))
 	for objects := textfile.NewObjects(rest, 2*maxBodyBytes); len(text) > 0; {
 		object, err := objects.Next()
 		if errors.Is(err, io.EOF) {
@@ -201,17 +201,12 @@ func (w *write) addLines(text []byte, encoder *recordops.Encoder, given *kgo.Rec
 	return nil
 }
 
-// parseLine counts the headers of a line before they are decoded.
 func (w *write) parseLine(line []byte, encoder *recordops.Encoder) (*kgo.Record, error) {
-	if len(line) > maxHeaderValues { // a shorter one cannot have so many
-		object, _ := textfile.CutObject(line) // the encoder refuses a line without one
-		for name, value := range textfile.Members(object) {
-			if name == "headers" && textfile.CheckCount(value, maxHeaderValues) != nil {
-				return nil, errTooManyHeaders
-			}
-		}
+	r, err := encoder.ParseJSON(w.c.ctx, line)
+	if _, tooMany := errors.AsType[*textfile.TooManyError](err); tooMany {
+		return nil, errTooManyHeaders
 	}
-	return encoder.ParseJSON(w.c.ctx, line)
+	return r, err
 }
 
 func (w *write) answerOffsets() error {

@@ -2,9 +2,7 @@ package rest
 
 import (
 	"bytes"
-	"encoding/json"
 	"fmt"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -27,7 +25,7 @@ func (w *write) addValue(value []byte, encoder *recordops.Encoder, given *kgo.Re
 func (w *write) addPlainLines(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
 	w.independent = true
 	number := 0
-	for line := range bytes.Lines(bytes.TrimPrefix(text, []byte(byteOrderMark))) {
+	for line := range bytes.Lines(textfile.ToUTF8(text)) {
 		number++
 		if encoder.EncodesValues() && len(bytes.TrimSpace(line)) == 0 {
 			continue
@@ -41,31 +39,23 @@ func (w *write) addPlainLines(text []byte, encoder *recordops.Encoder, given *kg
 }
 
 // addElements makes the JSON of each element of an array a value.
-func (w *write) addElements(text []byte, encoder *recordops.Encoder, given *kgo.Record) error {
+func (w *write) addElements(text []byte, encoder *recordops.Encoder, given *kgo.Record) (err error) {
 	w.independent = true
-	text, err := validJSON(text)
-	if err != nil {
-		return invalid("input=array requires a single JSON array: %v", err)
-	} else if text[0] != '[' {
-		return invalid("input=array requires a single JSON array; use input=lines to send one value per line")
-	}
-	for element := range textfile.Elements(text) {
-		if err := w.addValue(textfile.Compact(element), encoder, given); err != nil {
-			return fault.About(fmt.Sprintf("element [%d]", len(w.records)), err)
+	p := textfile.NewParser(textfile.ToUTF8(text))
+	defer p.Close()
+	if p.Kind() != '[' {
+		err = invalid("input=array requires a single JSON array; use input=lines to send one value per line")
+	} else {
+		for range p.Items() {
+			_, element := p.Compact()
+			if err = w.addValue(element, encoder, given); err != nil {
+				err = fault.About(fmt.Sprintf("element [%d]", len(w.records)), err)
+				break
+			}
 		}
 	}
-	return nil
-}
-
-const byteOrderMark = "\ufeff"
-
-// validJSON returns the one JSON value of a body, without what surrounds it.
-func validJSON(text []byte) ([]byte, error) {
-	switch text = bytes.TrimPrefix(text, []byte(byteOrderMark)); {
-	case !utf8.Valid(text): // package json would replace such bytes without a word
-		return nil, textfile.ErrNotUTF8
-	case !textfile.Valid(text):
-		return nil, json.Unmarshal(text, new(struct{})) // its error says what is wrong with the JSON
+	if bad := p.End(); bad != nil {
+		return invalid("input=array requires a single JSON array: %v", bad)
 	}
-	return bytes.TrimSpace(text), nil
+	return err
 }

@@ -37,14 +37,19 @@ func (f format) known() bool {
 	return f == formatJSON || f == formatBinary || f == formatString || f.schemaType() != ""
 }
 
+// jsonData is the JSON of a key or a value. Both forms are read in the same pass, because the
+// format may follow the data.
+type jsonData struct{ raw, compact []byte }
+
 // bytes decodes a key or value from its valid JSON; the result may share the JSON's memory. For a
 // format with a schema it returns the JSON itself, which is still to be encoded.
-func (f format) bytes(data json.RawMessage) ([]byte, error) {
+func (f format) bytes(given jsonData) ([]byte, error) {
+	data := given.raw
 	switch {
 	case data == nil || string(data) == "null":
 		return nil, nil
 	case f == formatJSON:
-		return textfile.Compact(data), nil
+		return given.compact, nil
 	case f != formatBinary && f != formatString:
 		return data, nil
 	case data[0] != '"':
@@ -108,7 +113,7 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 		return errors.New("headers must be a list of objects with a total size of at most 1 MiB")
 	}
 	for _, one := range all {
-		value, err := formatBinary.bytes(one.Value)
+		value, err := formatBinary.bytes(jsonData{raw: one.Value})
 		if err != nil {
 			return fmt.Errorf("header %s: %w", cmp.Or(one.Name, one.Key), err)
 		}
@@ -121,10 +126,12 @@ func (h *proxyHeaders) UnmarshalJSON(text []byte) error {
 }
 
 func checkHeaderFields(list []byte) error {
-	for header := range textfile.Elements(list) {
+	p := textfile.NewParser(list)
+	defer p.Close()
+	for range p.Items() {
 		var names []string
-		for name := range textfile.Members(header) {
-			names = append(names, name)
+		for name := range p.Items() {
+			names = append(names, textfile.FieldName(name))
 		}
 		slices.Sort(names)
 		if has := strings.Join(names, " "); !slices.Contains([]string{"key", "name", "key value", "name value"}, has) {
@@ -134,17 +141,19 @@ func checkHeaderFields(list []byte) error {
 	return nil
 }
 
-// readMembers reads a valid JSON object into the targets of its members' names. It does not look
-// at the value for a *json.RawMessage, which is nearly all of a request.
+// readMembers reads the parser's next value, an object, into the targets of its members' names. A
+// target is a pointer, or a function that reads the member's value from the parser. The caller
+// checks the parser for syntax errors.
 //
 // A name without a target is refused. A record whose value is misspelt, or not wrapped, would be
 // written as a tombstone.
-func (c *call) readMembers(object []byte, target func(name string) any) error {
-	if object[0] != '{' {
+func (c *call) readMembers(p *textfile.Parser, target func(name string) any) error {
+	if p.Kind() != '{' {
 		return errors.New("the JSON value must be an object")
 	}
 	seen := make([]string, 0, 8)
-	for name, value := range textfile.Members(object) {
+	for quoted := range p.Items() {
+		name := textfile.FieldName(quoted)
 		if c.confluent && name != "headers" && slices.Contains(seen, name) {
 			return fmt.Errorf("duplicate field %.100q", name)
 		}
@@ -155,9 +164,13 @@ func (c *call) readMembers(object []byte, target func(name string) any) error {
 		case nil:
 			return fmt.Errorf(`unknown field %.100q; put the record content in "value" (in v3, in "value.data")`, name)
 		case *json.RawMessage:
-			*into = value
+			*into = p.Value()
+		case *jsonData:
+			into.raw, into.compact = p.Compact()
+		case func():
+			into()
 		default:
-			err := json.Unmarshal(value, into)
+			err := json.Unmarshal(p.Value(), into)
 			// Replace the JSON decoder's error, whose text names Go types that mean nothing to a
 			// client.
 			if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 )
@@ -22,10 +23,12 @@ const (
 // A record of the REST Proxy with an unknown field is refused, and never written as a tombstone.
 func TestAMisspeltValueIsNoTombstone(t *testing.T) {
 	q := requestV2{c: &call{}, format: formatJSON, partition: -1}
-	if r, err := q.record([]byte(`{"key":"k","vaule":1}`), nil); err == nil {
+	p := textfile.NewParser([]byte(`{"key":"k","vaule":1} {"key":"k","value":{"vaule":1}}`))
+	defer p.Close()
+	if r, err := q.record(p, nil); err == nil {
 		t.Errorf("it is written with the value %q", r.Value)
 	}
-	if r, err := q.record([]byte(`{"key":"k","value":{"vaule":1}}`), nil); err != nil || r.Value == nil {
+	if r, err := q.record(p, nil); err != nil || r.Value == nil {
 		t.Errorf("the fields of a value are the user's: %v", err)
 	}
 }
@@ -153,4 +156,20 @@ func TestFieldsWithoutEffectAreRefusedUnlessTheClusterIsUpgraded(t *testing.T) {
 			r.expect(c.call, c.body, c.status, c.words, jsonV2)
 		})
 	}
+}
+
+// Records are added while the body is parsed, so what follows them must still take effect.
+func TestTheWholeBodyDecidesWhichRecordsAreWritten(t *testing.T) {
+	withRig(t, func(r *rig) {
+		wantLog := r.keepLog()
+		r.expect(postV2, `{"records":[{"value":1}]} x`, 400, "after top-level value", jsonV2)
+		r.expect(postV2, `{"records":[{"vaule":1},{"value":}]}`, 400, "invalid character '}'", jsonV2)
+		r.expect(postV2, `{"records":[{"value":1}],"key_schema":"`+"\xff"+`"}`, 400, "not UTF-8", jsonV2)
+		wantLog()
+		r.expect(postV2, `{"records":[{"value":1},{"vaule":2}],"records":[{"value":[ 3 ]}]}`, 200, "", jsonV2)
+		wantLog("=[3]")
+		const good = `{"value":{"data":[ 4 ],"type":"JSON"}}`
+		r.expect(postV3, good+`{"value":{"type":"STRING","data":"`+"\xff"+`"}}`+good+good[:len(good)-1], 200, "not UTF-8")
+		wantLog("=[4]", "=[4]")
+	})
 }

@@ -1,7 +1,6 @@
 package rest
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"encoding/json"
@@ -46,7 +45,6 @@ func (c *call) listTopicsV2() error {
 
 // requestV2 is the body of a produce call.
 type requestV2 struct {
-	records                    json.RawMessage // read one at a time
 	keySchema, valueSchema     string
 	keySchemaID, valueSchemaID int32
 
@@ -91,25 +89,24 @@ func failureV2(e *refusal) *refusal {
 	return e
 }
 
-// read parses the request's body. It validates the whole text, so the records are valid JSON.
-func (q *requestV2) read(text []byte) error {
-	text, err := validJSON(text)
-	if err != nil {
-		return err
-	}
+// read parses and validates the request's body. It calls readRecords when the parser is at the
+// records.
+func (q *requestV2) read(text []byte, readRecords func(*textfile.Parser)) error {
+	p := textfile.NewParser(textfile.ToUTF8(text))
+	defer p.Close()
 	targets := map[string]any{
-		"records": &q.records, "key_schema": &q.keySchema, "value_schema": &q.valueSchema,
+		"records": func() { readRecords(p) }, "key_schema": &q.keySchema, "value_schema": &q.valueSchema,
 		"key_schema_id": &q.keySchemaID, "value_schema_id": &q.valueSchemaID,
 	}
 	var unknown []string
-	err = q.c.readMembers(text, func(name string) any {
+	err := q.c.readMembers(p, func(name string) any {
 		if targets[name] != nil {
 			return targets[name]
 		}
 		unknown = append(unknown, name)
 		return new(json.RawMessage)
 	})
-	switch {
+	switch err = cmp.Or(p.End(), err); {
 	case err != nil || !q.c.confluent:
 		return err
 	case unknown != nil:
@@ -122,20 +119,41 @@ func (q *requestV2) read(text []byte) error {
 	return nil
 }
 
+// add adds the request's records. Records without a schema are added while the body is parsed. The
+// others take a second pass, because their schemas may follow them.
 func (q *requestV2) add(w *write, text []byte) error {
-	if err := q.read(text); err != nil {
+	w.independent = true
+	var records []byte
+	rejected := errNoRecords()
+	if err := q.read(text, func(p *textfile.Parser) {
+		if q.format.schemaType() != "" {
+			records = p.Value()
+			return
+		}
+		w.discard() // of duplicate fields, the last one applies
+		rejected = q.addRecords(w, p, nil)
+	}); err != nil {
 		return invalid("the body cannot be read: %v", err)
 	}
-	w.independent = true
 	encoder, err := q.encoder(w)
-	if err != nil {
-		return err
+	if encoder == nil {
+		return cmp.Or(err, rejected)
 	}
-	if !bytes.HasPrefix(q.records, []byte("[")) {
-		q.records = []byte("[]")
+	p := textfile.NewParser(records)
+	defer p.Close()
+	return q.addRecords(w, p, encoder)
+}
+
+func errNoRecords() error {
+	return unprocessable(0, errors.New("records must be a list with at least one record"))
+}
+
+func (q *requestV2) addRecords(w *write, p *textfile.Parser, encoder *recordops.Encoder) error {
+	if p.Kind() != '[' {
+		return errNoRecords()
 	}
-	for object := range textfile.Elements(q.records) {
-		r, err := q.record(object, encoder)
+	for range p.Items() {
+		r, err := q.record(p, encoder)
 		if err == nil {
 			err = w.add(r)
 		}
@@ -144,7 +162,7 @@ func (q *requestV2) add(w *write, text []byte) error {
 		}
 	}
 	if len(w.records) == 0 {
-		return unprocessable(0, errors.New("records must be a list with at least one record"))
+		return errNoRecords()
 	}
 	return nil
 }
@@ -190,9 +208,9 @@ func byID(id int32) string {
 	return fmt.Sprint("id:", id)
 }
 
-func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Record, error) {
+func (q *requestV2) record(p *textfile.Parser, encoder *recordops.Encoder) (*kgo.Record, error) {
 	given := struct {
-		Key, Value json.RawMessage
+		Key, Value jsonData
 		Partition  int32
 		Timestamp  *int64
 		Headers    proxyHeaders
@@ -201,7 +219,7 @@ func (q *requestV2) record(object []byte, encoder *recordops.Encoder) (*kgo.Reco
 		"key": &given.Key, "value": &given.Value, "partition": &given.Partition, "timestamp": &given.Timestamp,
 		"headers": &given.Headers,
 	}
-	err := q.c.readMembers(object, func(name string) any { return targets[name] })
+	err := q.c.readMembers(p, func(name string) any { return targets[name] })
 	key, badKey := q.format.bytes(given.Key)
 	value, badValue := q.format.bytes(given.Value)
 	if err := cmp.Or(err, fault.About("key", badKey), fault.About("value", badValue)); err != nil {

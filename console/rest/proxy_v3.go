@@ -4,15 +4,15 @@ import (
 	"bufio"
 	"bytes"
 	"cmp"
-	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"net/http"
 	"slices"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
@@ -45,16 +45,28 @@ const maxGroup = 256
 type dataV3 struct {
 	Type, Subject, Strategy, Schema string
 	SchemaID, SchemaVersion         int32
-	Data                            json.RawMessage
+	Data                            jsonData
+
+	err error // why the key or value is invalid
 }
 
-func (d *dataV3) read(c *call, object []byte) error {
+// readData reads a key or a value. It returns nil for null.
+func (c *call) readData(p *textfile.Parser) *dataV3 {
+	if p.Kind() == 'n' {
+		return nil
+	}
+	d := &dataV3{}
+	d.err = d.read(c, p)
+	return d
+}
+
+func (d *dataV3) read(c *call, p *textfile.Parser) error {
 	var id, version *int32
 	targets := map[string]any{
 		"type": &d.Type, "data": &d.Data, "subject": &d.Subject, "subject_name_strategy": &d.Strategy,
 		"schema": &d.Schema, "schema_id": &id, "schema_version": &version,
 	}
-	err := c.readMembers(object, func(name string) any { return targets[name] })
+	err := c.readMembers(p, func(name string) any { return targets[name] })
 	d.SchemaID, d.SchemaVersion = *cmp.Or(id, new(int32)), *cmp.Or(version, new(int32))
 	namesSchema := cmp.Or(d.Subject, d.Strategy, d.Schema) != "" || d.SchemaID|d.SchemaVersion != 0
 	switch f := format(strings.ToLower(d.Type)); {
@@ -167,20 +179,21 @@ func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 
 // next returns the next JSON object of the body. It makes a new decoder each time, because a
 // lasting one would keep a buffer as large as the largest object.
-func (s *streamV3) next() (object json.RawMessage, err error) {
+func (s *streamV3) next() (object []byte, err error) {
 	size := pieceBytes
 	if told := s.c.r.ContentLength; told >= 0 {
 		size = int(min(told, pieceBytes))
 	}
 	ahead, piece := bytes.NewReader(s.ahead), bufio.NewReaderSize(s.body, size)
-	decoder := json.NewDecoder(io.MultiReader(ahead, piece))
+	decoder := textfile.NewDecoder(io.MultiReader(ahead, piece))
 	s.body.start()
-	err = decoder.Decode(&object)
-	unread, _ := io.ReadAll(io.MultiReader(decoder.Buffered(), ahead)) // both are in memory
-	last, _ := piece.Peek(piece.Buffered())                            // likewise
-	s.ahead = slices.Concat(unread, last)
-	if _, refused := errors.AsType[*refusal](err); err != nil && !refused && !errors.Is(err, io.EOF) {
-		err = invalid("the body cannot be read: %v", err)
+	object, err = decoder.ReadValue()
+	last, _ := piece.Peek(piece.Buffered()) // it is in memory
+	s.ahead = slices.Concat(decoder.UnreadBuffer(), s.ahead[len(s.ahead)-ahead.Len():], last)
+	if refused, ok := errors.AsType[*refusal](err); ok {
+		err = refused // without the text in which jsontext wraps a read error
+	} else if bad, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		err = invalid("the body cannot be read: %v", bad.Err)
 	}
 	return object, cmp.Or(s.body.finish(), err)
 }
@@ -217,8 +230,8 @@ func (s *streamV3) write(object []byte) (lines []byte) {
 	w.independent = true
 	var results []*resultV3
 	var refused []byte
-	for ; object != nil; object, s.ahead = textfile.CutObject(s.ahead) {
-		result, err := s.add(w, object)
+	for record := range s.arrived(object) {
+		result, err := s.add(w, record)
 		if err != nil {
 			refused = s.failure(err)
 			break
@@ -253,28 +266,57 @@ func (s *streamV3) responseLine(result *resultV3, record recordRef) []byte {
 	return jsonLine(result)
 }
 
-// add adds the record of a valid JSON value.
-func (s *streamV3) add(w *write, object []byte) (result *resultV3, err error) {
-	r := &kgo.Record{Partition: -1}
-	var key, value json.RawMessage
+// recordV3 is a parsed record whose key and value are still to be encoded.
+type recordV3 struct {
+	record     kgo.Record
+	key, value *dataV3
+	err        error // why the record is invalid
+}
+
+// read parses the next record.
+func (s *streamV3) read(p *textfile.Parser) *recordV3 {
+	r := &recordV3{record: kgo.Record{Partition: -1}}
 	headers := proxyHeaders{c: s.c}
 	targets := map[string]any{
-		"key": &key, "value": &value, "partition_id": &r.Partition, "timestamp": &r.Timestamp,
-		"headers": &headers,
+		"key": func() { r.key = s.c.readData(p) }, "value": func() { r.value = s.c.readData(p) },
+		"partition_id": &r.record.Partition, "timestamp": &r.record.Timestamp, "headers": &headers,
 	}
-	err = s.c.readMembers(object, func(name string) any { return targets[name] })
-	r.Headers = headers.list
-	if !utf8.Valid(object) {
-		err = textfile.ErrNotUTF8
+	r.err = s.c.readMembers(p, func(name string) any { return targets[name] })
+	r.record.Headers = headers.list
+	return r
+}
+
+// arrived yields the record of a JSON value from next, and then takes records from s.ahead. It
+// leaves an incomplete or malformed object to next.
+func (s *streamV3) arrived(first []byte) iter.Seq[*recordV3] {
+	return func(yield func(*recordV3) bool) {
+		p := textfile.NewParser(first)
+		r := s.read(p)
+		r.err = cmp.Or(p.End(), r.err)
+		p.Close()
+		ahead := s.ahead
+		p = textfile.NewParser(ahead)
+		defer p.Close()
+		for yield(r) && p.Kind() == '{' {
+			if r = s.read(p); p.Failed() {
+				return
+			}
+			s.ahead = ahead[len(p.Consumed()):]
+		}
 	}
-	if err != nil {
-		return nil, invalid("the record cannot be read: %v", err)
+}
+
+// add encodes a record and adds it to the write.
+func (s *streamV3) add(w *write, given *recordV3) (result *resultV3, err error) {
+	if given.err != nil {
+		return nil, invalid("the record cannot be read: %v", given.err)
 	}
+	r := &given.record
 	result = &resultV3{ErrorCode: http.StatusOK, ClusterID: s.cluster, TopicName: s.topic.Name}
-	if r.Key, result.Key, err = s.encode(key, "key"); err != nil {
+	if r.Key, result.Key, err = s.encode(given.key, "key"); err != nil {
 		return nil, fault.About("key", err)
 	}
-	if r.Value, result.Value, err = s.encode(value, "value"); err != nil {
+	if r.Value, result.Value, err = s.encode(given.value, "value"); err != nil {
 		return nil, fault.About("value", err)
 	}
 	err = w.add(r)
@@ -283,13 +325,11 @@ func (s *streamV3) add(w *write, object []byte) (result *resultV3, err error) {
 }
 
 // encode returns the bytes of the key or the value, and their description.
-func (s *streamV3) encode(object json.RawMessage, part string) ([]byte, *writtenV3, error) {
-	if object == nil || string(object) == "null" {
+func (s *streamV3) encode(d *dataV3, part string) ([]byte, *writtenV3, error) {
+	if d == nil {
 		return nil, nil, nil
-	}
-	d := &dataV3{}
-	if err := d.read(s.c, object); err != nil {
-		return nil, nil, invalid("%v", err)
+	} else if d.err != nil {
+		return nil, nil, invalid("%v", d.err)
 	}
 	f := format(strings.ToLower(d.Type))
 	if f != "" && !f.known() {

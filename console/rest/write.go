@@ -170,6 +170,12 @@ func (w *write) add(r *kgo.Record) error {
 	return w.put(ch, int32(len(w.records)-1), record)
 }
 
+// discard drops the records that have been added. It must not be called after send.
+func (w *write) discard() {
+	w.records, w.bytes = nil, 0
+	clear(w.chunks)
+}
+
 // put adds the record with a place in w.records to a batch.
 func (w *write) put(ch *chunk, place int32, record batch.Record) error {
 	w.records[place].chunk, w.records[place].index = ch, int32(len(ch.records))

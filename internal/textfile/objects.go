@@ -3,52 +3,53 @@ package textfile
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"unicode/utf8"
 )
 
 // Objects reads a stream of JSON objects: one on each line, indented over several lines, or inside arrays.
 type Objects struct {
 	in      *countingReader
-	decoder *json.Decoder
-	inArray bool
+	decoder *jsontext.Decoder
 	last    json.RawMessage
 }
 
 // NewObjects returns a reader of JSON objects. It refuses an object of more than about maxBytes.
 func NewObjects(r io.Reader, maxBytes int) *Objects {
 	in := &countingReader{r: r, limit: maxBytes}
-	return &Objects{in: in, decoder: json.NewDecoder(in)}
+	return &Objects{in: in, decoder: NewDecoder(in)}
 }
 
 // countingReader counts lines, and the bytes read for the current object.
 type countingReader struct {
 	r                  io.Reader
 	lines, used, limit int
+	err                error // of the last read, without the text in which jsontext wraps it
 }
 
-func (m *countingReader) Read(p []byte) (int, error) {
+func (m *countingReader) Read(p []byte) (n int, _ error) {
 	if m.used > m.limit {
-		return 0, fmt.Errorf("an object is larger than %d bytes", m.limit)
+		m.err = fmt.Errorf("an object is larger than %d bytes", m.limit)
+	} else {
+		n, m.err = m.r.Read(p)
 	}
-	n, err := m.r.Read(p)
 	m.lines, m.used = m.lines+bytes.Count(p[:n], []byte("\n")), m.used+n
-	return n, err
+	return n, m.err
 }
 
 // Next returns the next object, or io.EOF.
 func (o *Objects) Next() (json.RawMessage, error) {
-	o.last, o.in.used = nil, 0
-	err := o.skipBrackets()
-	if err == nil {
-		err = o.decoder.Decode(&o.last)
-	}
+	o.in.used = 0
+	value, err := o.read()
+	o.last = bytes.Clone(value)
 	switch {
-	case errors.Is(err, io.EOF) && !o.inArray:
+	case errors.Is(err, io.EOF):
 		return nil, io.EOF
+	case err != nil && errors.Is(err, o.in.err):
+		return nil, fmt.Errorf("line %d: %w", o.Line(), o.in.err)
 	case err != nil:
 		return nil, fmt.Errorf("line %d: %w", o.Line(), jsonError(err))
 	case o.last[0] != '{':
@@ -57,69 +58,69 @@ func (o *Objects) Next() (json.RawMessage, error) {
 	return o.last, nil
 }
 
-// skipBrackets moves to the next value, into and out of top-level arrays.
-func (o *Objects) skipBrackets() error {
-	for !o.decoder.More() || !o.inArray && o.peek() == '[' {
-		if _, err := o.decoder.Token(); err != nil {
-			return err
+// read returns the next value, and moves into and out of top-level arrays to reach it.
+func (o *Objects) read() (jsontext.Value, error) {
+	for {
+		if kind := o.decoder.PeekKind(); kind != ']' && (kind != '[' || o.decoder.StackDepth() > 0) {
+			return o.decoder.ReadValue()
 		}
-		o.inArray = !o.inArray
-	}
-	return nil
-}
-
-func (o *Objects) peek() byte {
-	var c [1]byte
-	for rest := o.decoder.Buffered(); ; {
-		if n, _ := rest.Read(c[:]); n == 0 || c[0] > ' ' {
-			return c[0]
+		if _, err := o.decoder.ReadToken(); err != nil {
+			return nil, err
 		}
 	}
 }
 
 // Line is the line on which the last object began.
 func (o *Objects) Line() int {
-	ahead, _ := io.ReadAll(o.decoder.Buffered()) // in memory
-	if o.last == nil {
-		ahead = bytes.TrimLeft(ahead, " \t\r\n")
+	ahead := o.decoder.UnreadBuffer()
+	if o.last == nil { // the invalid object is still unread
+		const space = " \t\r\n"
+		ahead = bytes.TrimLeft(bytes.TrimPrefix(bytes.TrimLeft(ahead, space), []byte(",")), space)
 	}
 	return 1 + o.in.lines - bytes.Count(ahead, []byte("\n")) - bytes.Count(o.last, []byte("\n"))
 }
 
 func jsonError(err error) error {
-	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
+	if errors.Is(err, io.ErrUnexpectedEOF) {
 		return errors.New("unexpected end of JSON input")
 	}
-	if _, ok := errors.AsType[*json.SyntaxError](err); ok {
-		return fmt.Errorf("not valid JSON: %w", err)
+	if bad, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
+		err = bad.Err // without the package name and the byte offset
 	}
-	return err
+	return fmt.Errorf("not valid JSON: %w", err)
 }
 
-// Fields calls visit for each field of one JSON object, with its name in lower case, until visit fails. A repeated name
-// is an error. It is meant for objects with few fields.
-func Fields(object []byte, visit func(name string, value json.RawMessage) error) error {
-	if !utf8.Valid(object) {
-		return ErrNotUTF8
-	}
-	if at(object, blanksEnd(object, 0)) != '{' {
+// Fields calls visit for each field of one JSON object, with its name in lower case, until visit
+// fails. The values share the object's memory. A repeated name is an error, and a syntax error takes
+// precedence over the error of visit. It is meant for objects with few fields.
+func Fields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {
+	p := NewParser(object)
+	defer p.Close()
+	if p.Kind() != '{' {
+		if errors.Is(p.End(), ErrNotUTF8) {
+			return ErrNotUTF8
+		}
 		return errors.New("expected a JSON object")
 	}
-	if !Valid(object) {
-		if err := json.NewDecoder(bytes.NewReader(object)).Decode(new(json.RawMessage)); err != nil {
-			return jsonError(err)
-		}
-		return errors.New("unexpected text after the JSON object")
-	}
 	seen := make([]string, 0, 8)
-	for name, value := range Members(object) {
+	for quoted := range p.Items() {
+		name := FieldName(quoted)
 		if slices.Contains(seen, name) {
-			return fmt.Errorf("duplicate field %s", name)
+			err = fmt.Errorf("duplicate field %s", name)
+		} else if value := p.Value(); !p.Failed() {
+			seen, err = append(seen, name), visit(name, value)
 		}
-		seen = append(seen, name)
-		if err := visit(name, bytes.Clone(value)); err != nil {
-			return err
+		if err != nil {
+			break
 		}
 	}
-	return nil
+	switch bad := p.End(); {
+	case bad == nil:
+		return err
+	case errors.Is(bad, ErrNotUTF8):
+		return bad
+	case p.Failed():
+		return jsonError(json.NewDecoder(bytes.NewReader(object)).Decode(new(json.RawMessage)))
+	}
+	return errors.New("unexpected text after the JSON object")
 }

@@ -43,6 +43,9 @@ type Encoder struct {
 	// ParseJSON refuses a line with a key and without a value, which would delete that key.
 	// KeysOnly allows it. DefaultKey says that the caller gives a key to the lines that have none.
 	KeysOnly, DefaultKey bool
+	// MaxHeaderValues, if set, limits the JSON values in a line's headers. ParseJSON counts them
+	// before it decodes them, and its error wraps a *textfile.TooManyError.
+	MaxHeaderValues int
 }
 
 // Encoder looks up the chosen schemas, so that all records get the same version.
@@ -223,11 +226,12 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 
 // ParseJSON reads a line of AppendJSON or AppendDecodedJSON. A key or value is encoded by the
 // chosen schema, else by the one that the line names. Partition is -1 if the line names none, and
-// Timestamp is zero likewise. Unless the registry fails, the error is fault.Invalid.
+// Timestamp is zero likewise. Unless the registry fails, the error is fault.Invalid. The record may
+// share the line's memory.
 func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
-	r, key, value, err := parseLine(line)
+	r, key, value, err := e.parseLine(line)
 	if err != nil {
-		return nil, fault.Invalidf("%s", err)
+		return nil, &fault.Error{Kind: fault.Invalid, Err: err}
 	}
 	if r.Key, err = e.bytesOf(ctx, r, keyPart, key); err != nil {
 		return nil, fault.About("key", err)

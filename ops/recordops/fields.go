@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/ops/fault"
 )
 
@@ -29,47 +30,11 @@ func Document(data []byte) []byte {
 // Names keep their quotes. doc comes from Document or Members; a scalar has no members.
 func Members(doc []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(name, value []byte) bool) {
-		if doc[0] != '{' && doc[0] != '[' {
-			return
-		}
-		for rest := skipSeparators(doc[1:]); len(rest) > 1; {
-			var name, value []byte
-			if doc[0] == '{' {
-				name, rest = cutValue(rest)
-			}
-			if value, rest = cutValue(rest); !yield(name, value) {
+		p := textfile.NewLenientParser(doc)
+		defer p.Close()
+		for name := range p.Items() {
+			if !yield(name, p.Value()) {
 				return
-			}
-		}
-	}
-}
-
-func skipSeparators(text []byte) []byte {
-	for text[0] <= ' ' || text[0] == ',' || text[0] == ':' {
-		text = text[1:]
-	}
-	return text
-}
-
-// cutValue splits the first JSON value off text. The text must end with the closing bracket of the
-// object or array that contains the value.
-func cutValue(text []byte) (value, rest []byte) {
-	end, open := 0, 0
-	for ; ; end++ {
-		c := text[end]
-		if open == 0 && (c <= ' ' || c == ',' || c == ':' || c == '}' || c == ']') {
-			return text[:end], skipSeparators(text[end:])
-		}
-		switch c {
-		case '{', '[':
-			open++
-		case '}', ']':
-			open--
-		case '"':
-			for end++; text[end] != '"'; end++ {
-				if text[end] == '\\' {
-					end++
-				}
 			}
 		}
 	}
@@ -80,12 +45,7 @@ func Unquoted(value []byte) []byte {
 	if value[0] != '"' {
 		return value
 	}
-	if bytes.IndexByte(value, '\\') < 0 {
-		return value[1 : len(value)-1]
-	}
-	var s string
-	_ = json.Unmarshal(value, &s) // it is valid
-	return []byte(s)
+	return textfile.Unquote(value)
 }
 
 // PathGrammar says how a field is named.

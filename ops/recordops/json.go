@@ -109,26 +109,11 @@ func isEmbeddableJSON(v []byte) bool {
 		return false // blanks behind it would be lost
 	}
 	_, ours := fromBase64(v)
-	return !ours && nestingDepth(v) < maxDepth
+	return !ours && !textfile.NestsDeeper(v, maxDepth)
 }
 
 // maxDepth keeps a value and its enclosing record below the JSON decoder's nesting limit.
-const maxDepth = 5000
-
-// nestingDepth estimates the nesting of v. Brackets in strings count too.
-func nestingDepth(v []byte) int {
-	deepest, now := 0, 0
-	for _, c := range v {
-		switch c {
-		case '{', '[':
-			now++
-			deepest = max(deepest, now)
-		case '}', ']':
-			now--
-		}
-	}
-	return deepest
-}
+const maxDepth = 4999
 
 // AppendString appends a json string, without escapes that only HTML needs.
 func AppendString(b, v []byte) []byte {
@@ -155,7 +140,7 @@ func AppendString(b, v []byte) []byte {
 
 // parseLine parses a JSON line into a record, except for the key and the value, which may need a
 // schema.
-func parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
+func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
 	r = &kgo.Record{Partition: -1}
 	err = textfile.Fields(line, func(name string, raw json.RawMessage) (err error) {
 		switch name {
@@ -171,7 +156,12 @@ func parseLine(line []byte) (r *kgo.Record, key, value inputPart, err error) {
 		case "value", "value_schema_id", "value_message", "value_error", "value_unframed":
 			err = value.set(name[len("value"):], raw)
 		case "headers":
-			err = AddHeaders(r, raw)
+			if e.MaxHeaderValues > 0 {
+				err = textfile.CheckCount(raw, e.MaxHeaderValues)
+			}
+			if err == nil {
+				err = AddHeaders(r, raw)
+			}
 		default:
 			return fmt.Errorf("unknown field %q: expected key, value, headers, partition or timestamp; to send each "+
 				"line as the value, use --input lines, or input=lines over HTTP", name)
@@ -216,14 +206,7 @@ func bytesFromJSON(raw json.RawMessage) ([]byte, error) {
 		return nil, nil
 	}
 	if raw[0] == '"' {
-		if !bytes.Contains(raw, []byte(`\`)) { // callers have checked the JSON
-			return raw[1 : len(raw)-1], nil
-		}
-		var s string
-		if err := json.Unmarshal(raw, &s); err != nil {
-			return nil, err
-		}
-		return []byte(s), nil
+		return textfile.Unquote(raw), nil // callers have checked the JSON
 	}
 	if raw[0] == '{' {
 		if text, ok := fromBase64(raw); ok {

@@ -2,10 +2,8 @@ package proto
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"unicode/utf8"
 
@@ -13,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/dynamicpb"
 
+	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/schema"
 )
 
@@ -76,36 +75,19 @@ func withFieldPath(text []byte, err error) error {
 
 // pathAt returns the path, such as lines[2].price, of the key or value that begins at offset.
 func pathAt(text []byte, offset int) string {
-	type level struct {
-		object bool
-		tokens int // the keys and values that have begun
-		key    string
-	}
-	var levels []level
-	for d := json.NewDecoder(bytes.NewReader(text)); ; {
-		d.UseNumber()
-		token, err := d.Token()
-		if token == json.Delim('}') || token == json.Delim(']') {
-			levels = levels[:len(levels)-1]
-		} else if len(levels) > 0 && err == nil {
-			top := &levels[len(levels)-1]
-			if top.tokens++; top.object && top.tokens%2 == 1 {
-				top.key, _ = token.(string)
-			}
-		}
-		if err != nil || d.InputOffset() > int64(offset) {
+	d := textfile.NewDecoder(bytes.NewBuffer(text))
+	for d.InputOffset() <= int64(offset) {
+		if _, err := d.ReadToken(); err != nil {
 			break
 		}
-		if token == json.Delim('{') || token == json.Delim('[') {
-			levels = append(levels, level{object: token == json.Delim('{')})
-		}
 	}
-	var path string
-	for _, l := range levels {
-		if l.tokens > 0 && l.object {
-			path = join(path, l.key)
-		} else if l.tokens > 0 {
-			path += "[" + strconv.Itoa(l.tokens-1) + "]"
+	path, depth := "", 0
+	for step := range d.StackPointer().Tokens() {
+		depth++
+		if kind, _ := d.StackIndex(depth); kind == '{' {
+			path = join(path, step)
+		} else {
+			path += "[" + step + "]"
 		}
 	}
 	return path

@@ -3,12 +3,15 @@
 package jsontree
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/karstlog/karst/internal/textfile"
 )
 
 // Kind is the type of a value, by its name in JSON Schema.
@@ -84,11 +87,12 @@ func ParseWhole(text []byte) (*Value, error) {
 }
 
 func (p *parser) parse(text []byte, maxDepth int) (*Value, error) {
-	if err := Check(text, maxDepth); err != nil {
-		return nil, err
+	p.in, p.text = textfile.NewParser(text), string(text)
+	defer p.in.Close()
+	v := p.value(maxDepth)
+	if p.tooDeep || p.in.End() != nil {
+		return nil, Check(text, maxDepth)
 	}
-	p.rest = string(text)
-	v := p.value()
 	return &v, p.err
 }
 
@@ -97,30 +101,13 @@ func Check(text []byte, maxDepth int) error {
 	if !utf8.Valid(text) {
 		return errors.New("not valid JSON: the text is not UTF-8")
 	}
-	if nestsDeeper(text, maxDepth) {
+	if textfile.NestsDeeper(text, maxDepth) {
 		return fmt.Errorf("the JSON is nested deeper than %d levels", maxDepth)
 	}
 	if !json.Valid(text) {
 		return syntaxError(text)
 	}
 	return nil
-}
-
-func nestsDeeper(text []byte, limit int) bool {
-	depth, quoted := 0, false
-	for i := 0; i < len(text) && depth <= limit; i++ {
-		switch c := text[i]; {
-		case c == '"':
-			quoted = !quoted
-		case quoted && c == '\\':
-			i++
-		case !quoted && (c == '{' || c == '['):
-			depth++
-		case !quoted && (c == '}' || c == ']'):
-			depth--
-		}
-	}
-	return depth > limit
 }
 
 func syntaxError(text []byte) error {
@@ -136,91 +123,79 @@ func syntaxError(text []byte) error {
 	return fmt.Errorf("not valid JSON at column %d: %w", column, err)
 }
 
-// parser builds the tree of a text that is known to be valid.
+// parser builds the tree of a text.
 type parser struct {
-	rest  string
-	stack []Value // the items of the open arrays and objects
-	err   error
+	in      *textfile.Parser
+	text    string  // a copy of the input, which the tree's strings share
+	stack   []Value // the items of the open arrays and objects
+	tooDeep bool
+	err     error
 
 	jackson bool // see ParseAsJackson
 	whole   bool // see ParseWhole
 }
 
-// skipSeparators skips what separates values and returns the byte after it.
-func (p *parser) skipSeparators() byte {
-	for {
-		switch c := p.rest[0]; c {
-		case ' ', '\t', '\r', '\n', ',', ':':
-			p.rest = p.rest[1:]
-		default:
-			return c
-		}
-	}
-}
-
-func (p *parser) value() Value {
-	kind := Number
-	switch p.skipSeparators() {
+// value reads a value with at most the given number of nesting levels.
+func (p *parser) value(levels int) Value {
+	switch p.in.Kind() {
 	case '{':
-		return Value{Kind: Object, Items: p.withoutDuplicateKeys(p.items(true))}
+		return Value{Kind: Object, Items: p.withoutDuplicateKeys(p.items(levels))}
 	case '[':
-		return Value{Kind: Array, Items: p.items(false)}
+		return Value{Kind: Array, Items: p.items(levels)}
+	}
+	literal := p.in.Value()
+	switch literal[0] {
 	case '"':
-		return Value{Kind: String, Text: p.quoted()}
+		return Value{Kind: String, Text: p.unquote(literal)}
 	case 'n':
-		kind = Null
+		return Value{Kind: Null, Text: "null"}
 	case 't', 'f':
-		kind = Bool
+		return Value{Kind: Bool, Text: p.last(literal)}
 	}
-	end := strings.IndexAny(p.rest, ",]} \t\r\n")
-	if end < 0 {
-		end = len(p.rest)
-	}
-	if end > maxNumberBytes {
+	if len(literal) > maxNumberBytes {
 		p.err = fmt.Errorf("a number has more than %d digits", maxNumberBytes)
 	}
-	v := Value{Kind: kind, Text: p.rest[:end]}
-	p.rest = p.rest[end:]
-	if p.jackson && kind == Number {
-		return jacksonNumber(v.Text)
+	if p.jackson {
+		return jacksonNumber(p.last(literal))
 	}
-	return v
+	return Value{Kind: Number, Text: p.last(literal)}
 }
 
-func (p *parser) items(named bool) []Value {
+func (p *parser) items(levels int) []Value {
 	start := len(p.stack)
-	p.rest = p.rest[1:]
-	for c := p.skipSeparators(); c != '}' && c != ']'; c = p.skipSeparators() {
-		name := ""
-		if named {
-			name = p.quoted()
+	p.tooDeep = p.tooDeep || levels == 0
+	for quoted := range p.in.Items() {
+		if p.tooDeep {
+			break
 		}
-		v := p.value()
+		name := ""
+		if quoted != nil {
+			name = p.unquote(quoted)
+		}
+		v := p.value(levels - 1)
 		v.Name = name
 		p.stack = append(p.stack, v)
 	}
 	items := slices.Clone(p.stack[start:])
-	p.rest, p.stack = p.rest[1:], p.stack[:start]
+	p.stack = p.stack[:start]
 	return items
 }
 
-func (p *parser) quoted() string {
-	end, escaped := 1, false
-	for ; p.rest[end] != '"'; end++ {
-		if p.rest[end] == '\\' {
-			end, escaped = end+1, true
-		}
-	}
-	literal := p.rest[:end+1]
-	p.rest = p.rest[end+1:]
-	if !escaped {
-		return literal[1:end]
+// last converts the literal that was just read to a string, without allocating.
+func (p *parser) last(literal []byte) string {
+	end := len(p.in.Consumed())
+	return p.text[end-len(literal) : end]
+}
+
+// unquote returns the content of the string that was just read.
+func (p *parser) unquote(literal []byte) string {
+	content := p.last(literal)[1 : len(literal)-1]
+	if bytes.IndexByte(literal, '\\') < 0 {
+		return content
 	} else if p.jackson {
-		return jacksonString(literal[1:end])
+		return jacksonString(content)
 	}
-	var s string
-	p.err = errors.Join(p.err, json.Unmarshal([]byte(literal), &s))
-	return s
+	return string(textfile.Unquote(literal))
 }
 
 func (p *parser) withoutDuplicateKeys(members []Value) []Value {

@@ -3,12 +3,12 @@ package state
 import (
 	"bytes"
 	"encoding/json"
+	"encoding/json/jsontext"
 	"fmt"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf16"
-	"unicode/utf8"
 )
 
 // Record is a record of the registry's topic. A nil Value is a tombstone.
@@ -66,8 +66,8 @@ func (k key) isEncodedAs(b []byte) bool { return bytes.Equal(b, k.appendTo(make(
 // readKey decodes a key. Nearly all keys name a version and are spelled as Karst writes them, so it
 // tries that form first.
 func readKey(b []byte) (key, error) {
-	rest := bytes.TrimPrefix(b, []byte(`{"keytype":"SCHEMA","subject":"`))
-	quoted, rest, _ := bytes.Cut(rest, []byte(`","version":`))
+	rest := bytes.TrimPrefix(b, []byte(`{"keytype":"SCHEMA","subject":`))
+	quoted, rest, _ := bytes.Cut(rest, []byte(`,"version":`))
 	subject, ok := unquote(quoted)
 	version, err := strconv.ParseInt(string(bytes.TrimSuffix(rest, []byte(`,"magic":1}`))), 10, 32)
 	if guess := (key{Type: keySchema, Subject: subject, Version: int32(version)}); ok && err == nil &&
@@ -111,8 +111,8 @@ type schemaValue struct {
 // one pass.
 func readSchemaValue(value []byte) (schemaValue, error) {
 	var v schemaValue
-	head, rest, _ := bytes.Cut(value, []byte(`,"schema":"`))
-	if quoted, ok := bytes.CutSuffix(rest, []byte(`","deleted":false}`)); ok {
+	head, rest, _ := bytes.Cut(value, []byte(`,"schema":`))
+	if quoted, ok := bytes.CutSuffix(rest, []byte(`,"deleted":false}`)); ok {
 		if text, ok := unquote(quoted); ok && json.Unmarshal(append(slices.Clip(head), `,"":0}`...), &v) == nil {
 			v.Text, v.Deleted = text, false
 			return v, nil
@@ -123,27 +123,10 @@ func readSchemaValue(value []byte) (schemaValue, error) {
 	return v, err
 }
 
-// unquote reads the inside of a JSON string, if it is valid and has only the common escapes.
+// unquote returns the content of a JSON string, if b is exactly one valid string.
 func unquote(b []byte) (string, bool) {
-	text := slices.Grow(make([]byte, 0, 4<<10), len(b)) // on the stack, if it fits
-	for i := 0; i < len(b); i++ {
-		c := b[i]
-		if c == '"' || c < ' ' {
-			return "", false
-		}
-		if c == '\\' {
-			switch i++; {
-			case i < len(b) && (b[i] == '"' || b[i] == '\\'):
-				c = b[i]
-			case i < len(b) && b[i] == 'n':
-				c = '\n'
-			default:
-				return "", false
-			}
-		}
-		text = append(text, c)
-	}
-	return string(text), utf8.Valid(text)
+	text, err := jsontext.AppendUnquote(make([]byte, 0, 4<<10), b) // on the stack, if it fits
+	return string(text), err == nil
 }
 
 // subjectValue is the value of CONFIG, MODE and DELETE_SUBJECT. Each has its own fields.
