@@ -25,9 +25,6 @@ var backgroundFaults = []example{
 	{"dropped-early", "job-*", false, partFails(failing.TxnIDs, "job-*", "most")},
 	{"dropped-early", "orders", false, partFails(failing.Producers, "orders", "most")},
 	{"registry-full", "the largest", false, partFails(failing.RegistrySpace, "", "the largest")},
-	{NotChecked, "info coordinators and background work of broker 2", false, onBroker2(func(n *private.Node) {
-		n.Background = nil
-	})},
 }
 
 func TestEveryPartHasItsMeaning(t *testing.T) {

@@ -76,7 +76,6 @@ func TestExplain(t *testing.T) {
 		p    private.GroupProgress
 		want string // "severity: text" of all sentences
 	}{
-		{private.GroupProgress{}, "info: The group's coordinator runs an older version that does not report progress."},
 		{reading(), "info: The group has members, but no committed offsets in any topic."},
 		{reading(topic{}), ": Up to date."},
 		{reading(recent(81, 90)), ": The group is keeping up, with a lag of 9 records."},

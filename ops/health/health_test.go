@@ -24,7 +24,7 @@ func sound() *Snapshot {
 		s.Brokers = append(s.Brokers, private.Broker{ID: id, State: "alive"})
 		s.Servers = append(s.Servers, private.Server{Broker: id, Voter: true})
 		s.Nodes[id] = private.Node{
-			ID: id, Applied: 9, SupportedLevel: 5, ClusterLevel: 5, Background: &private.Background{},
+			ID: id, Applied: 9, SupportedLevel: 6, ClusterLevel: 6, Background: &private.Background{},
 			Impairments:  &private.Impairments{},
 			Refusals:     &private.Refusals{},
 			Dirs:         []private.Directory{{Path: "/d", Total: 100 * gib, Usable: 50 * gib, Syncs: &private.SyncDelay{}}},
@@ -116,7 +116,6 @@ var faults = []example{
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
 	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
 	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},
-	{"dir-offline", "of level 1", true, onBroker2(func(n *private.Node) { n.Dirs[0].Error = "of level 1" })},
 	{"dir-stalled", "/d is stalled", true, dirFault(private.DirStalled)},
 	{"dir-full", "/d is full", true, dirFault(private.DirFull)},
 	{"replicas-offline", "cannot serve 3", true, onBroker2(func(n *private.Node) { n.OfflineReplicas = 3 })},
@@ -130,7 +129,7 @@ var faults = []example{
 		n.Strangers = []private.Stranger{{Addr: "h:7946", Visitor: true}}
 	})},
 	{"foreign-cluster", "h:7946", true, onBroker2(func(n *private.Node) { n.Strangers = []private.Stranger{{Addr: "h:7946"}} })},
-	{"cluster-level", "held back by broker 2", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.ClusterLevel = 0, 0 })},
+	{"cluster-level", "held back by broker 1", false, onBroker2(func(n *private.Node) { n.SupportedLevel++ })},
 	{"records-lost", "/t-0.1-stray on broker 2", false, logs(
 		private.Logs{Broker: 1, Losses: []private.LostRecords{{Topic: "t"}}},
 		private.Logs{Broker: 2, Strays: []private.Strays{

@@ -58,7 +58,6 @@ var impairments = []example{
 	{"gossip-unreachable", "broker 3: brokers 1 and 2 cannot", false, logs(
 		private.Logs{Broker: 1, GossipUnreached: all[2:]}, private.Logs{Broker: 2, GossipUnreached: all[2:]},
 		private.Logs{Broker: 3, GossipUnreached: all[:2]})},
-	{NotChecked, "info impaired", false, onBroker2(func(n *private.Node) { n.SupportedLevel, n.Impairments = 4, nil })},
 	{NotChecked, "warning impaired", false, func(s *Snapshot) {
 		for id, n := range s.Nodes {
 			n.Impairments = nil

@@ -13,7 +13,6 @@ import (
 func zones(racks string) fault {
 	return func(s *Snapshot) {
 		node := s.Nodes[1]
-		node.ClusterLevel, node.SupportedLevel = 5, 5
 		s.Brokers, s.Servers, s.Nodes = nil, nil, map[int32]private.Node{}
 		for i, letter := range racks {
 			node.ID = int32(i + 1)
@@ -37,9 +36,6 @@ func TestRisksOfAGrownCluster(t *testing.T) {
 		n.Impairments = &private.Impairments{Brokers: []private.ImpairedBroker{{ID: 3, Cause: "slow-disk"}}}
 		s.Nodes[s.Controller] = n
 	}
-	supports := func(level int32) fault {
-		return func(s *Snapshot) { s.Nodes[1] = private.Node{ClusterLevel: 1, SupportedLevel: level} }
-	}
 	checks := slices.DeleteFunc(Checks(), func(c Check) bool {
 		return !strings.Contains("voters-missing two-replicas low-min-isr rack-shared rack-holds-quorum", c.ID)
 	})
@@ -55,8 +51,6 @@ func TestRisksOfAGrownCluster(t *testing.T) {
 		"one of them restarts":    {[]fault{zones("ABCaaaa"), fenced3}, ""},
 		"five are possible":       {[]fault{zones("ABCab")}, "voters-missing wait"},
 		"a swap is due":           {[]fault{zones("ABcA")}, "rack-holds-quorum wait,voters-missing wait"},
-		"the level is due":        {[]fault{zones("ABcA"), supports(5)}, "rack-holds-quorum wait,voters-missing wait"},
-		"an upgrade is due":       {[]fault{zones("ABcA"), supports(4)}, "rack-holds-quorum upgrade"},
 		"the third rack is away":  {[]fault{zones("ABcA"), fenced3}, "rack-holds-quorum about broker 3"},
 		"it is impaired":          {[]fault{zones("ABcA"), impaired3}, "rack-holds-quorum about broker 3"},
 		"replicas in one rack":    {[]fault{zones("AaaBC")}, "rack-shared rebalance"},

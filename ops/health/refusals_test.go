@@ -59,9 +59,8 @@ var refusalFaults = []example{
 	},
 	{
 		id: "clients-refused", text: "--op create --topic u`",
-		cause: refusing(private.Refused{ // from a broker of release 0.7.0
-			Request: "Metadata", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "u",
-			Reason: "topic authorization failed: User:alice lacks the Create permission",
+		cause: refusing(private.Refused{
+			Request: "Metadata", Error: "TOPIC_AUTHORIZATION_FAILED", Topic: "u", Lacks: lacking(acl.Create, acl.Topic),
 		}),
 	},
 	{
