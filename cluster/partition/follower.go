@@ -33,7 +33,6 @@ type Follower struct {
 	// leftISR and leftELR tell compareStarts whether the follower can have missed a DeleteRecords. That
 	// request waits for the ISR. It does not wait for the ELR, but shows in the leader's agreed start.
 	leftISR, leftELR bool // at some time in this epoch, it was outside the ISR, or outside both
-	needed           bool // the ISR would be too small without it
 	oftenTrimmed     bool // as in View
 
 	// restarting is set while the caller carries out a RestartAtArchive. restarted is set afterwards,
@@ -61,7 +60,7 @@ func NewFollower(o FollowerOptions, v View) Follower {
 func (f *Follower) Update(v View) {
 	f.leftISR = f.leftISR || !slices.Contains(v.ISR, f.o.Self)
 	f.leftELR = f.leftELR || !v.Eligible(f.o.Self)
-	f.needed, f.oftenTrimmed = !f.leftISR && len(v.ISR) <= v.minISR(), v.OftenTrimmed
+	f.oftenTrimmed = v.OftenTrimmed
 }
 
 // Phase returns the follower's phase.

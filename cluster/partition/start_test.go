@@ -94,11 +94,7 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 			agreed: 50,
 		},
 		"both were emptied":       {change: func(x *input) { x.log.Start = 50 }},
-		"it was emptied":          {change: emptied, want: Refill},
-		"but is needed":           {change: func(x *input) { emptied(x); x.Update(View{Replicas: both, ISR: both, MinInsync: 2}) }},
-		"by a trim":               {change: func(x *input) { emptied(x); x.log.AgreedStart = 50 }},
-		"by retention":            {change: func(x *input) { emptied(x); x.o.Front = tens{keptFrom: 60} }},
-		"the leader sees no lack": {change: func(x *input) { emptied(x); x.a.AgreedStart.Reported = true }},
+		"the leader sees no lack": {change: emptied},
 		"the leader sees one":     {change: func(x *input) { x.phase, x.a.Refill = Following, true }, want: Refill},
 	} {
 		x := input{

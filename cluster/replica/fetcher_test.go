@@ -18,7 +18,6 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol"
-	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
@@ -49,20 +48,13 @@ func (l fakeLeader) next() (*kmsg.FetchRequest, uint32) {
 	return req, correlation
 }
 
+// ignore reads requests without answering, until the connection is closed.
+func (l fakeLeader) ignore() { _, _ = io.Copy(io.Discard, l.conn) }
+
 // begin answers without records, and gives the session an id.
 func (l fakeLeader) begin(correlation uint32, session int32) {
 	l.t.Helper()
 	l.answer(correlation, &kmsg.FetchResponse{SessionID: session})
-}
-
-// send answers with one batch of a topic's partition 0.
-func (l fakeLeader) send(correlation uint32, session int32, topic uuid.UUID, b batch.Batch) {
-	l.t.Helper()
-	p := kmsg.NewFetchResponseTopicPartition()
-	p.RecordBatches = b
-	l.answer(correlation, &kmsg.FetchResponse{SessionID: session, Topics: []kmsg.FetchResponseTopic{
-		{TopicID: topic, Partitions: []kmsg.FetchResponseTopicPartition{p}},
-	}})
 }
 
 func (l fakeLeader) answer(correlation uint32, resp *kmsg.FetchResponse) {
@@ -138,6 +130,8 @@ func TestFollowersFetchAsTheyAreSet(t *testing.T) {
 		leader.begin(correlation, 9)
 		asked := time.Now()
 		second, _ := leader.next()
+		go leader.ignore()
+		go (<-dials).ignore() // the bulk lane
 		if second.SessionID != 9 || second.MaxWaitMillis != 123 {
 			t.Errorf("session %d waits for %d ms, want 9 and 123", second.SessionID, second.MaxWaitMillis)
 		}
@@ -170,16 +164,7 @@ func TestPausesAfterAFailedFetchGrowToTheirBound(t *testing.T) {
 // Otherwise a write with karst.durability=fsync would wait for that report in vain.
 func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dials := make(chan fakeLeader)
-		settings := FetchSettings{MaxWait: time.Second, Timeout: time.Minute}
-		s := follows(t, settings, func(ctx context.Context) (net.Conn, error) {
-			here, there := net.Pipe()
-			return here, hand(ctx, dials, fakeLeader{t, there})
-		})
-		leader := <-dials
-		_, correlation := leader.next()
-		leader.begin(correlation, 9)
-		leader.next() // it waits at the leader
+		s := followsAhead(t)
 		p := s.get("t", 0)
 		p.topic.set(0, nil)
 		if _, err := p.log.Append(records(t, 3, 10), commitlog.AppendOptions{}); err != nil {
@@ -189,53 +174,39 @@ func TestSyncBeforeAFollowerIsListedIsReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		p.publish(s.fetchers)
-		if report, _ := leader.next(); len(report.Topics) != 1 || report.Topics[0].Partitions[0].FetchOffset != 3 {
+		if report, _ := s.main.next(); len(report.Topics) != 1 || report.Topics[0].Partitions[0].FetchOffset != 3 {
 			t.Errorf("%+v", report)
 		}
 	})
 }
 
-// A response does not say which offset it answers. If the new log took the records that were asked
-// for the old one, it would lack all before them, and the gap would pass for compaction's.
+// If the new log took the records that were fetched for the old one, it could lack those before
+// them, and the gap would look like a result of compaction.
 func TestResponseForAReplacedLogIsNotAppendedToTheNewOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		dials := make(chan fakeLeader)
-		settings := FetchSettings{MaxWait: time.Second, Timeout: time.Minute}
-		s := follows(t, settings, func(ctx context.Context) (net.Conn, error) {
-			here, there := net.Pipe()
-			return here, hand(ctx, dials, fakeLeader{t, there})
-		})
-		leader := <-dials
-		_, correlation := leader.next()
-		old := s.get("t", 0)
-		leader.send(correlation, 9, old.TopicID(), keyed(t, 0, "first", "v", 0))
-		_, waiting := leader.next()
-		s.fetchers.queueReport(old, func(*followedPartition) (fresh, urgent bool) { return true, true })
-		_, forOld := leader.next()
-		synctest.Wait()
+		l := followsAhead(t)
+		old, oldRun := l.get("t", 0), l.grant.Run
+		if end := l.send(l.main, oldRun, 0, 0); end != 1 {
+			t.Fatalf("the old log ends at %d", end)
+		}
+		l.discardRequests()
 
-		s.applying.Lock()
-		s.fetchers.mu.of[old].f.mu.parts[partitionKey{}] = &followedPartition{} // it keeps the connection open
-		s.fetchers.drop(old)
-		s.replaceLog(t.Context(), old)
-		s.applying.Unlock()
-		leader.begin(waiting, 9)
-		fetch, forNew := leader.next()
-		if from := fetch.Topics[0].Partitions[0].FetchOffset; from != 0 {
+		l.applying.Lock()
+		l.fetchers.mu.of[old].f.mu.parts[partitionKey{}] = &followedPartition{} // it keeps the connection open
+		l.fetchers.drop(old)
+		l.replaceLog(t.Context(), old)
+		l.applying.Unlock()
+		if from := l.nextGrant(); from != 0 {
 			t.Fatalf("the new log is fetched from %d", from)
 		}
-		wantEnd := func(want int64) {
-			t.Helper()
-			synctest.Wait()
-			if end := s.get("t", 0).log.End(); end != want {
-				t.Fatalf("the new log ends at %d, want %d", end, want)
+		for _, offset := range []int64{0, 1} {
+			if end := l.send(l.main, oldRun, offset, 0); end != 0 {
+				t.Fatalf("the new log ends at %d after a response for the old one", end)
 			}
 		}
-		leader.send(forOld, 9, old.TopicID(), keyed(t, 1, "second", "v", 0))
-		leader.next()
-		wantEnd(0)
-		leader.send(forNew, 9, old.TopicID(), keyed(t, 0, "first", "v", 0))
-		wantEnd(1)
+		if end := l.send(l.main, l.grant.Run, 0, 0); end != 1 {
+			t.Fatalf("the new log ends at %d, want 1", end)
+		}
 	})
 }
 
@@ -252,6 +223,7 @@ func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
 		if !s.buildRequest() {
 			t.Fatal("the request is empty")
 		}
+		res.Position = protocol.FetchPosition{Run: s.main.req.Topics[0].Partitions[0].Grant.Run, From: 10}
 		s.handlePartition(res)
 	})
 	if allocations > 0 || p.log.Start() != 5 {
