@@ -101,14 +101,11 @@ func (c *controllerLoop) runTerm(ctx context.Context, term uint64) {
 		case <-changed:
 		case d := <-changes:
 			t.repairPartitions(ctx, d)
-			if len(d.Brokers) > 0 {
-				t.updateLevel(ctx)
-			}
 		case <-c.log.impairments.changed:
 			t.avoidImpaired(ctx)
 		case <-level.C:
 			level.Reset(tick.Until(time.Now(), tickInterval))
-			t.updateLevel(ctx)
+			t.storeMinLevel(ctx)
 		case <-tidy.C:
 			t.runMaintenance(ctx)
 		case <-t.electionsApplied:

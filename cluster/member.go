@@ -200,7 +200,7 @@ func (m *Member) register(ctx context.Context, cmd metadata.RegisterBroker) erro
 		metadata.AllocateProducerIDs{Broker: cmd.Broker.ID, Incarnation: cmd.Broker.Incarnation, Count: producerIDBlock},
 	}
 	if m.isSingleBroker() { // a single broker has no controller loop to store the level
-		cmds = append(cmds, m.levelChange()...)
+		cmds = append(cmds, m.Image().StoreMinLevel()...)
 	}
 	errs := m.log.propose(ctx, cmds)
 	if err := errors.Join(errs[1:]...); err != nil {

@@ -406,7 +406,7 @@ func TestDeathRightAfterAnAnswerIsSeen(t *testing.T) {
 	}
 	defer port.Close()
 	w.set(2, port.Addr().String())
-	other := Hello{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1}
+	other := Hello{ClusterID: cluster, Broker: 2, Incarnation: uuid.UUID{2}, Generation: 1, Level: metadata.MinLevel}
 	answered := make(chan net.Conn, 2)
 	go func() {
 		for range 2 {

@@ -42,7 +42,7 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 	errs := make([]error, len(cs))
 	encoded, of := make([][]byte, 0, len(cs)), make([]int, 0, len(cs))
 	for i, cmd := range cs {
-		if errs[i] = q.Image().CheckLevel(cmd, q.memberLevels); errs[i] == nil {
+		if errs[i] = q.raiseLevelFor(ctx, cmd); errs[i] == nil {
 			encoded, of = append(encoded, metadata.Encode([]metadata.Command{cmd})), append(of, i)
 		}
 	}
@@ -62,7 +62,7 @@ func (q *Quorum) ProposeEach(ctx context.Context, cs []metadata.Command) []error
 
 // ProposeWith proposes a command on the leader, and a second one in the same entry. The function
 // second makes that from the image before the entry and the index that the entry is expected to get,
-// or returns nil. It must not block. Both commands must be of the first level.
+// or returns nil. It must not block. Neither command may need a level above metadata.MinLevel.
 //
 // It reports whether the second command was applied, and returns the first one's error, as Propose.
 // It does not wait for a leader, and returns *NotLeaderError unless this node is one.
@@ -87,8 +87,17 @@ func (q *Quorum) ProposeWith(ctx context.Context, first metadata.Command,
 	return made.Load() && v.errs[1] == nil, v.errs[0]
 }
 
-// SetSupport sets the function that returns the feature level which each member supports. Without
-// it, only the level stored in the metadata limits what may be proposed.
+// raiseLevelFor raises the cluster level if a command needs that.
+func (q *Quorum) raiseLevelFor(ctx context.Context, cmd metadata.Command) error {
+	raise, err := q.Image().CheckLevel(cmd, q.memberLevels)
+	if len(raise) == 0 {
+		return err
+	}
+	return q.Propose(ctx, raise...)
+}
+
+// SetSupport sets the function that returns the cluster level which each member supports. Without
+// it, this node counts as the only member.
 func (q *Quorum) SetSupport(f func() metadata.Support) { q.support.Store(&f) }
 
 func (q *Quorum) memberLevels() metadata.Support {

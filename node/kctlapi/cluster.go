@@ -187,7 +187,7 @@ func (h *Handlers) DescribeNode() private.Node {
 	out := private.Node{
 		ID: int32(h.o.ID), Version: h.o.Version, UptimeMs: time.Since(h.o.Started).Milliseconds(), Raft: stats.State,
 		Applied: h.o.Quorum.Image().Index(), Snapshot: stats.LastIndex,
-		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Cluster.Level()),
+		SupportedLevel: int32(metadata.SupportedLevel()), ClusterLevel: int32(h.o.Quorum.Image().Level()),
 		Archive: h.o.Archive != nil || h.o.Restores.Status() != nil || replica.LacksStore(h.o.Set),
 	}
 	if err := h.o.Quorum.WriteProblem(); err != nil {

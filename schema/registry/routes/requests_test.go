@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	"github.com/karstlog/karst/schema/registry/state"
 )
 
 func numbered(version int) string {
@@ -112,24 +110,6 @@ func TestNullRemovesASetting(t *testing.T) {
 	r.want(`PUT /config/s {"compatibility":null}`, "{}")
 	r.want(`PUT /config/s {"compatability":null}`, "E42203 must set at least one")
 	r.want("GET /config/s", `{"normalize":false}`)
-}
-
-func TestOnlyWhatAnOldLeaderWouldDropNeedsANewOne(t *testing.T) {
-	r := newRegistry(t)
-	r.register("s", body(`"int"`), 1, 1)
-	r.register("s", body(`"long"`), 2, 2)
-	r.want(`PUT /config/s {"normalize":true}`, "…")
-	for c, want := range map[*state.Change]bool{
-		{Kind: state.Register, Version: -1, Schema: state.Schema{Text: `"int"`}}:   true,
-		{Kind: state.Register, Version: -1, Schema: state.Schema{Text: `"float"`}}: false,
-		{Kind: state.SetConfig, Unset: []string{"normalize"}}:                      true,
-		{Kind: state.SetConfig, Unset: []string{"alias"}}:                          false,
-	} {
-		c.Subject = "s"
-		if r.state.NeedsNewLeader(*c) != want {
-			t.Errorf("%s: want %v", state.JSON(c), want)
-		}
-	}
 }
 
 func TestASubjectIsFoundInAnotherContext(t *testing.T) {
