@@ -29,9 +29,9 @@ type PointHead struct {
 	// PlanSweep), and tiered topics can be restored from it. The next point replaces it.
 	Interim bool
 	// Deletion marks the point that keeps a deleted topic. It has the image from just before the
-	// deletion, and the stamp of the deletion itself. Like an interim point it is Partial and has no
-	// Cuts, but it stays until it expires, and takes no other point's place. The flag lies in the
-	// header's padding, so a release that does not know it sees a partial backup.
+	// deletion, and the stamp of the deletion itself. Like an interim point it is Partial and has
+	// no Cuts, but it stays until it expires, and takes no other point's place. The flag lies in
+	// the header's padding.
 	Deletion bool
 
 	// Point.Encode fills the remaining fields. LastCommit is when the newest of the backup's

@@ -64,8 +64,8 @@ func (m *Member) ProducerID(ctx context.Context) (int64, error) {
 	}
 }
 
-// SkipProducerIDs raises the cluster's producer id counter to at least the given value. It uses
-// only a command that every release applies, and needs a registered broker.
+// SkipProducerIDs raises the cluster's producer id counter to at least the given value. It needs a
+// registered broker.
 func SkipProducerIDs(ctx context.Context, m *Member, next int64) error {
 	const perRound = 1000
 	skip := metadata.AllocateProducerIDs{

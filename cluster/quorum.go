@@ -63,7 +63,7 @@ func (a *Admin) DescribeQuorum(ctx context.Context) (QuorumInfo, error) {
 
 // withoutIdleLag reports the commit index for the servers whose image is as new as the leader's.
 // The entries after the image's index, such as barriers, change no metadata, so heartbeats never
-// cover them. An older leader reports the end of its log instead, and its followers keep a small lag.
+// cover them.
 //
 // The leader does not do this for other brokers, because a restarting broker compares its reported
 // index with its own log to detect a restored disk.

@@ -97,7 +97,7 @@ func (m *Member) collectLogEnds(ctx context.Context, im *metadata.Image, of []co
 }
 
 // markBehind gives mark.Behind to the logs that are about to be elected. It returns those that have
-// the mark, or run a release without marks.
+// the mark.
 func (m *Member) markBehind(ctx context.Context, im *metadata.Image, leaders map[controller.Partition]metadata.BrokerID,
 ) map[controller.Partition][]controller.LogEnd {
 	leader := func(of controller.Partition, _ *metadata.Partition) []metadata.BrokerID {

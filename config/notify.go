@@ -14,8 +14,7 @@ const (
 	HeartbeatURL = "karst.notify.heartbeat.url"
 )
 
-// AcceptedFindings is the setting with the findings whose warnings raise nothing. It needs no
-// cluster level: a release that does not know it stores it, and only goes on warning.
+// AcceptedFindings is the setting with the findings whose warnings raise nothing.
 const AcceptedFindings = "karst.findings.accepted"
 
 // Notify configures the messages about findings. Both addresses are secrets.

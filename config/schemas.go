@@ -12,12 +12,13 @@ const RegistryOwner = "karst.registry.owner"
 const UsualSchemasTopic = "_schemas"
 
 // ConfluentJSON is the setting by which JSON keys, patterns and the REST Proxy's fields are treated
-// as Confluent does, and not as the releases up to cluster level 3 did.
+// as Confluent does, and not as releases before 0.4.0 did.
 const ConfluentJSON = "karst.json.confluent"
 
 // FoundedLevel stores, among the defaults for all brokers, the cluster level of the release that
-// founded the cluster. It is absent below level 4. It is no option, so that a tool which replaces
-// all settings does not change the default of ConfluentJSON, and with it the partitions of keys.
+// founded the cluster. It is absent in clusters founded before 0.4.0. It is no option, so that a
+// tool which replaces all settings does not change the default of ConfluentJSON, and with it the
+// partitions of keys.
 const FoundedLevel = "karst.cluster.founded"
 
 // TopicSchemas holds a topic's settings about schemas. The zero value is the default.

@@ -9,16 +9,16 @@ import (
 
 // Mirrors and restores store values among a topic's settings, and must later tell them from those
 // of users. So a stored value says who has set it, in white space at its end. A separate record
-// would end the way back to cluster level 4, and could come apart from the value. But every release
-// trims a value when it reads it, and so obeys this one. Every release also trims what a user sets,
-// so no user can write a mark, and setting a value makes it the user's. Backups keep the marks.
+// could come apart from the value. Values are trimmed when they are read. What a user sets is
+// trimmed too, so no user can write a mark, and setting a value makes it the user's. Backups keep
+// the marks.
 
 // Setter says how a value has come into a topic's settings.
 type Setter string
 
 // The setters.
 const (
-	ByUser    Setter = ""          // also all that a release up to cluster level 4 has stored
+	ByUser    Setter = ""          // also all that releases before 0.5.0 have stored
 	Copied    Setter = "copied"    // a user has set it at a mirror's source
 	Inherited Setter = "inherited" // it was a default of the brokers that the topic has come from
 	Guard     Setter = "guard"     // a mirror keeps records with it that the source's value may delete

@@ -145,7 +145,7 @@ func (o Option) IsAmbiguous(value string) bool {
 }
 
 // CheckAmbiguous refuses an ambiguous duration for an option of any scope. It is for clients, which
-// may talk to a broker of an earlier release.
+// check before they send anything.
 func CheckAmbiguous(name, value string) error {
 	for _, s := range Scopes() {
 		if o, _ := Lookup(s, name); o.IsAmbiguous(value) {

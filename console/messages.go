@@ -95,8 +95,8 @@ func (b browser) planSearch() (s *search, err error) {
 	return s, nil
 }
 
-// cursorTopic stands between the ranges of a cursor and its topic's id. Links of earlier releases
-// have only the ranges.
+// cursorTopic stands between the ranges of a cursor and its topic's id. Links that users saved from
+// earlier releases have only the ranges.
 const cursorTopic = "~"
 
 // resume continues where an earlier page has ended. bounds are the logs as they are now.

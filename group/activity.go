@@ -14,7 +14,7 @@ import (
 // classic group that has become empty, and the assignment epoch of the other types. The last one in
 // the log counts.
 
-// TagActivity is the tag of that field. Kafka and older releases skip it.
+// TagActivity is the tag of that field. Kafka skips it.
 const TagActivity = 102
 
 // A run of a periodic job lasts less than longestJob, and less than pausesPerRun of its pauses.
@@ -160,7 +160,7 @@ func appendActivity(w codec.Writer, a private.Activity) codec.Writer {
 		flags |= flagOnceLong
 	}
 	w = w.Int64(a.FirstMs).Int64(a.LastMs).Int64(a.RanMs).Int64(a.PauseMs).Int64(a.DismissedMs).Int8(flags)
-	// Release 0.6.0 reads and writes the field only up to here.
+	// A field that 0.6.0 stored ends here.
 	return w.Int8(a.Returns).Int64(a.BackMs).Int64(a.MovedMs).Int64(a.Habit.WaitMs).Int8(a.Habit.Rounds)
 }
 

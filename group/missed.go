@@ -14,10 +14,10 @@ import (
 // missedAfter returns the loss to store with a new offset.
 //
 // That the old offset lies below the log start is not enough: a running consumer may have read the
-// records just before they were deleted, and a tool may skip them on purpose. So the loss is what the
-// leader has refused on the way. A leader that is new, silent or of an earlier release has no such
-// count. Then all up to the log start is lost, if there was a refusal, or if the group has been
-// without members since its last commit.
+// records just before they were deleted, and a tool may skip them on purpose. So the loss is what
+// the leader has refused on the way. A leader that is new or silent has no such count. Then all up
+// to the log start is lost, if there was a refusal, or if the group has been without members since
+// its last commit.
 func (g *Group) missedAfter(o *CommitOffset, nowMs int64) (missed private.Missed) {
 	old, ok := g.Offset(o.Topic, o.Partition)
 	if !ok || o.Copied || !old.TopicID.IsZero() && old.TopicID != o.TopicID {

@@ -24,7 +24,7 @@ import (
 // so a lost write is repeated, and an offset that is deleted later does not come back.
 
 // TagCounts is the tagged field that holds the counts, in a classic group's record or in the
-// assignment epoch of the other types. Kafka and older releases skip it.
+// assignment epoch of the other types. Kafka skips it.
 const TagCounts = 104
 
 const (

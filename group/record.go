@@ -16,11 +16,11 @@ const (
 	typeGroup     = 2
 )
 
-// Tagged fields of an offset. Kafka and older releases skip all but the first. They need
-// version 4 of the value. tagUnseenEpoch is an int32: one more than the leader epoch of the record
-// before the offset. tagCopied is empty, and marks an offset that a mirror has written.
-// tagMissed is two int64: the number of lost records, and a time. tagOrigin is an int8.
-// tagLongLived is empty, and tagCommitter is an int32. See also TagActivity and TagCounts.
+// Tagged fields of an offset. Kafka skips all but the first. They need version 4 of the value.
+// tagUnseenEpoch is an int32: one more than the leader epoch of the record before the offset.
+// tagCopied is empty, and marks an offset that a mirror has written. tagMissed is two int64: the
+// number of lost records, and a time. tagOrigin is an int8. tagLongLived is empty, and tagCommitter
+// is an int32. See also TagActivity and TagCounts.
 const (
 	tagTopicID     = 0
 	tagUnseenEpoch = 100

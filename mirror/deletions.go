@@ -50,10 +50,9 @@ func (t Target) Deletions(progress Progresses, polled []metadata.MirrorTopic) (a
 	return all
 }
 
-// hasSeenStart reports whether the progress takes account of that log start of the source. A broker
-// of an earlier release cannot tell.
+// hasSeenStart reports whether the progress takes account of that log start of the source.
 func (p Progress) hasSeenStart(start int64) bool {
-	return p.Epoch == 0 || p.SourceStart >= start && !p.Unassessed
+	return p.SourceStart >= start && !p.Unassessed
 }
 
 // StartNotes names the partitions whose log starts differ from the source's on purpose, and stay so
@@ -64,7 +63,7 @@ func (t Target) StartNotes(progress Progresses) (notes []private.MirrorNote) {
 		for i := 0; exists && i < len(local.Partitions); i++ {
 			p, text := progress[PartitionName{mt.Name, int32(i)}], ""
 			switch {
-			case !p.Known || p.Epoch == 0:
+			case !p.Known:
 			case p.Start < p.SourceStart && p.PendingStart == 0 && mt.Adopted.Millis != 0:
 				text = fmt.Sprintf("retains offsets from %d up to %d, which the source has deleted", p.Start, p.SourceStart)
 			case p.Start > p.SourceStart && p.Lacking == 0 &&

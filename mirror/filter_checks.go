@@ -72,8 +72,7 @@ const BrokerTopics = "(_confluent-metrics|_confluent-telemetry.*|_redpanda.*)"
 
 // BrokerTopicsAmong returns the source's topics for which a new mirror adds BrokerTopics to its
 // topics.exclude. There are none if the user has chosen the topics. The pattern is no part of the
-// default, which existing mirrors use too. It is stored only where it is needed, because a broker
-// of level 5 takes it for a user's filter, and then copies fewer ACLs.
+// default, which existing mirrors use too. It is stored only where it is needed.
 func BrokerTopicsAmong(topics []string, settings map[string]string) []string {
 	exclude := settings[TopicsExclude]
 	if !includesAll(settings[TopicsInclude]) || exclude != "" && exclude != MirrorMakerExcludes {

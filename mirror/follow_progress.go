@@ -90,7 +90,7 @@ func (f *Follower) Behind(log LogState) bool {
 type Progress struct {
 	Topic     string
 	Partition int32
-	Epoch     metadata.LeaderEpoch // the local leader epoch; 0 from a broker of an earlier release
+	Epoch     metadata.LeaderEpoch // the local leader epoch
 
 	Start, End, HighWatermark int64 // of the local log
 

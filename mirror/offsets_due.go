@@ -58,7 +58,7 @@ func (d OffsetsDue) Observe(im *metadata.Image, m *metadata.Mirror, progress Pro
 	now.copies, after.copies = map[partitionCopy]offsetsWait{}, map[partitionCopy]offsetsWait{}
 	for c, epoch := range runningCopies(im, m) {
 		p := progress[c.PartitionName]
-		current := p.Verified && (p.Epoch == 0 || p.Epoch == epoch)
+		current := p.Verified && p.Epoch == epoch
 		wait, known := d.copies[c]
 		if !known && !current {
 			continue

@@ -94,7 +94,7 @@ func (t Target) hasExpiredMore(mt *metadata.MirrorTopic, progress Progresses) bo
 	local, exists := t.Image.TopicByID(mt.ID)
 	for i := 0; exists && i < len(local.Partitions); i++ {
 		p := progress[PartitionName{mt.Name, int32(i)}]
-		if p.Known && p.Verified && p.Epoch != 0 && p.Start > p.SourceStart && p.Lacking == 0 {
+		if p.Known && p.Verified && p.Start > p.SourceStart && p.Lacking == 0 {
 			return true
 		}
 	}

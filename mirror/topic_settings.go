@@ -353,8 +353,8 @@ func dueSettings(want map[string]string, local config.Layers, before []metadata.
 	return after, pending
 }
 
-// pendingSetting returns the entry for a value that waits. A user's value has no mark there, so
-// that a controller of cluster level 4 recognises it, and does not begin its delay again.
+// pendingSetting returns the entry for a value that waits. A user's value is stored there without a
+// mark.
 func pendingSetting(name string, value config.Stored, before []metadata.PendingSetting, now time.Time,
 ) metadata.PendingSetting {
 	p := metadata.PendingSetting{Name: name, Value: value.Value, SeenMillis: now.UnixMilli()}

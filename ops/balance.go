@@ -9,8 +9,7 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrNoBalancer means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
-// less.
+// ErrNoBalancer means that the brokers are Apache Kafka.
 var ErrNoBalancer = errors.New("the brokers do not support balancing")
 
 // DescribeBalance asks any broker for the status of balancing. Only the controller knows what

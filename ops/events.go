@@ -17,8 +17,8 @@ func (c Client) Events(ctx context.Context, since, until time.Time) (private.Eve
 	limited, cancel := context.WithTimeout(ctx, c.Timeout)
 	defer cancel()
 	b, err := c.BrokerWith(limited, private.ListEvents.Key(), &fault.Error{
-		Kind: fault.Precondition, Text: "these brokers do not record an event history", Advice: "upgrade the brokers " +
-			"to Karst 0.6.0 or later",
+		Kind: fault.Precondition, Text: "these brokers do not record an event history",
+		Advice: "only Karst records one; check that -b does not specify an Apache Kafka cluster",
 	})
 	if err != nil {
 		return private.Events{}, err

@@ -18,9 +18,9 @@ import (
 )
 
 // Hanging finds the hanging transactions in partitions. With an error, it still returns those that
-// it is sure of. Karst's leaders search their own partitions. Apache Kafka and earlier releases
-// cannot, and no broker does so for a user who may not describe the cluster; in those cases Hanging
-// searches with Kafka's requests.
+// it is sure of. Karst's leaders search their own partitions. Apache Kafka cannot, and no broker
+// does so for a user who may not describe the cluster; in those cases Hanging searches with Kafka's
+// requests.
 func (c Client) Hanging(ctx context.Context, topics kadm.TopicDetails) ([]private.OpenTxn, error) {
 	first, err := c.searchHangingOnce(ctx, topics)
 	if len(first) == 0 {

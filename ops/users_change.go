@@ -157,8 +157,9 @@ func (c Client) RevocationChange(q private.RevokeRequest, answer *Revocation, re
 		Apply: func(ctx context.Context) (err error) {
 			c.WarnOfAccessLeft(ctx, q, removed...)
 			if *answer, err = c.Revoke(ctx, q); errors.Is(err, ErrCannotRevoke) {
-				return &fault.Error{Kind: fault.Precondition, Err: err, Advice: "upgrade every broker to Karst " +
-					"0.3.0 or later (cluster level 3)"}
+				return &fault.Error{
+					Kind: fault.Precondition, Err: err, Advice: "with Apache Kafka, add a Deny ACL for the user instead",
+				}
 			}
 			if remarks := answer.Remarks(); remarks != "" {
 				c.Warn("%s", remarks)

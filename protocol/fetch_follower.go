@@ -18,8 +18,7 @@ const syncedEndTag = 10000
 // has lost committed records.
 const highWatermarkTag = 10001
 
-// The tagged fields with which records flow ahead of their acknowledgements. Earlier releases send
-// none, and skip them.
+// The tagged fields with which records flow ahead of their acknowledgements.
 const (
 	aheadTag = 10005 // FetchAhead in a request, AnswerAhead in its response
 	runTag   = 10006 // FetchGrant for a fetched partition, FetchPosition in its result
@@ -29,24 +28,23 @@ const (
 // log again.
 const agreedStartTag = 10007
 
-// AgreedStart is a partition.AgreedStart.
+// AgreedStart is a log's agreed start offset; see package partition. It is sent only if Reported.
 type AgreedStart struct {
 	Offset   int64
 	Reported bool
 }
 
-// FetchesAhead is how many fetches of one connection wait at a leader, if both sides set the
-// tagged fields for that. Otherwise one waits.
+// FetchesAhead is how many fetches of one connection wait at a leader.
 const FetchesAhead = 32
 
-// FetchAhead is set by a follower that can keep several fetches waiting.
+// FetchAhead is part of every follower's fetch.
 type FetchAhead struct {
 	Set     bool
 	Bulk    bool  // this is the session's second connection
 	Handled int64 // responses on this connection that the follower had handled before it sent this
 }
 
-// AnswerAhead is set by a leader that lets several fetches wait.
+// AnswerAhead is part of every response to a follower.
 type AnswerAhead struct {
 	Set   bool
 	After int64 // responses on the session's first connection that must be handled before this one
@@ -161,12 +159,12 @@ type FollowedPartition struct {
 	Diverging    EpochEnd
 	Records      []byte // points into the decoded frame
 
-	RemovedBelow, RemovalVersion int64 // both 0 from a leader of an earlier release
+	RemovedBelow, RemovalVersion int64
 	ForgottenBelow               int64
 	SyncNow, Refill, HasTail     bool
 	AgreedStart                  AgreedStart
 	Lacks                        LeaderLacks
-	Position                     FetchPosition // zero from a leader of an earlier release
+	Position                     FetchPosition
 }
 
 // Decode reads a frame without its size: correlation id, tags and body in FollowerFetchVersion.

@@ -251,7 +251,7 @@ func (s *lagMeasurement) observe(o *observation, g *groupState, topic int) {
 	t, positions := g.metadata[topic], g.Topics[topic].Positions
 	o.sample.partitions = len(positions)
 	readsUncommitted := false
-	for i, log := range s.leaderLogs(t) { // a log is zero if an earlier release leads it
+	for i, log := range s.leaderLogs(t) { // a log is zero if its leader has not reported it
 		p := &positions[i]
 		if p.Committed.Known() {
 			o.offsets = offsetSum{o.offsets.partitions + 1, o.offsets.sum + int64(p.Committed)}

@@ -141,8 +141,7 @@ func (r *reporter) topics(now time.Time) map[uuid.UUID]topicReport {
 }
 
 // mergeFollowerLogs replaces the statistics of this broker's follower logs with a single entry at
-// the end of the list. A view needs only the sum of their sizes, and so do the views of earlier
-// releases.
+// the end of the list. A view needs only the sum of their sizes.
 func mergeFollowerLogs(logs []replica.LogStats) []replica.LogStats {
 	led, rest := logs[:0], replica.LogStats{Index: math.MaxInt32}
 	for _, l := range logs {

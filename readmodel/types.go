@@ -201,7 +201,7 @@ type Position struct {
 	Lag       Count `json:"lag"`
 	TimeLagMs Count `json:"time_lag_ms"`
 	// These say whether the partition is counted in the field of the same name in
-	// private.TopicProgress. A coordinator of release 0.7.0 or earlier does not set them.
+	// private.TopicProgress.
 	Waiting, Stuck, Held bool `json:"-"`
 }
 

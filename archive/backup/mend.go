@@ -18,7 +18,7 @@ import (
 
 // This file carries the audit's messages between brokers: any broker reports lost objects to the
 // controller, and the controller asks replicas to upload them again. They travel as further steps
-// of wire.CutStep, which a broker of an earlier release answers with a failure.
+// of wire.CutStep.
 const (
 	stepSuspect = 7 // to the controller: these objects seem to be lost
 	stepMend    = 8 // uploads pieces under their own names; repeated until that is done

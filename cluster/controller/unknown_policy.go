@@ -7,9 +7,8 @@ import (
 )
 
 // When Kafka's data is imported and a topic's cleanup policy is unknown, the topic gets settings
-// that delete nothing, and a marker setting. The marker is an option that every release knows and
-// that has no effect without tiering. A new option would not do, because an older broker refuses
-// every change to a topic with an unknown setting.
+// that delete nothing, and a marker setting. The marker is an option that has no effect without
+// tiering.
 const (
 	unknownPolicyMark = "local.retention.bytes"
 	unlimited         = "-1"

@@ -177,7 +177,7 @@ func assignBrokerIDs(sorted []Candidate) []Candidate {
 // firstVoters chooses the voters among the founders. Only the initiator does so, and the others get
 // the result with the log, so founders of different releases cannot disagree. The initiator must
 // vote, since nobody else has a log to be elected with. Racks count only if every founder has named
-// one, which a release below metadata.ZonesLevel never does.
+// one.
 func (p *Promise) firstVoters() (voters []metadata.BrokerID) {
 	located := !slices.ContainsFunc(p.Members, func(c Candidate) bool { return c.Rack == "" })
 	var seats []controller.Seat

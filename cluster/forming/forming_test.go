@@ -444,13 +444,13 @@ func FuzzRecord(f *testing.F) {
 
 func TestFoundersVoteByRack(t *testing.T) {
 	for name, c := range map[string]struct {
-		racks  string // of the brokers from 1 on; a dash is none, or an earlier release
+		racks  string // of the brokers from 1 on; a dash is none
 		onlyID int    // if set, no other broker is given its id
 		want   string
 	}{
 		"three zones":              {"aaabbbccc", 0, "[1 2 4 5 7]"},
 		"only three outlive one":   {"aaabc", 0, "[1 4 5]"},
-		"an earlier release":       {"aaabbbcc-", 0, "[1 2 3 4 5]"},
+		"a broker without a rack":  {"aaabbbcc-", 0, "[1 2 3 4 5]"},
 		"the highest id initiates": {"----", 4, "[1 2 4]"},
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -21,7 +21,7 @@ const (
 	// maxForeignClusters bounds how many other clusters, and addresses of theirs, are remembered.
 	maxForeignClusters = 64
 	// refusalMemory is how long a refused member of another cluster is reported. If it is still
-	// there, it dials again within ten seconds, in every release.
+	// there, it dials again within ten seconds.
 	refusalMemory = 30 * time.Second
 )
 

@@ -8,7 +8,7 @@ import (
 )
 
 // Until the cluster first takes ownership of a store, nothing in this file adds to a snapshot or
-// changes a checksum, so older releases can still read and compare them.
+// changes a checksum, so the snapshots of older releases keep their checksums.
 
 func (c Claim) sum() uint64 {
 	if c == (Claim{}) {

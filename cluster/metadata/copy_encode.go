@@ -3,7 +3,7 @@ package metadata
 import "fmt"
 
 // Until a partition is first copied, nothing in this file adds to a snapshot or changes a checksum,
-// so older releases can still read and compare them.
+// so the snapshots of older releases keep their checksums.
 
 func (h copyHistory) sum() uint64 {
 	if h == (copyHistory{}) {

@@ -13,9 +13,9 @@ import (
 // already forgotten its partitions and its outcome. So Apply also keeps each completed decision,
 // for each partition, until that partition's leader releases it.
 //
-// The kept decisions are derived from commands of cluster level 1, and are no part of the replicated
-// state: no command depends on them, and the checksum does not cover them. Older releases have
-// none, so a broker that got its snapshot from one has fewer than the others.
+// The kept decisions are derived from the transaction commands, and are no part of the replicated
+// state: no command depends on them, and the checksum does not cover them. Snapshots of older
+// releases have none.
 
 // Outcome says how a transaction ends.
 type Outcome int8
@@ -131,8 +131,8 @@ func (t *Txn) decision(epoch int16) Decision {
 // partitions, up to a revision. Propose it once their markers are synced, and expect a
 // *TxnConflictError.
 //
-// Cluster level 2 takes no new commands. So this is an AddToTxn at the revision of a decision, which
-// no coordinator proposes and every release refuses. Its time of -1 marks it.
+// It is stored as an AddToTxn at the revision of a decision, which no coordinator proposes and
+// Apply always rejects. Its time of -1 marks it.
 func ReleaseDecisions(id string, revision uint64, partitions []TxnPartition) Command {
 	return AddToTxn{ID: id, Revision: revision, Partitions: partitions, NowMillis: releaseMillis}
 }

@@ -7,8 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// The Ledger is stored in the end record of a snapshot, with a CRC of its own. That is the only
-// record in which older releases ignore fields that they do not know.
+// The Ledger is stored in the end record of a snapshot, with a CRC of its own.
 
 // maxLedgerBytes keeps the end record below maxRecordBytes. Transactional ids that do not fit are
 // left out.

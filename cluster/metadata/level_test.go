@@ -37,6 +37,9 @@ func TestLevelRisesOnFirstUseOnceAllBrokersSupportIt(t *testing.T) {
 		if got := im.Configs(future.Resource)["future"]; im.Level() != level || got != stored {
 			t.Fatalf("level %d and value %q, want %d and %q", im.Level(), got, level, stored)
 		}
+		if err := im.CheckPeer(2, now); (err == nil) != (level == now) {
+			t.Fatalf("a broker of the previous release at level %d: %v", level, err)
+		}
 	}
 
 	errs := q.ProposeEach(t.Context(), []metadata.Command{metadata.MarkFounded(), future, plain})

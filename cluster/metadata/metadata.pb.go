@@ -1471,7 +1471,7 @@ func (x *PbCreatePartitions) GetCopy() *PbCopy {
 	return nil
 }
 
-// Copies need cluster level 3. copy.go says what the fields mean.
+// copy.go says what the fields mean.
 type PbCopy struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Phase         int32                  `protobuf:"varint,1,opt,name=phase" json:"phase,omitempty"`
@@ -2512,7 +2512,7 @@ type PbEnd struct {
 	Records       uint64                 `protobuf:"varint,1,opt,name=records" json:"records,omitempty"`                       // before this one
 	Crc           uint32                 `protobuf:"fixed32,2,opt,name=crc" json:"crc,omitempty"`                              // CRC-32C of all bytes before this record
 	Checksum      uint64                 `protobuf:"fixed64,3,opt,name=checksum" json:"checksum,omitempty"`                    // of the image
-	Ledger        []byte                 `protobuf:"bytes,4,opt,name=ledger" json:"ledger,omitempty"`                          // an encoded PbLedger, which older releases ignore
+	Ledger        []byte                 `protobuf:"bytes,4,opt,name=ledger" json:"ledger,omitempty"`                          // an encoded PbLedger; empty in snapshots of older releases
 	LedgerCrc     uint32                 `protobuf:"fixed32,5,opt,name=ledger_crc,json=ledgerCrc" json:"ledger_crc,omitempty"` // CRC-32C of ledger
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -10,7 +10,8 @@ import (
 	"github.com/karstlog/karst/security/scram"
 )
 
-// Feature is a set of capabilities whose first use is recorded, because older brokers cannot read what they write.
+// Feature is a set of capabilities whose first use is recorded. The set is part of snapshots and of
+// the checksum, and Apply depends on some of its bits, so it must not change.
 type Feature uint32
 
 // The recorded features. Their values are stored.
@@ -95,7 +96,7 @@ type AlterSecurity struct {
 	IfPresent, IfAbsent []Record // preconditions
 }
 
-// UseFeature records the first use of a feature that writes to another log than the metadata log.
+// UseFeature records the first use of a feature. Only releases before 0.9.0 propose it.
 type UseFeature struct{ Feature Feature }
 
 func (AlterSecurity) isCommand() {}
@@ -120,9 +121,9 @@ func featuresOf(c Command) (f Feature) {
 		for _, r := range slices.Concat(c.Put, c.Delete) {
 			f |= r.feature()
 		}
-		return max(f, SCRAMUsers) // an older broker cannot decode an empty command either
+		return max(f, SCRAMUsers) // also for an empty command
 	}
-	if needsCopyLevel(c) {
+	if usesCopies(c) {
 		return Copies
 	}
 	return 0

@@ -95,8 +95,7 @@ func featureFromProto(bits uint32) (Feature, error) {
 	return Feature(bits), nil
 }
 
-// writeSecurity writes nothing until a feature is used, so that older releases can read the
-// snapshot.
+// writeSecurity writes nothing until a feature is used.
 func (s *snapshotWriter) writeSecurity(sec *Security) {
 	if sec.used != 0 {
 		s.writeRecord(&PbSnapshotRecord{Kind: &PbSnapshotRecord_Features{uint32(sec.used)}})

@@ -90,8 +90,8 @@ func (log LogState) truncatedTo(to int64) logEnd {
 }
 
 // overtakenByRetention reports whether a response with Diverging only means that the leader's
-// retention has overtaken the follower. The follower's log then ends exactly at the leader's log
-// start, or below it if the leader runs an earlier release.
+// retention has overtaken the follower. The follower's log then ends at the leader's log start, or
+// below it.
 func (a FetchResponse) overtakenByRetention(log LogState) bool {
 	if a.Diverging.Epoch < 0 {
 		return a.Diverging.End == log.End

@@ -38,7 +38,7 @@ const (
 // follower knows that its log is a prefix of the leader's (KIP-101). Brokers send these values.
 type Holding string
 
-// The answers. A leader of an earlier release sends none.
+// The answers.
 const (
 	Held       Holding = "held"
 	HeldNotYet Holding = "not yet" // replicas are out of sync

@@ -39,10 +39,10 @@ type FetchResponse struct {
 	// the leader has, and where it ends there (KIP-595).
 	Diverging     *EpochEnd
 	HighWatermark int64
-	LogStart      int64       // also with OutOfRange and MovedToArchive
-	LeaderEnd     int64       // with OutOfRange only
-	AgreedStart   AgreedStart // wherever LogStart is set
-	Refill        bool        // see StartVerdict
+	LogStart      int64 // also with OutOfRange and MovedToArchive
+	LeaderEnd     int64 // with OutOfRange only
+	AgreedStart   int64 // wherever LogStart is set
+	Refill        bool  // see StartVerdict
 	Removals      Removals
 	Break         mark.Break // of the leader's log
 	// Unverified says, with Diverging, that the leader has not compared its log with another yet.

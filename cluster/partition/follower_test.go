@@ -77,7 +77,7 @@ func TestFollowerDecides(t *testing.T) {
 		{"in sync, below the leader's start", inSync, FetchResponse{Failure: OutOfRange, LogStart: 70}, waits},
 		{"in sync, the leader begins later", inSync, FetchResponse{Diverging: &EpochEnd{-1, 60}}, Action{Kind: Refuse}},
 		{"in sync, at the leader's start", inSync, FetchResponse{Diverging: &EpochEnd{-1, 50}}, waits},
-		// An earlier release answers this to a follower below its log start.
+		// The follower ends below the leader's log start.
 		{"deleted, at epoch 0", log, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, Action{Kind: Truncate}},
 		{"in sync, deleted, at epoch 0", inSync, FetchResponse{Diverging: &EpochEnd{}, LogStart: 70}, waits},
 		{"in sync and empty", emptyInSync, FetchResponse{Failure: OutOfRange, LogStart: 70, LeaderEnd: 90}, Action{Kind: Restart, To: 70}},

@@ -254,7 +254,7 @@ type Fetch struct {
 	LeaderSynced  int64 // the offset up to which the leader has synced its log
 	LogStart      int64 // the follower's log start offset
 	HighWatermark int64 // the follower's high watermark; 0: not reported
-	AgreedStart   AgreedStart
+	AgreedStart   int64
 	Session       Session
 }
 

@@ -18,6 +18,5 @@ func (l *Leader) setSyncTargetForJoin(f *follower, leaderSynced int64) {
 	}
 }
 
-// syncedToJoin reports whether the follower has synced enough to join the ISR. It is always true
-// for followers of older releases, which do not report their syncs.
-func (f *follower) syncedToJoin() bool { return f.synced < 0 || f.synced >= f.mustSync }
+// syncedToJoin reports whether the follower has synced enough to join the ISR.
+func (f *follower) syncedToJoin() bool { return f.synced >= f.mustSync }

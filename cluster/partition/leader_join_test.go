@@ -14,7 +14,7 @@ func TestFollowerJoinsOnceItHasSyncedWhatTheLeaderHad(t *testing.T) {
 	for name, c := range map[string]struct {
 		synced int64
 		joins  bool
-	}{"behind": {19, false}, "at the first target": {20, true}, "an older release": {-1, true}} {
+	}{"behind": {19, false}, "at the first target": {20, true}} {
 		l, _ := NewLeader(LeaderOptions{Self: self, End: 30, Counted: 30, HighWatermark: 30, View: View{
 			Leader: 1, Replicas: []metadata.BrokerID{1, 2}, ISR: []metadata.BrokerID{1}, MinInsync: 1,
 			Peers: []Peer{{Member: self, MayJoin: true}, {Member: follower, MayJoin: true}},

@@ -4,9 +4,7 @@ package partition
 // the log, so that a power cut of all of them loses nothing below it. The parameter own is the
 // offset up to which the leader has synced.
 //
-// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown. A follower
-// of an older release reports its synced end only with karst.durability=fsync, and otherwise makes
-// the result -1 too.
+// It is -1 while there are eligible replicas outside the ISR, whose disks are unknown.
 func (l *Leader) SyncedEnd(own int64) int64 {
 	if len(l.view.ELR) > 0 {
 		return -1
@@ -20,12 +18,11 @@ func (l *Leader) SyncedEnd(own int64) int64 {
 	return end
 }
 
-// FollowersSynced reports whether the followers in the ISR have synced the log up to end. It
-// ignores followers that run an older release, because they do not report their syncs.
+// FollowersSynced reports whether the followers in the ISR have synced the log up to end.
 func (l *Leader) FollowersSynced(end int64) bool {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if (f.committed || f.proposed) && (f.end < end || f.synced >= 0 && f.synced < end) {
+		if (f.committed || f.proposed) && min(f.end, f.synced) < end {
 			return false
 		}
 	}

@@ -23,8 +23,6 @@ func TestSyncedEndIsThatOfTheSlowestDiskInTheISR(t *testing.T) {
 	}
 	l.Fetched(Fetch{Member: members[1], End: 30, Counted: 30, Synced: 20}, time.Time{})
 	want("a member has not fetched", 30, -1)
-	l.Fetched(Fetch{Member: members[2], End: 30, Counted: 30, Synced: -1}, time.Time{})
-	want("a member of an older release", 30, -1)
 	l.Fetched(Fetch{Member: members[2], End: 30, Counted: 30, Synced: 25}, time.Time{})
 	want("a follower is slowest", 30, 20)
 	want("the leader is slowest", 10, 10)

@@ -18,9 +18,10 @@ func (f tens) Retains(_, to, _ int64) (bool, error) { return to > f.keptFrom, f.
 func (tens) SplitsBatch(offset int64) bool          { return offset%10 != 0 }
 
 func TestLeaderJudgesAFollowersStart(t *testing.T) {
-	agreed, unagreed, empty := AgreedStart{50, true}, AgreedStart{0, true}, FetchRequest{LastEpoch: -1}
+	const agreed, unagreed = 50, 0
+	empty := FetchRequest{LastEpoch: -1}
 	for name, c := range map[string]struct {
-		start    AgreedStart
+		start    int64
 		q        FetchRequest
 		eligible bool
 		log      LogState
@@ -30,13 +31,12 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 		"it has heard of a trim": {start: agreed, want: StartVerdict{Adopt: 50}},
 		"of a trim of all":       {start: agreed, q: empty, eligible: true, want: StartVerdict{Adopt: 50}},
 		"of another history's":   {start: agreed, q: empty, want: StartVerdict{Refill: true}},
-		"of offsets in new use":  {start: AgreedStart{51, true}, q: empty, eligible: true, want: StartVerdict{Refill: true}},
+		"of offsets in new use":  {start: 51, q: empty, eligible: true, want: StartVerdict{Refill: true}},
 		"it was emptied":         {start: unagreed, eligible: true, want: StartVerdict{Refill: true}},
 		"the records expired":    {start: unagreed, front: tens{keptFrom: 50}},
 		"they cannot be read":    {start: unagreed, front: tens{err: errors.New("damaged")}},
 		"retention is unknown":   {start: unagreed, log: LogState{Unsettled: true}, want: StartVerdict{Wait: true}},
 		"it is tiered":           {start: unagreed, log: LogState{Archive: Archived{Tiered: true}}},
-		"an earlier release":     {},
 	} {
 		got := JudgeStart(Fetch{LogStart: 50, AgreedStart: c.start}, c.q, c.eligible, 50, c.log, c.front)
 		if got != c.want {
@@ -46,11 +46,8 @@ func TestLeaderJudgesAFollowersStart(t *testing.T) {
 }
 
 func TestLeaderAdoptsAStartInsideABatch(t *testing.T) {
-	for _, reported := range []bool{false, true} {
-		x := Fetch{LogStart: 55, AgreedStart: AgreedStart{Reported: reported}}
-		if got := JudgeStart(x, FetchRequest{}, true, 50, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
-			t.Errorf("%+v: %+v", x, got)
-		}
+	if got := JudgeStart(Fetch{LogStart: 55}, FetchRequest{}, true, 50, LogState{}, tens{}); got != (StartVerdict{Adopt: 55}) {
+		t.Errorf("%+v", got)
 	}
 }
 
@@ -71,7 +68,7 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 		kept, told bool
 	}{
 		"an emptied leader":  {change: func(*input) {}, want: TakeOver},
-		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = AgreedStart{50, true} }, agreed: 50},
+		"an agreed start":    {change: func(x *input) { x.a.AgreedStart = 50 }, agreed: 50},
 		"expired records":    {change: func(x *input) { x.o.Front = tens{keptFrom: 50} }, agreed: 50},
 		"unreadable records": {change: func(x *input) { x.o.Front = tens{50, errors.New("bad")} }, want: TakeOver},
 		"inside a batch":     {change: func(x *input) { x.a.LogStart = 55 }, agreed: 55},
@@ -85,7 +82,7 @@ func TestFollowerReviewsItsLeadersStart(t *testing.T) {
 			want:   Restart, kept: true, told: true,
 		},
 		"in the ELR": {
-			change: func(x *input) { x.Update(View{ELR: both}); x.a.AgreedStart.Reported = true }, want: TakeOver,
+			change: func(x *input) { x.Update(View{ELR: both}) }, want: TakeOver,
 		},
 		"a new copy of a trimmed batch": {
 			change: func(x *input) {

@@ -10,8 +10,8 @@ package partition
 // Only the offset in a fetch tells the leader what a follower has. Nothing here moves the high
 // watermark.
 
-// Grant is what a follower's fetch says about its run. A follower of an earlier release sends none,
-// and the zero Grant gives it one response with records for each fetch.
+// Grant is what a follower's fetch says about its run. The zero Grant allows one response with
+// records for each fetch.
 type Grant struct {
 	Run      int64 // positive, and never used twice in a session
 	Received int64 // bytes of records that the follower has appended in this run

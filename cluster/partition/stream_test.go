@@ -29,7 +29,7 @@ func TestSenderGoesAheadOnlyWithinItsRunAndGrant(t *testing.T) {
 	s.Fetched(17, Grant{Run: 2, Received: 30, Ahead: 50})
 	want("once those are acknowledged", 17, true)
 
-	for range 2 { // a follower of an earlier release gets what each fetch asks for
+	for range 2 { // without a grant, a follower gets what each fetch asks for
 		s.Fetched(5, Grant{})
 		want("without a grant", 5, false)
 		s.Sent(s.Next(), 9, 30)

@@ -24,7 +24,7 @@ const (
 )
 
 // guard stands between the leaders' requests and Raft, and looks for the proof that gone_back.go
-// describes. To see an entry, it answers that its log ends before it, so any release can lead.
+// describes. To see an entry, it answers that its log ends before it.
 type guard struct {
 	q         *Quorum
 	startTerm uint64

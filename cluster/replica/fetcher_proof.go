@@ -23,8 +23,7 @@ import (
 
 const proofWorkers = 4 // of one session
 
-// ErrCannotTell says that asking a broker again is of no use: it runs an earlier release, or cannot
-// know the answer.
+// ErrCannotTell says that asking a broker again is of no use, because it cannot know the answer.
 var ErrCannotTell = errors.New("the broker cannot provide the requested information about its log")
 
 // SampleRequest asks a leader to describe its log at an offset.

@@ -146,7 +146,7 @@ type FollowerRead struct {
 	RemovedBelow, RemovalVersion int64 // see partition.Removals
 	ForgottenBelow               int64
 	SyncNow, Refill, HasTail     bool
-	AgreedStart                  partition.AgreedStart
+	AgreedStart                  protocol.AgreedStart
 	Lacks                        *protocol.LeaderLacks
 }
 

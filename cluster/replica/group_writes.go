@@ -8,8 +8,7 @@ import (
 )
 
 const (
-	// groupBatchBytes fits into a segment of the default size, and every release replicates and
-	// loads it.
+	// groupBatchBytes fits into a segment of the default size.
 	groupBatchBytes = 64 << 20
 	// usualGroupBatchBytes is as much as a coordinator puts into a batch by choice.
 	usualGroupBatchBytes = 1 << 20

@@ -44,11 +44,11 @@ type startQuestion struct {
 // judgeStart returns the leader's verdict on the log start in a fetch. Call it without the lock.
 func (c *cursor) judgeStart(r *role, q fetchPosition) partition.StartVerdict {
 	p := c.p
-	if max(q.logStart, q.agreedStart.Offset) <= p.log.Start() {
+	if max(q.logStart, q.agreedStart) <= p.log.Start() {
 		c.judged = nil
 		return partition.StartVerdict{}
 	}
-	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart.Offset, q.LastEpoch < 0}
+	of := startQuestion{r, p.Settings(), q.logStart, q.agreedStart, q.LastEpoch < 0}
 	if c.judged == nil || c.judged.of != of || c.judged.Wait {
 		x := partition.Fetch{LogStart: q.logStart, AgreedStart: q.agreedStart}
 		eligible := isInISROrELR(&r.meta, c.session.follower.Broker)

@@ -94,7 +94,7 @@ type fetchPosition struct {
 	syncedEnd     int64 // how far the follower has synced its log; -1: not reported
 	highWatermark int64 // as far as the follower knows
 	grant         partition.Grant
-	agreedStart   partition.AgreedStart
+	agreedStart   int64
 }
 
 // handleFetch records a follower's log end and positions its cursor there. An error is sent to the follower.

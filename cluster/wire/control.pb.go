@@ -31,11 +31,11 @@ type PbHeartbeat struct {
 	// An image the sender had, and its checksum: the receiver had the same.
 	Index         uint64      `protobuf:"varint,3,opt,name=index" json:"index,omitempty"`
 	Checksum      uint64      `protobuf:"fixed64,4,opt,name=checksum" json:"checksum,omitempty"`
-	Level         int32       `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports; level 1 sends none
+	Level         int32       `protobuf:"varint,5,opt,name=level" json:"level,omitempty"`                                // the highest cluster level that the sender supports
 	CannotWrite   bool        `protobuf:"varint,6,opt,name=cannot_write,json=cannotWrite" json:"cannot_write,omitempty"` // a log directory of the sender is full or stalled, or it is stuck
 	Stuck         bool        `protobuf:"varint,7,opt,name=stuck" json:"stuck,omitempty"`                                // the sender cannot write its copy of the metadata log
-	Measured      *PbMeasured `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"`                           // from level 5 on
-	Verdict       *PbVerdict  `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"`                             // only from the controller
+	Measured      *PbMeasured `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"`
+	Verdict       *PbVerdict  `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"` // only from the controller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -134,17 +134,14 @@ func (x *PbHeartbeat) GetVerdict() *PbVerdict {
 }
 
 type PbHeartbeatAnswer struct {
-	state       protoimpl.MessageState `protogen:"open.v1"`
-	Broker      int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
-	Incarnation []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
-	Leads       bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`                  // the metadata log, as it knows
-	Diverged    bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"`            // the asking broker's image at index is not this one's, and it is the odd one
-	Unwritable  []int32                `protobuf:"varint,5,rep,packed,name=unwritable" json:"unwritable,omitempty"` // brokers whose last heartbeat had cannot_write
-	Stuck       []int32                `protobuf:"varint,6,rep,packed,name=stuck" json:"stuck,omitempty"`           // brokers whose last heartbeat had stuck
-	// From level 5 on.
-	Index         uint64      `protobuf:"varint,7,opt,name=index" json:"index,omitempty"`      // of the answering broker's image
-	Measured      *PbMeasured `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"` // only to the controller
-	Verdict       *PbVerdict  `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"`   // only from the controller
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Incarnation   []byte                 `protobuf:"bytes,2,opt,name=incarnation" json:"incarnation,omitempty"`
+	Leads         bool                   `protobuf:"varint,3,opt,name=leads" json:"leads,omitempty"`       // the metadata log, as it knows
+	Diverged      bool                   `protobuf:"varint,4,opt,name=diverged" json:"diverged,omitempty"` // the asking broker's image at index is not this one's, and it is the odd one
+	Index         uint64                 `protobuf:"varint,7,opt,name=index" json:"index,omitempty"`       // of the answering broker's image
+	Measured      *PbMeasured            `protobuf:"bytes,8,opt,name=measured" json:"measured,omitempty"`  // only to the controller
+	Verdict       *PbVerdict             `protobuf:"bytes,9,opt,name=verdict" json:"verdict,omitempty"`    // only from the controller
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -205,20 +202,6 @@ func (x *PbHeartbeatAnswer) GetDiverged() bool {
 		return x.Diverged
 	}
 	return false
-}
-
-func (x *PbHeartbeatAnswer) GetUnwritable() []int32 {
-	if x != nil {
-		return x.Unwritable
-	}
-	return nil
-}
-
-func (x *PbHeartbeatAnswer) GetStuck() []int32 {
-	if x != nil {
-		return x.Stuck
-	}
-	return nil
 }
 
 func (x *PbHeartbeatAnswer) GetIndex() uint64 {
@@ -632,7 +615,7 @@ func (x *PbImpairedLink) GetRecovering() bool {
 	return false
 }
 
-// PbProbe is impair.Probe. It goes only to brokers of level 5 or higher.
+// PbProbe is impair.Probe.
 type PbProbe struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
@@ -924,7 +907,7 @@ type PbLogEnd struct {
 	Epoch      int32                  `protobuf:"varint,2,opt,name=epoch" json:"epoch,omitempty"` // of the last batch
 	End        int64                  `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
 	Unservable bool                   `protobuf:"varint,4,opt,name=unservable" json:"unservable,omitempty"` // the log is damaged or offline; known is false then
-	// Releases up to level 4 send none of these. See controller.LogEnd.
+	// See controller.LogEnd.
 	Former        bool   `protobuf:"varint,5,opt,name=former" json:"former,omitempty"`
 	HighWatermark int64  `protobuf:"varint,6,opt,name=high_watermark,json=highWatermark" json:"high_watermark,omitempty"`
 	Causes        uint32 `protobuf:"varint,7,opt,name=causes" json:"causes,omitempty"`
@@ -1312,19 +1295,15 @@ const file_control_proto_rawDesc = "" +
 	"\fcannot_write\x18\x06 \x01(\bR\vcannotWrite\x12\x14\n" +
 	"\x05stuck\x18\a \x01(\bR\x05stuck\x122\n" +
 	"\bmeasured\x18\b \x01(\v2\x16.karst.wire.PbMeasuredR\bmeasured\x12/\n" +
-	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdict\"\xb0\x02\n" +
+	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdict\"\x86\x02\n" +
 	"\x11PbHeartbeatAnswer\x12\x16\n" +
 	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12 \n" +
 	"\vincarnation\x18\x02 \x01(\fR\vincarnation\x12\x14\n" +
 	"\x05leads\x18\x03 \x01(\bR\x05leads\x12\x1a\n" +
-	"\bdiverged\x18\x04 \x01(\bR\bdiverged\x12\x1e\n" +
-	"\n" +
-	"unwritable\x18\x05 \x03(\x05R\n" +
-	"unwritable\x12\x14\n" +
-	"\x05stuck\x18\x06 \x03(\x05R\x05stuck\x12\x14\n" +
+	"\bdiverged\x18\x04 \x01(\bR\bdiverged\x12\x14\n" +
 	"\x05index\x18\a \x01(\x04R\x05index\x122\n" +
 	"\bmeasured\x18\b \x01(\v2\x16.karst.wire.PbMeasuredR\bmeasured\x12/\n" +
-	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdict\"\xf9\x01\n" +
+	"\averdict\x18\t \x01(\v2\x15.karst.wire.PbVerdictR\averdictJ\x04\b\x05\x10\x06J\x04\b\x06\x10\a\"\xf9\x01\n" +
 	"\n" +
 	"PbMeasured\x12\x14\n" +
 	"\x05disks\x18\x01 \x01(\tR\x05disks\x12!\n" +

@@ -1,7 +1,6 @@
 package wire
 
 import (
-	"slices"
 	"time"
 
 	"github.com/karstlog/karst/cluster/impair"
@@ -39,12 +38,12 @@ func (m *PbMeasured) Decode() impair.Report {
 	return r
 }
 
-// SetReport adds a report to a heartbeat, also in the fields that a controller below level 5 reads.
+// SetReport adds a report to a heartbeat.
 func (q *PbHeartbeat) SetReport(r impair.Report) {
 	q.Measured, q.CannotWrite, q.Stuck = EncodeReport(r), r.Disks != "", r.Disks == impair.Stuck
 }
 
-// Report returns the report in a heartbeat. A broker below level 5 reports only on its disks.
+// Report returns the report in a heartbeat.
 func (q *PbHeartbeat) Report() impair.Report {
 	r := q.GetMeasured().Decode()
 	switch {
@@ -91,36 +90,6 @@ func (m *PbVerdict) Decode(controller metadata.BrokerID, now time.Time) impair.S
 		s.Links = append(s.Links, impair.Link{
 			A: metadata.BrokerID(l.GetA()), B: metadata.BrokerID(l.GetB()), Cause: cause, Recovering: l.GetRecovering(),
 		})
-	}
-	return s
-}
-
-// SetState adds the verdict to an answer, also in the fields that a broker below level 5 reads.
-func (a *PbHeartbeatAnswer) SetState(s *impair.State, now time.Time) {
-	a.Verdict = EncodeVerdict(s, now)
-	for _, b := range s.Brokers {
-		if b.Cause.TakesNoWrites() {
-			a.Unwritable = append(a.Unwritable, int32(b.ID))
-		}
-		if b.Cause == impair.Stuck {
-			a.Stuck = append(a.Stuck, int32(b.ID))
-		}
-	}
-}
-
-// State returns the verdict in the controller's answer. One below level 5 knows only of disks.
-func (a *PbHeartbeatAnswer) State(now time.Time) impair.State {
-	s := a.GetVerdict().Decode(metadata.BrokerID(a.GetBroker()), now)
-	if a.GetVerdict() != nil {
-		return s
-	}
-	for _, id := range slices.Sorted(slices.Values(a.GetUnwritable())) {
-		cause := impair.Unwritable
-		if slices.Contains(a.GetStuck(), id) {
-			cause = impair.Stuck
-		}
-		s.Brokers = append(s.Brokers,
-			impair.Broker{ID: metadata.BrokerID(id), Cause: cause, Evidence: impair.DiskEvidence(cause), Since: now})
 	}
 	return s
 }

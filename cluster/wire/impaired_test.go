@@ -8,7 +8,7 @@ import (
 	"github.com/karstlog/karst/cluster/impair"
 )
 
-func TestReportsAndVerdictsReachBrokersOfEveryLevel(t *testing.T) {
+func TestReportsAndVerdictsSurviveEncoding(t *testing.T) {
 	report := impair.Report{
 		Disks: impair.Stuck, Behind: 1, Sync: 2, Late: 3, Load: impair.Load{Written: 4, Moved: 5, Backlog: 6},
 		Peers: []impair.PeerReport{{ID: 1, Answers: true, Lost: 7, RoundTrip: 8}, {ID: 2, Silent: true}, {ID: 3, Deaf: true}},
@@ -18,10 +18,6 @@ func TestReportsAndVerdictsReachBrokersOfEveryLevel(t *testing.T) {
 	if got := q.Report(); !reflect.DeepEqual(got, report) {
 		t.Errorf("got %+v", got)
 	}
-	q.Measured = nil
-	if !q.GetCannotWrite() || q.Report().Disks != impair.Stuck {
-		t.Errorf("below level 5: %v", &q)
-	}
 
 	now := time.Unix(100, 0)
 	state := impair.State{Controller: 9, NamedOnly: true, Brokers: []impair.Broker{
@@ -29,13 +25,7 @@ func TestReportsAndVerdictsReachBrokersOfEveryLevel(t *testing.T) {
 		{ID: 2, Cause: impair.Unwritable, Evidence: impair.DiskEvidence(impair.Unwritable), Since: now},
 		{ID: 3, Cause: impair.SlowDisk, Evidence: "slow", Since: now.Add(-time.Minute), Recovering: true},
 	}, Links: []impair.Link{{A: 1, B: 2, Cause: impair.Lossy}, {A: 1, B: 3, Cause: impair.Unreachable, Recovering: true}}}
-	a := PbHeartbeatAnswer{Broker: 9}
-	a.SetState(&state, now)
-	if got := a.State(now); !reflect.DeepEqual(got, state) {
+	if got := EncodeVerdict(&state, now).Decode(9, now); !reflect.DeepEqual(got, state) {
 		t.Errorf("got %+v", got)
-	}
-	a.Verdict = nil
-	if got := a.State(now); !reflect.DeepEqual(got.Brokers, state.Brokers[:2]) {
-		t.Errorf("below level 5: %+v", got)
 	}
 }

@@ -9,12 +9,11 @@
 package wire
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -28,7 +27,7 @@ type PbMirrorQuery struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
 	OpenTxns      bool                   `protobuf:"varint,2,opt,name=open_txns,json=openTxns" json:"open_txns,omitempty"`
-	WithinMs      int64                  `protobuf:"varint,20,opt,name=within_ms,json=withinMs" json:"within_ms,omitempty"` // brokers of level 5 ignore it
+	WithinMs      int64                  `protobuf:"varint,20,opt,name=within_ms,json=withinMs" json:"within_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -172,15 +171,14 @@ type PbMirrorProgress struct {
 	Problem          string                 `protobuf:"bytes,15,opt,name=problem" json:"problem,omitempty"`
 	OpenTxns         []*PbMirrorTxn         `protobuf:"bytes,16,rep,name=open_txns,json=openTxns" json:"open_txns,omitempty"`
 	Synced           int64                  `protobuf:"varint,17,opt,name=synced" json:"synced,omitempty"`
-	// Brokers of level 3 send none of the following.
-	LeaderEpoch   int32 `protobuf:"varint,30,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
-	SourceStart   int64 `protobuf:"varint,31,opt,name=source_start,json=sourceStart" json:"source_start,omitempty"`
-	Lacking       int64 `protobuf:"varint,32,opt,name=lacking" json:"lacking,omitempty"`
-	Expired       int64 `protobuf:"varint,33,opt,name=expired" json:"expired,omitempty"` // the offsets below pending_start that are not unexpired
-	Unassessed    bool  `protobuf:"varint,34,opt,name=unassessed" json:"unassessed,omitempty"`
-	KeysUnchecked bool  `protobuf:"varint,35,opt,name=keys_unchecked,json=keysUnchecked" json:"keys_unchecked,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	LeaderEpoch      int32                  `protobuf:"varint,30,opt,name=leader_epoch,json=leaderEpoch" json:"leader_epoch,omitempty"`
+	SourceStart      int64                  `protobuf:"varint,31,opt,name=source_start,json=sourceStart" json:"source_start,omitempty"`
+	Lacking          int64                  `protobuf:"varint,32,opt,name=lacking" json:"lacking,omitempty"`
+	Expired          int64                  `protobuf:"varint,33,opt,name=expired" json:"expired,omitempty"` // the offsets below pending_start that are not unexpired
+	Unassessed       bool                   `protobuf:"varint,34,opt,name=unassessed" json:"unassessed,omitempty"`
+	KeysUnchecked    bool                   `protobuf:"varint,35,opt,name=keys_unchecked,json=keysUnchecked" json:"keys_unchecked,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *PbMirrorProgress) Reset() {
@@ -446,8 +444,8 @@ type PbMirrorFindings struct {
 	MissingRights []*PbMirrorNote        `protobuf:"bytes,8,rep,name=missing_rights,json=missingRights" json:"missing_rights,omitempty"`
 	Waiting       []*PbMirrorNote        `protobuf:"bytes,9,rep,name=waiting" json:"waiting,omitempty"`
 	Late          map[string]int64       `protobuf:"bytes,10,rep,name=late" json:"late,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
-	OffsetsDue    bool                   `protobuf:"varint,11,opt,name=offsets_due,json=offsetsDue" json:"offsets_due,omitempty"` // brokers of level 3 do not send it
-	OffsetsCut    bool                   `protobuf:"varint,12,opt,name=offsets_cut,json=offsetsCut" json:"offsets_cut,omitempty"` // brokers of level 4 do not send it
+	OffsetsDue    bool                   `protobuf:"varint,11,opt,name=offsets_due,json=offsetsDue" json:"offsets_due,omitempty"`
+	OffsetsCut    bool                   `protobuf:"varint,12,opt,name=offsets_cut,json=offsetsCut" json:"offsets_cut,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -722,19 +720,16 @@ func file_mirror_report_proto_rawDescGZIP() []byte {
 	return file_mirror_report_proto_rawDescData
 }
 
-var (
-	file_mirror_report_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
-	file_mirror_report_proto_goTypes  = []any{
-		(*PbMirrorQuery)(nil),    // 0: karst.wire.PbMirrorQuery
-		(*PbMirrorAnswer)(nil),   // 1: karst.wire.PbMirrorAnswer
-		(*PbMirrorProgress)(nil), // 2: karst.wire.PbMirrorProgress
-		(*PbMirrorTxn)(nil),      // 3: karst.wire.PbMirrorTxn
-		(*PbMirrorFindings)(nil), // 4: karst.wire.PbMirrorFindings
-		(*PbMirrorNote)(nil),     // 5: karst.wire.PbMirrorNote
-		nil,                      // 6: karst.wire.PbMirrorFindings.LateEntry
-	}
-)
-
+var file_mirror_report_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_mirror_report_proto_goTypes = []any{
+	(*PbMirrorQuery)(nil),    // 0: karst.wire.PbMirrorQuery
+	(*PbMirrorAnswer)(nil),   // 1: karst.wire.PbMirrorAnswer
+	(*PbMirrorProgress)(nil), // 2: karst.wire.PbMirrorProgress
+	(*PbMirrorTxn)(nil),      // 3: karst.wire.PbMirrorTxn
+	(*PbMirrorFindings)(nil), // 4: karst.wire.PbMirrorFindings
+	(*PbMirrorNote)(nil),     // 5: karst.wire.PbMirrorNote
+	nil,                      // 6: karst.wire.PbMirrorFindings.LateEntry
+}
 var file_mirror_report_proto_depIdxs = []int32{
 	2, // 0: karst.wire.PbMirrorAnswer.partitions:type_name -> karst.wire.PbMirrorProgress
 	4, // 1: karst.wire.PbMirrorAnswer.findings:type_name -> karst.wire.PbMirrorFindings

@@ -376,7 +376,7 @@ func (x *PbSourceOffset) GetChanged() bool {
 type PbOffsetsCopied struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Groups []*PbGroupCopied       `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
-	// These answer a request for the list. A broker of level 3 sets none of them.
+	// These answer a request for the list. 0.8.0 requires listed to be true.
 	Listed        bool            `protobuf:"varint,2,opt,name=listed,proto3" json:"listed,omitempty"`
 	ListError     string          `protobuf:"bytes,3,opt,name=list_error,json=listError,proto3" json:"list_error,omitempty"`
 	LocalGroups   []*PbLocalGroup `protobuf:"bytes,4,rep,name=local_groups,json=localGroups,proto3" json:"local_groups,omitempty"`
@@ -566,7 +566,7 @@ type PbGroupCopied struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Outcome       PbGroupCopied_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=karst.wire.PbGroupCopied_Outcome" json:"outcome,omitempty"`
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
-	KnowsLacking  bool                   `protobuf:"varint,3,opt,name=knows_lacking,json=knowsLacking,proto3" json:"knows_lacking,omitempty"` // false from a broker of level 3, which ignores PbSourceGroup.lacking
+	KnowsLacking  bool                   `protobuf:"varint,3,opt,name=knows_lacking,json=knowsLacking,proto3" json:"knows_lacking,omitempty"` // always true; 0.8.0 requires it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

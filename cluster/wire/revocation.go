@@ -3,7 +3,7 @@ package wire
 import "google.golang.org/protobuf/types/known/wrapperspb"
 
 // EndRevoked asks a broker to end the connections of revoked logins. It answers false while its
-// metadata image is older than the given index. It needs a broker of cluster level 3.
+// metadata image is older than the given index.
 var EndRevoked = Method[wrapperspb.UInt64Value, wrapperspb.BoolValue, *wrapperspb.UInt64Value, *wrapperspb.BoolValue]{
 	Key: 10115,
 }

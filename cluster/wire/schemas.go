@@ -4,7 +4,7 @@ import "google.golang.org/protobuf/types/known/emptypb"
 
 //go:generate sh -c "protoc -I. --plugin=protoc-gen-go=$(go tool -modfile=../../internal/tools/go.mod -n protoc-gen-go) --go_out=. --go_opt=paths=source_relative schemas.proto"
 
-// The calls of the schema registry. They need metadata.SchemaLevel.
+// The calls of the schema registry.
 var (
 	// ReadSchemas asks the leader of the registry's topic for committed batches.
 	ReadSchemas = Method[PbSchemaRead, PbSchemaPage, *PbSchemaRead, *PbSchemaPage]{Key: 10200}

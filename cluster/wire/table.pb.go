@@ -33,8 +33,8 @@ type PbTable struct {
 	To          int64                  `protobuf:"varint,5,opt,name=to,proto3" json:"to,omitempty"`
 	Part        uint32                 `protobuf:"varint,6,opt,name=part,proto3" json:"part,omitempty"`
 	Parts       uint32                 `protobuf:"varint,7,opt,name=parts,proto3" json:"parts,omitempty"`
-	// If set, the call asks whether the replicas hold the records of a log that is set aside. It has no
-	// parts then, so a release that lacks the field refuses it without reading.
+	// If set, the call asks whether the replicas hold the records of a log that is set aside. It has
+	// no parts then.
 	Stray *PbStrayEnd `protobuf:"bytes,8,opt,name=stray,proto3" json:"stray,omitempty"`
 	// Likewise, each of these makes the call another question, which a PbSample answers.
 	Sample        bool   `protobuf:"varint,9,opt,name=sample,proto3" json:"sample,omitempty"`   // a replica.SampleRequest for the offset from

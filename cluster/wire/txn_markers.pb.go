@@ -82,8 +82,7 @@ type PbMarks struct {
 	Revision         uint64                 `protobuf:"varint,2,opt,name=revision" json:"revision,omitempty"` // of the decision
 	CoordinatorEpoch int32                  `protobuf:"varint,3,opt,name=coordinator_epoch,json=coordinatorEpoch" json:"coordinator_epoch,omitempty"`
 	Partitions       []*PbMarkPartition     `protobuf:"bytes,4,rep,name=partitions" json:"partitions,omitempty"`
-	// If set, the call asks for this instead, and has no revision and no partitions. A release that
-	// lacks the field therefore writes nothing, and answers with no outcome.
+	// If set, the call asks for this instead, and has no revision and no partitions.
 	Sync          *PbTxnSync   `protobuf:"bytes,5,opt,name=sync" json:"sync,omitempty"`
 	Search        *PbTxnSearch `protobuf:"bytes,6,opt,name=search" json:"search,omitempty"` // likewise
 	unknownFields protoimpl.UnknownFields

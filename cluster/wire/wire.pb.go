@@ -294,7 +294,7 @@ type PbFormed struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Refused       string                 `protobuf:"bytes,1,opt,name=refused" json:"refused,omitempty"`   // a sentence; "": promised
 	Promised      []byte                 `protobuf:"bytes,2,opt,name=promised" json:"promised,omitempty"` // not empty: refused since it has promised this cluster
-	Rack          string                 `protobuf:"bytes,3,opt,name=rack" json:"rack,omitempty"`         // of the broker that answers; "": it has none, or supports no level 5
+	Rack          string                 `protobuf:"bytes,3,opt,name=rack" json:"rack,omitempty"`         // of the broker that answers; "": it has none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -33,7 +33,7 @@ type brokerConnKey struct {
 }
 
 // brokerConn is one user's connection to a broker. It has at most one request in flight. Versions
-// are not negotiated: each request has one that every release with the HTTP API speaks.
+// are not negotiated: each request has one that this release and the previous one support.
 type brokerConn struct {
 	conn         rawconn.Conn
 	key          brokerConnKey

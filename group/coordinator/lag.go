@@ -48,7 +48,6 @@ type Distance struct {
 	Timestamp int64
 	Start     *int64
 	Producer  *int64
-	Marker    bool
 	Next      *int64
 	Back      *int64
 	Waits     *private.Waits
@@ -65,8 +64,6 @@ func (d Distance) From(offset int64) lag.Position {
 	p.Queue = lag.QueueOf(d.Waits)
 	if d.Next != nil {
 		p.Next.Offset = *d.Next
-	} else if d.Marker {
-		p.Next.Offset++
 	}
 	if p.Searching() && (d.Producer != nil || d.Timestamp >= 0) {
 		p.Next.Found, p.Next.Timestamp, p.Next.Producer = true, d.Timestamp, *cmp.Or(d.Producer, unknown)
@@ -171,11 +168,10 @@ func (c *Coordinator) Measure(p Place) Distance {
 	}
 	at := lag.At(replica.FirstUnseen(part, p.Offset, p.Unseen), ends.Start, ends.HighWatermark)
 	waits := c.skipRetries(p, &at)
-	from := at.Next.Offset
 	searchLog(part, &at, ends.Stable)
 	d := Distance{
 		Known: true, End: at.End, Start: &at.Start, Timestamp: at.Next.Timestamp, Next: &at.Next.Offset,
-		Marker: at.Next.Offset > from, Waits: waits, RefusedBelow: replica.RefusedBelow(part),
+		Waits: waits, RefusedBelow: replica.RefusedBelow(part),
 		Refused: replica.RefusedBetween(part, p.PassedFrom, p.PassedTo),
 	}
 	if p.NewGroup != "" && c.queues != nil {
@@ -188,8 +184,6 @@ func (c *Coordinator) Measure(p Place) Distance {
 	}
 	if at.Next.Found {
 		d.Producer = &at.Next.Producer
-	} else if d.Marker && !at.Searching() { // up to level 4, a coordinator ignores a marker without a time
-		d.Timestamp = c.wall().UnixMilli()
 	}
 	return d
 }

@@ -152,7 +152,7 @@ func (c *Coordinator) ChooseShareStarts(ctx context.Context, ops []share.Op) (er
 			err = fmt.Errorf("the leader of %s-%d did not report the group's start offset", l.Topic, l.Partition)
 		case l.First != nil:
 			asked[i].Start = *l.First
-		case conf.OffsetReset == "latest": // the leader runs an earlier release
+		case conf.OffsetReset == "latest": // the leader could not apply the setting
 			asked[i].Start = min(l.End, *cmp.Or(l.Back, &l.End))
 		}
 	}

@@ -42,7 +42,6 @@ func WaitingSinceMs(p *private.GroupProgress, t *private.TopicProgress) int64 {
 	if t.Lag == t.Uncommitted || p.Members > 0 && !t.Subscribed {
 		return p.AtMs
 	}
-	// A coordinator of release 0.6.0 does not report Waiting.
 	since, a := cmp.Or(t.Waiting.SinceMs, t.Stuck.SinceMs, t.Held.SinceMs, p.AtMs), p.Activity
 	if p.Members > 0 {
 		return since

@@ -29,7 +29,7 @@ type ledger struct {
 	awaited []string
 }
 
-// tagAwaited is far from Kafka's tags. Its readers and earlier releases skip it.
+// tagAwaited is far from Kafka's tags. Kafka skips it.
 const tagAwaited = 100
 
 // The requests that change the stored states. Sync and Reset are answered with []Op, which the caller carries out and then

@@ -16,7 +16,7 @@ import (
 )
 
 // FileName is the history's file in the data directory. That directory is often a log directory
-// too, where Kafka and earlier releases ignore files, but take a directory for a partition.
+// too, where Kafka ignores files, but takes a directory for a partition.
 const FileName = "karst.events"
 
 const (

@@ -113,8 +113,7 @@ func describeProblem(t replica.Problem) private.Log {
 	return out
 }
 
-// describeBlockage describes what blocks a log's cleanup. Keep the words "timestamps", "replicas"
-// and "transaction" in the texts: the kctl of releases with cluster level 1 matches them.
+// describeBlockage describes what blocks a log's cleanup.
 func describeBlockage(h *commitlog.Blockage) string {
 	switch h.Reason {
 	case commitlog.BlockedByTimestamps:

@@ -60,7 +60,7 @@ func admit(p Proof, before Revocations, current func() Revocations) (protocol.En
 	ended := func() error {
 		now := current()
 		switch at := now.RevokedAt(p.Principal); {
-		case stored && !now.HasUser(p.Principal): // a broker of level 2 deletes without a revocation
+		case stored && !now.HasUser(p.Principal): // the revocation follows the deletion
 			return errUserDeleted
 		case at != known && at != 0:
 			return errRevoked

@@ -12,8 +12,7 @@ import (
 	txncoordinator "github.com/karstlog/karst/txn/coordinator"
 )
 
-// Search asks a broker for the markers of forgotten transactions. The answer of an earlier release
-// is empty and incomplete.
+// Search asks a broker for the markers of forgotten transactions.
 func (c Txns) Search(ctx context.Context, broker metadata.BrokerID, q txncoordinator.Questions,
 ) (txncoordinator.Answers, error) {
 	search := &wire.PbTxnSearch{Partitions: encodePartitions(q.Partitions), Recovered: q.Recovered}

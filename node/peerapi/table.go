@@ -29,15 +29,14 @@ func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.T
 	}, err
 }
 
-// HeldBy asks a leader whether the replicas have the records of a stray log. Link must refuse calls
-// below wire.TableLevel.
+// HeldBy asks a leader whether the replicas have the records of a stray log.
 func (c Client) HeldBy(ctx context.Context, leader metadata.BrokerID, q replica.HoldRequest) (replica.Holding, error) {
 	a, err := wire.Table.Call(ctx, c.Link, leader, &wire.PbTable{
 		Topic: q.TopicID[:], Partition: q.Partition,
 		Stray: &wire.PbStrayEnd{LeaderEpoch: q.Last.Epoch, End: q.Last.End},
 	})
 	if err == nil && a.GetHolding() == "" {
-		err = errors.New("the leader returned no result: it is not ready, or runs an older version")
+		err = errors.New("the leader returned no result, because it is not ready")
 	}
 	return replica.Holding(a.GetHolding()), err
 }

@@ -29,7 +29,7 @@ const electionTime = 5 * time.Second
 // figures are unknown.
 func (c *Client) Status(ctx context.Context) (health.Archive, error) {
 	if _, err := call(ctx, c, private.DescribeArchive, statusOnly); err != nil {
-		return nil, err // one clear error for a missing permission or an old release
+		return nil, err // one clear error for a missing permission or Apache Kafka
 	}
 	for began := time.Now(); ; {
 		ids, err := c.Brokers(ctx)

@@ -139,8 +139,8 @@ func (e *Evacuation) step(ctx context.Context, q private.DecommissionRequest) (p
 	return p, err
 }
 
-// advance continues a decommission that had come as far as before, unless it has been cancelled.
-// It asks for a change only if one is needed, because older brokers ignore Since.
+// advance continues a decommission that had come as far as before, unless it has been cancelled. It
+// asks for a change only if one is needed.
 func (e *Evacuation) advance(ctx context.Context, before private.Progress) (private.Progress, error) {
 	p, err := e.step(ctx, private.DecommissionRequest{Status: true})
 	needed := p.Left > p.Moving || p.Incarnation != before.Incarnation

@@ -231,8 +231,8 @@ func (p *GroupPartition) setPosition(at lag.Position, now time.Time) {
 }
 
 // takeReport prefers the coordinator's measurement to this client's, because it needs no permission
-// to read the topic, and uses the clock that the console and the metrics use. A broker up to level 4
-// does not search for the next record, so its report only stands in for a search that has failed.
+// to read the topic, and uses the clock that the console and the metrics use. If the coordinator
+// has not found the next record, this client's search counts.
 func (p *GroupPartition) takeReport(r private.GroupLag, now time.Time) {
 	searched := p.at != nil && !p.at.Searching() && r.Back == nil
 	queue := lag.QueueOf(r.Waits)

@@ -178,7 +178,7 @@ func resetLive(ctx context.Context, c ops.Client, q private.ResetGroupRequest) (
 			Advice: humanize.Command("`kctl group describe %s`", q.Group) + " shows the group's offsets",
 		}
 	case fault.IsUnsupported(err):
-		text := about + ": cannot reset a running group, because its coordinator is not running Karst 0.6.0 or later"
+		text := about + ": cannot reset a running group, because its coordinator is not a Karst broker"
 		return a, &fault.Error{Kind: fault.Precondition, Text: text, Advice: stop}
 	case errors.Is(err, kerr.NonEmptyGroup):
 		return a, &fault.Error{Kind: fault.Precondition, Text: about + ": " + a.Reason, Advice: stop}

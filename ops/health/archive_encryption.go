@@ -14,13 +14,11 @@ import (
 // EncryptionText says whether new objects are encrypted. Each broker has its own karst.store.key,
 // so the text names the brokers that it speaks of: those with a store that have answered.
 func (a Archive) EncryptionText() string {
-	const yes, no, unknown = "yes", "no, karst.store.key is not set", "unknown, not reported by older versions"
+	const yes, no = "yes", "no, karst.store.key is not set"
 	brokers := map[string][]int32{}
 	for _, r := range a {
 		switch {
-		case r.Store == "":
-		case r.Encrypts == nil:
-			brokers[unknown] = append(brokers[unknown], r.Broker)
+		case r.Encrypts == nil: // it has no store
 		case *r.Encrypts:
 			brokers[yes] = append(brokers[yes], r.Broker)
 		default:
@@ -28,7 +26,7 @@ func (a Archive) EncryptionText() string {
 		}
 	}
 	var parts []string
-	for _, answer := range []string{no, unknown, yes} {
+	for _, answer := range []string{no, yes} {
 		if ids := slices.Sorted(slices.Values(brokers[answer])); len(ids) == 1 {
 			parts = append(parts, answer+" (broker "+humanize.IDs(ids)+")")
 		} else if len(ids) > 1 {

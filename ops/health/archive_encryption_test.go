@@ -12,11 +12,9 @@ func TestEncryptionIsToldForEachBroker(t *testing.T) {
 		{Broker: 4, Store: "s", Encrypts: new(true)},
 		{Broker: 1, Store: "s", Encrypts: new(true)},
 		{Broker: 2, Store: "s", Encrypts: new(false)},
-		{Broker: 3, Store: "s"},
 		{Broker: 5},
 	}
-	const want = "new objects encrypted: no, karst.store.key is not set (broker 2); " +
-		"unknown, not reported by older versions (broker 3); yes (brokers 1,4)"
+	const want = "new objects encrypted: no, karst.store.key is not set (broker 2); yes (brokers 1,4)"
 	if got := a.EncryptionText(); got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}

@@ -225,7 +225,7 @@ var faults = []example{
 		Topic: "t", Kind: private.LogAwaits, Reason: "why",
 	})},
 	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogHeld, Reason: "timestamps", UntilMs: 1_900_000_000_000,
+		Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", Reason: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
 	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
 	{"retention-held", "warning broker 0: the system clock", false, logs(private.Logs{ClockJumpMs: 5 * 86_400_000})},
@@ -423,7 +423,7 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
 		s := sound()
 		s.Topics[0].CleanupPolicy, s.Topics[0].Internal = c.policy, c.internal
-		logFault(private.Log{Topic: "t", Kind: private.LogHeld, Reason: "timestamps"})(s)
+		logFault(private.Log{Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", Reason: "timestamps"})(s)
 		if text := texts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
 			t.Errorf("%+v: %s", c, text)
 		}

@@ -54,7 +54,7 @@ func logsUnopened(s *Snapshot) []Finding {
 	})
 }
 
-// directoryOf is the log's directory as a word of a shell. An older broker does not name it.
+// directoryOf is the log's directory as a word of a shell.
 func directoryOf(l private.Log) string {
 	return humanize.ShellWord(cmp.Or(l.Dir, fmt.Sprintf("LOG_DIR/%s-%d", l.Topic, l.Partition)))
 }
@@ -169,18 +169,18 @@ func logsHeld(s *Snapshot) []Finding {
 		if l.UntilMs > 0 {
 			f.Evidence += "; cleanup is blocked until " + time.UnixMilli(l.UntilMs).UTC().Format(time.RFC3339)
 		}
-		switch cause := cmp.Or(l.HeldBy, l.Reason); { // brokers of level 1 send only the text
-		case strings.Contains(cause, "timestamps"):
+		switch l.HeldBy {
+		case "timestamps":
 			f.Fix = trimAdvice(s.topic(l.Topic), l) + ". To reject new records with timestamps more than an hour in " +
 				"the future, run " +
 				humanize.Command("`kctl config set topic %s message.timestamp.after.max.ms=3600000`", l.Topic)
-		case strings.Contains(cause, "transaction"):
+		case "transaction":
 			f.Fix = fmt.Sprintf("run `kctl txn find-hanging --topic %s` to see whether the transaction is hanging, "+
 				"and how to end it",
 				humanize.ShellWord(l.Topic))
-		case strings.Contains(cause, "replicas"):
+		case "replicas":
 			f.Fix = "run " + humanize.Command("`kctl partition list %s`", l.Topic) + " to see the lagging replicas"
-		case cause == "room":
+		case "room":
 			f.Fix = "compaction temporarily needs more disk space: enlarge the disk, or delete records from " +
 				"other topics"
 			f.needsRoom = []int32{broker}

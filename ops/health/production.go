@@ -58,28 +58,22 @@ func rackMissing(s *Snapshot) []Finding {
 	}}
 }
 
-func noMemoryLimit(s *Snapshot) (out []Finding) {
+func noMemoryLimit(s *Snapshot) []Finding {
 	var ids []int32
 	for _, m := range s.Members() {
-		switch limited := m.Node.HasMemoryLimit; {
-		case limited == nil && m.Responded:
-			out = append(out, Gap{
-				What: "the memory limit of " + BrokerSubject(m.ID), Why: "the broker does not report its memory limit",
-				Excused: true,
-			}.Finding())
-		case limited != nil && !*limited:
+		if limited := m.Node.HasMemoryLimit; limited != nil && !*limited {
 			ids = append(ids, m.ID)
 		}
 	}
 	if len(ids) == 0 {
-		return out
+		return nil
 	}
-	return append(out, Finding{
+	return []Finding{{
 		Severity: Warning, Subject: BrokerList(ids),
 		Evidence: "no memory limit is set, so there will be no warning before the machine runs out of memory",
 		Fix: "set karst.memory.limit, and restart the brokers one at a time; see docs/production.md for how to " +
 			"choose the value",
-	})
+	}}
 }
 
 // noBackups finds nothing if the brokers have not reported on their object store. That is a Gap.

@@ -58,9 +58,6 @@ func TestChecklistForProduction(t *testing.T) {
 			},
 			[]string{"no-notifications will not trigger any alert"},
 		},
-		"an earlier release": {
-			onBroker2(func(n *private.Node) { n.HasMemoryLimit = nil }), []string{"not-checked limit of broker 2"},
-		},
 		"no object store":   {func(s *Snapshot) { s.Archive = Archive{{}} }, []string{"no-backups no object store"}},
 		"no report from it": {func(s *Snapshot) { s.Archive = nil }, nil}, // the gatherer reports that
 		"backups are off": {

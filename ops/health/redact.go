@@ -23,7 +23,7 @@ type Reader func(acl.Operation, acl.ResourceType, string) acl.Decision
 
 func (decide Reader) lacks(r Resource) bool {
 	lacksSome := func(t acl.ResourceType) bool { return !decide(acl.Describe, t, "").Allowed }
-	if r.Name == "" { // the type is unreliable too, for example in an error from an older broker
+	if r.Name == "" { // the type is unreliable too
 		return decide.lacks(clusterResource(true)) ||
 			slices.ContainsFunc([]acl.ResourceType{acl.Topic, acl.Group, acl.TransactionalID}, lacksSome)
 	}

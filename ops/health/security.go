@@ -275,8 +275,7 @@ func restrictAccessAdvice(path string) string {
 }
 
 // crlOutdated reports an outdated list of revoked certificates. Unlike the other security findings
-// it is a warning: earlier releases had no such lists, so no script that relies on the exit status
-// is affected.
+// it is a warning.
 func crlOutdated(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		for _, c := range m.Node.Certificates {
@@ -294,12 +293,11 @@ func crlOutdated(s *Snapshot) (out []Finding) {
 
 // groupACLsIgnored reports the brokers that give no login any groups, although ACLs name some. It
 // is a warning if other brokers do, since a person can then escape a Deny by choosing the broker.
-// Earlier releases had no groups, so no script that relies on the exit status is affected.
 func groupACLsIgnored(s *Snapshot) (out []Finding) {
 	severity, acls := Info, 0
 	for _, a := range s.Logs {
 		if a.Security != nil {
-			acls = max(acls, a.Security.GroupACLs) // an earlier release does not count them
+			acls = max(acls, a.Security.GroupACLs)
 			if a.Security.ReadsGroups {
 				severity = Warning
 			}
@@ -328,7 +326,7 @@ func securityUnknown(s *Snapshot) (out []Finding) {
 			out = append(out, Finding{
 				Severity: Info, Subject: BrokerSubject(a.Broker), Evidence: "the broker did not report its security " +
 					"configuration",
-				Fix: "upgrade the broker, or run the check as a user with DescribeConfigs permission on the cluster",
+				Fix: "run the check as a user with DescribeConfigs permission on the cluster",
 			})
 		}
 	}

@@ -68,8 +68,8 @@ func Retrying(cl *kgo.Client) Transport {
 	}
 }
 
-// The versions in which requests go over a plain connection. Every release with a console or an
-// HTTP API speaks them. A client library replaces them by the versions that it has negotiated.
+// The versions in which requests go over a plain connection. This release and the previous one
+// support them. A client library replaces them by the versions that it has negotiated.
 const (
 	FetchVersion       = 13
 	listOffsetsVersion = 7

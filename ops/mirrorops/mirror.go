@@ -18,12 +18,10 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
-// less.
+// ErrUnsupported means that the brokers are Apache Kafka.
 var ErrUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "the brokers of this cluster do not support mirrors",
-	Advice: "-b must specify the destination Karst cluster, not the source. If it already does, upgrade the " +
-		"brokers, because mirrors require cluster level 3",
+	Advice: "-b must specify the destination Karst cluster, not the source",
 }
 
 // Client reaches the cluster that holds the copy.

@@ -1,13 +1,10 @@
 package partitionops
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -65,11 +62,11 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 		}
 	}
 	if len(out) == 0 {
-		cordoned, err := cordonedDirs(ctx, c, id, described)
-		if err != nil {
-			c.Warn("no replicas are moved between the disks of broker %d, because its settings cannot be read: %s",
-				id, fault.Text(err))
-			return nil
+		var cordoned []string
+		for _, d := range described.Dirs {
+			if d.IsCordoned {
+				cordoned = append(cordoned, d.Dir)
+			}
 		}
 		for _, l := range planner.SpreadOverDisks(c.Directories(ctx, id, described), cordoned, logs) {
 			tp := ops.TopicPartition{Topic: l.Topic, Partition: l.Index}
@@ -80,29 +77,6 @@ func planDirMoves(ctx context.Context, c ops.Client, id int32, described *kmsg.D
 		out[i].Bytes = sizes[m.TopicPartition]
 	}
 	return out
-}
-
-// cordonedDirs returns those of a broker's directories that cordoned.log.dirs names. It reads
-// the setting because releases up to 0.6.0 describe no directory as cordoned.
-func cordonedDirs(ctx context.Context, c ops.Client, id int32, described *kmsg.DescribeLogDirsResponse,
-) (cordoned []string, err error) {
-	brokers, err := c.Admin.DescribeBrokerConfigs(ctx, id)
-	var named []string
-	for _, b := range brokers {
-		err = cmp.Or(err, b.Err)
-		if i := slices.IndexFunc(b.Configs, func(s kadm.Config) bool { return s.Key == "cordoned.log.dirs" }); i >= 0 {
-			named = strings.Split(b.Configs[i].MaybeValue(), ",")
-		}
-	}
-	for _, d := range described.Dirs {
-		if d.IsCordoned || slices.ContainsFunc(named, func(name string) bool {
-			name = path.Clean(strings.TrimSpace(name))
-			return name == "*" || name == path.Clean(d.Dir)
-		}) {
-			cordoned = append(cordoned, d.Dir)
-		}
-	}
-	return cordoned, err
 }
 
 // start starts all moves of the plan. The throttle is for those between brokers.

@@ -37,8 +37,8 @@ func LiveBrokers(ctx context.Context, c ops.Client) ([]planner.Broker, error) {
 type dirsByBroker map[int32]*kmsg.DescribeLogDirsResponse
 
 // readLayout describes the cluster to the planner, as it will be when the running moves have ended.
-// It uses Kafka's requests. From cluster level 3 on, Karst also supplies the partitions' traffic
-// and the brokers that are down. dirs gets the log directories of the brokers that have several.
+// It uses Kafka's requests. Karst also supplies the partitions' traffic and the brokers that are
+// down. dirs gets the log directories of the brokers that have several.
 func readLayout(ctx context.Context, c ops.Client, dirs dirsByBroker,
 ) (rows []PartitionRow, r planner.Request, err error) {
 	if r.Brokers, err = LiveBrokers(ctx, c); err != nil {

@@ -17,10 +17,9 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// ErrNoThrottle refuses a throttle on Apache Kafka, or on Karst brokers at cluster level 2 or less.
+// ErrNoThrottle refuses a throttle on Apache Kafka.
 var ErrNoThrottle error = &fault.Error{
-	Kind: fault.Precondition, Text: "nothing was moved: this throttle requires Karst 0.3.0 or later on every " +
-		"broker (cluster level 3)",
+	Kind: fault.Precondition, Text: "nothing was moved: this throttle requires Karst brokers",
 	Advice: "use `kctl kafka-reassign-partitions --execute --throttle` instead, which works on any cluster",
 }
 

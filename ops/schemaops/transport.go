@@ -22,12 +22,10 @@ import (
 // maxAnswerBytes bounds what is read from another registry.
 const maxAnswerBytes = 256 << 20
 
-// ErrUnsupported means that the brokers are Apache Kafka, or Karst brokers at cluster level 2 or
-// less.
+// ErrUnsupported means that the brokers are Apache Kafka.
 var ErrUnsupported error = &fault.Error{
 	Kind: fault.Precondition, Text: "this cluster has no schema registry",
-	Advice: "the built-in registry requires Karst 0.3.0 or later on every broker (cluster level 3); use " +
-		"--registry URL to specify another registry",
+	Advice: "only Karst has a built-in registry; use --registry URL to specify another registry",
 }
 
 // Transport sends one call of the REST API as one user. A refusal is an answer, not an error.

@@ -21,7 +21,7 @@ type Difference struct {
 	Names   []string         `json:"names"`             // the setting and its synonyms; the values are those of the first
 	Values  map[int32]string `json:"values"`            // nil for a user who may not describe settings
 	Dynamic []int32          `json:"dynamic,omitempty"` // the brokers for which it is set at run time
-	// Chosen are the brokers that do not merely have the built-in value. Release 0.6.0 names none.
+	// Chosen are the brokers that do not merely have the built-in value.
 	Chosen []int32 `json:"chosen,omitempty"`
 	// Deletes says that the setting decides what is deleted. All brokers then go by InForce.
 	Deletes bool   `json:"deletes,omitempty"`

@@ -14,7 +14,7 @@ type FailingPart struct {
 	// These fields are left empty if they could name a resource that the caller may not describe.
 	Subject string `json:"subject,omitempty"`
 	Reason  string `json:"reason,omitempty"`
-	// Names says what those fields name. Brokers below cluster level 6 do not send it.
+	// Names says what those fields name.
 	Names *FailureNames `json:"names,omitempty"`
 }
 

@@ -77,8 +77,7 @@ type BackupStatus struct {
 	// success clears it.
 	SweepError string `json:"sweep_error,omitempty"`
 	// Unsealed says that new backups hold password hashes and are not encrypted.
-	Unsealed bool `json:"unsealed,omitempty"`
-	// Encryption is nil from releases up to 0.5.0.
+	Unsealed   bool        `json:"unsealed,omitempty"`
 	Encryption *Encryption `json:"encryption,omitempty"`
 }
 
@@ -216,7 +215,7 @@ type RestorePlan struct {
 	// Notes say what differs from the backup, such as a longer retention.ms, and what is left out.
 	Notes []Note `json:"notes,omitempty"`
 	// NewReaders are the principals that may read a topic under the name As, but not under its own.
-	// It is nil without As, and from releases up to 0.5.0.
+	// It is nil without As.
 	NewReaders []string `json:"new_readers,omitzero"`
 }
 

@@ -1,6 +1,6 @@
 package private
 
-// The requests about replica moves (reassignments). Brokers up to cluster level 2 lack them.
+// The requests about replica moves (reassignments).
 var (
 	// StartMoves begins throttled reassignments. The throttle ends with them.
 	StartMoves = Method[MovesRequest, StartedMoves]{StartMovesKey}
@@ -57,8 +57,7 @@ type Balance struct {
 	// one partition of each topic.
 	Traffic map[string]int64 `json:"traffic,omitempty"`
 	Away    []RackedBroker   `json:"away,omitempty"` // the brokers that are fenced or draining
-	// Throttles lists the running moves that have a throttle. It is nil if the broker is too old to
-	// report them.
+	// Throttles lists the running moves that have a throttle.
 	Throttles []Throttle `json:"throttles,omitzero"`
 	Failure
 }

@@ -1,7 +1,7 @@
 package private
 
 // LetterFault says why a share group's dead-letter topic cannot work. It completes a sentence that
-// begins with the topic, so a reader of any release can show it. It is empty if there is no fault.
+// begins with the topic. It is empty if there is no fault.
 type LetterFault string
 
 // The faults.

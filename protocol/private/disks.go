@@ -15,10 +15,10 @@ func (d Disk) Used() float64 { return 1 - float64(d.Usable)/float64(d.Total) }
 // space of its whole file system, so every sum or judgement of space must begin here. Directories
 // that are offline, or whose size is unknown, are left out.
 //
-// Apache Kafka and earlier releases do not identify the file system. Two directories are then taken
-// to share one if they report the same size, and free space within 1 % of it, since they are not
-// measured at the same moment. The error is on the safe side: two like disks that are equally full
-// seem smaller than they are, and neither hides the other.
+// Apache Kafka does not identify the file system. Two directories are then taken to share one if
+// they report the same size, and free space within 1 % of it, since they are not measured at the
+// same moment. The error is on the safe side: two like disks that are equally full seem smaller
+// than they are, and neither hides the other.
 func Disks(dirs []Directory) (disks []Disk) {
 	var first []Directory // the first directory of each disk
 	for _, d := range dirs {

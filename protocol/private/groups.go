@@ -5,12 +5,12 @@ var (
 	// DescribeGroups is answered by the coordinator of each group.
 	DescribeGroups = Method[GroupsRequest, Groups]{10020}
 	// Measure asks a leader how far offsets are from the ends of their logs. Brokers send it to
-	// each other on the cluster port only. Its body stays JSON because released brokers use it; new
-	// calls between brokers go in cluster/wire.
+	// each other on the cluster port only. Its body stays JSON because the previous release uses
+	// it; new calls between brokers go in cluster/wire.
 	Measure = Method[MeasureRequest, Measured]{10021}
-	// DismissGroupLosses is answered by the group's coordinator, from level 6 on.
+	// DismissGroupLosses is answered by the group's coordinator.
 	DismissGroupLosses = Method[DismissGroupRequest, Done]{10085}
-	// ResetGroup is answered by the group's coordinator. Releases up to level 5 lack it.
+	// ResetGroup is answered by the group's coordinator.
 	ResetGroup = Method[ResetGroupRequest, GroupReset]{10086}
 )
 
@@ -70,8 +70,7 @@ type GroupLag struct {
 	End         int64  `json:"end"`          // -1: not known
 	Lag         int64  `json:"lag"`          // records; -1: not known
 	TimeLagMs   int64  `json:"time_lag_ms"`  // -1: not known
-	// Copied says that a mirror wrote the offset, and no client. It is false for share groups, and
-	// releases up to level 3 leave it out.
+	// Copied says that a mirror wrote the offset, and no client. It is false for share groups.
 	Copied *bool `json:"copied,omitempty"`
 	// Unread says that no consumer of a share group has read here since its start offset was set.
 	Unread bool `json:"unread,omitempty"`
@@ -135,24 +134,20 @@ type Distance struct {
 	Known     bool   `json:"known"`
 	End       int64  `json:"end"`
 	Timestamp int64  `json:"timestamp"`
-	Start     *int64 `json:"start"` // null from a broker too old to report it
-	// Producer is null if no record was found. Marker says that the Place itself holds none. A
-	// broker of level 2 reports neither.
+	Start     *int64 `json:"start"`
+	// Producer is null if no record was found.
 	Producer *int64 `json:"producer_id,omitempty"`
-	Marker   bool   `json:"marker,omitempty"`
-	// Next is the offset below which the group gets nothing. Brokers up to level 4 leave it out, and
-	// describe the batch at the Place, even if that is a marker.
+	// Next is the offset below which the group gets nothing.
 	Next *int64 `json:"next,omitempty"`
 	// Back is where the group goes on, if records of an unseen epoch lie below the Place. They have
 	// taken the offsets of lost ones.
 	Back *int64 `json:"back,omitempty"`
-	// Waits is set for a share group, from level 5 on. Next then leaves out its Retries.
+	// Waits is set for a share group. Next then leaves out its Retries.
 	Waits *Waits `json:"waits,omitempty"`
 	// RefusedBelow is one past the highest deleted offset that a consumer has tried to fetch, or 0.
 	RefusedBelow int64 `json:"refused_below,omitempty"`
-	// Refused counts the passed offsets that a consumer has had to jump over. Releases up to 0.6.0
-	// leave it out.
+	// Refused counts the passed offsets that a consumer has had to jump over.
 	Refused int64 `json:"refused,omitempty"`
-	// First is where the NewGroup begins. Brokers up to level 5 leave it out.
+	// First is where the NewGroup begins.
 	First *int64 `json:"first,omitempty"`
 }

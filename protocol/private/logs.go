@@ -5,7 +5,7 @@ var (
 	// DescribeLogs is answered by each broker for the logs that it has.
 	DescribeLogs = Method[Empty, Logs]{10006}
 	// Checksum is sent by followers to leaders, on the cluster port only. Its body stays JSON
-	// because released brokers use it; new calls between brokers go in cluster/wire.
+	// because the previous release uses it; new calls between brokers go in cluster/wire.
 	Checksum = Method[ChecksumRequest, ChecksumAnswer]{10022}
 )
 
@@ -21,9 +21,8 @@ type Logs struct {
 	Logs   []Log `json:"logs"`
 	More   int   `json:"more"` // how many more logs have a problem but are not listed
 	// ClockJumpMs is the size of a wall clock jump that is being ignored. Meanwhile retention uses the monotonic clock.
-	ClockJumpMs int64 `json:"clock_jump_ms"`
-	// Agreement is nil from releases up to level 5.
-	Agreement *Agreement `json:"agreement,omitempty"`
+	ClockJumpMs int64      `json:"clock_jump_ms"`
+	Agreement   *Agreement `json:"agreement,omitempty"`
 	// Settings lists the configuration values that keep the meaning which an earlier release gave
 	// them. Every broker reports such values of all topics and of the cluster.
 	Settings []Setting `json:"settings,omitempty"`
@@ -33,11 +32,11 @@ type Logs struct {
 	UnknownPolicy []UnknownPolicy `json:"unknown_policy,omitempty"`
 	// Raised lists the first of the limits of retention that a restore has raised.
 	Raised []RaisedLimit `json:"raised_limits,omitempty"`
-	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched is
-	// false if it has not looked: it lacks current metadata, or runs a release up to level 2.
+	// Hanging lists the hanging transactions in the partitions that the broker leads. TxnsSearched
+	// is false if it has not looked, because it lacks current metadata.
 	Hanging      []OpenTxn `json:"hanging_transactions,omitempty"`
 	TxnsSearched bool      `json:"transactions_searched,omitempty"`
-	// Security is nil from a release up to level 2, and for a user who may not describe settings.
+	// Security is nil for a user who may not describe settings.
 	Security *Security `json:"security,omitempty"`
 	// Failing is Node.Background with the details that the caller may see.
 	Failing []FailingPart `json:"failing,omitempty"`

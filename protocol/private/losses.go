@@ -1,7 +1,6 @@
 package private
 
-// DismissLosses makes the answering broker forget losses that a person has seen. Releases up to
-// level 4 lack it.
+// DismissLosses makes the answering broker forget losses that a person has seen.
 var DismissLosses = Method[DismissRequest, Losses]{10013}
 
 // DismissRequest names losses by their ids. It may name none.
@@ -34,8 +33,7 @@ type LostRecords struct {
 // MirrorClientID is the client id with which a mirror connects to its source.
 const MirrorClientID = "karst-mirror"
 
-// Copies says where a partition's records are apart from its replicas. Releases up to level 5 leave
-// it empty.
+// Copies says where a partition's records are apart from its replicas.
 type Copies struct {
 	// The object store has the offsets from ArchivedFrom up to ArchivedTo.
 	ArchivedFrom int64 `json:"archived_from,omitempty"`

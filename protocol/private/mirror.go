@@ -1,6 +1,6 @@
 package private
 
-// The requests for mirrors. Any broker answers them. Releases up to level 2 lack them.
+// The requests for mirrors. Any broker answers them.
 var (
 	// DescribeMirrors gives the whole status, gathered from the leaders and the controller.
 	DescribeMirrors = Method[MirrorsRequest, Mirrors]{DescribeMirrorsKey}
@@ -101,8 +101,8 @@ type MirrorNote struct {
 	Topic string `json:"topic,omitempty"`
 	Group string `json:"group,omitempty"`
 	Text  string `json:"text"`
-	// Kind sets apart the notes in MirrorExtras that need attention. A release that does
-	// not know a kind shows the note like the others.
+	// Kind sets apart the notes in MirrorExtras that need attention. Notes of an unknown kind are
+	// shown like the others.
 	Kind string `json:"kind,omitempty"`
 }
 
@@ -270,7 +270,7 @@ type ChangeMirrorRequest struct {
 // here.
 type DeletionsChoice string
 
-// The values of DeletionsChoice. Brokers up to level 3 ignore it, and apply all deletions.
+// The values of DeletionsChoice.
 const (
 	DeleteUnlessEmpty DeletionsChoice = ""     // refuse if they would empty a partition
 	DeleteAfterAsking DeletionsChoice = "ask"  // refuse if there are any; the answer lists them

@@ -3,8 +3,7 @@ package private
 import "fmt"
 
 // CompareMirror asks a broker how the settings, ACLs and quotas of its cluster differ from those
-// that the caller has read at a mirror's source. It changes nothing. Releases up to level 3 lack
-// it.
+// that the caller has read at a mirror's source. It changes nothing.
 var CompareMirror = Method[CompareRequest, Comparison]{CompareMirrorKey}
 
 // CompareMirrorKey is the API key of CompareMirror.
@@ -57,7 +56,7 @@ type SourceGroupSettings struct {
 type Comparison struct {
 	Failure
 	Findings []MirrorFinding `json:"findings"`
-	Missing  []Missing       `json:"missing"` // nil if it was not asked for, or the broker is too old
+	Missing  []Missing       `json:"missing"` // nil if it was not asked for
 }
 
 // MirrorFinding is one thing in which a copy and its source are not known to be equal.

@@ -1,7 +1,7 @@
 package private
 
 // MirrorOrigins asks a cluster what it has copied from another one. A mirror asks its source that
-// about its own cluster. Releases up to level 3 lack the request.
+// about its own cluster.
 var MirrorOrigins = Method[OriginsRequest, Origins]{MirrorOriginsKey}
 
 // MirrorOriginsKey is the API key of MirrorOrigins.

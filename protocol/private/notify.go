@@ -2,7 +2,7 @@ package private
 
 import "time"
 
-// NotifyTest makes a broker send a test message to its webhook. Releases up to level 5 lack it.
+// NotifyTest makes a broker send a test message to its webhook.
 var NotifyTest = Method[Empty, NotifyTested]{NotifyTestKey}
 
 const (
@@ -22,6 +22,6 @@ type NotifyTested struct {
 type Notify struct {
 	Webhook   bool `json:"webhook"`
 	Heartbeat bool `json:"heartbeat"`
-	// NoMetrics says that the broker has no HTTP port to scrape. Releases up to 0.6.0 never say so.
+	// NoMetrics says that the broker has no HTTP port to scrape.
 	NoMetrics bool `json:"no_metrics,omitempty"`
 }

@@ -1,6 +1,7 @@
-// Package private defines kctl's requests for cluster status and maintenance, which Kafka's protocol lacks. They are served
-// on client listeners with keys that Apache Kafka will never use, and ApiVersions lists them only to kctl. Bodies are JSON
-// and fields are only ever added, so an older kctl can read a newer broker's response.
+// Package private defines kctl's requests for cluster status and maintenance, which Kafka's
+// protocol lacks. They are served on client listeners with keys that Apache Kafka will never use,
+// and ApiVersions lists them only to kctl. Bodies are JSON and fields are only ever added, so the
+// previous release of kctl can read a newer broker's response.
 package private
 
 import (
@@ -99,8 +100,7 @@ type Node struct {
 	Snapshot uint64      `json:"last_index"`
 
 	// SupportedLevel is the highest cluster level (Karst's feature version) that the broker's
-	// release supports, and ClusterLevel is the level in force. Releases that support only level 1
-	// send neither field.
+	// release supports, and ClusterLevel is the current level.
 	SupportedLevel int32 `json:"supported_level"`
 	ClusterLevel   int32 `json:"cluster_level"`
 
@@ -116,37 +116,31 @@ type Node struct {
 	// Unrestored counts the partitions that the broker leads, and that a failed restore of the
 	// whole cluster has not opened.
 	Unrestored int `json:"unrestored_partitions,omitempty"`
-	// LogBytes is the size of the broker's replicas. Releases up to level 2 send none.
+	// LogBytes is the size of the broker's replicas.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
-	// Certificates are the certificates of the broker's TLS listeners. Releases up to level 2 send
-	// none.
+	// Certificates are the certificates of the broker's TLS listeners.
 	Certificates []Certificate `json:"certificates,omitempty"`
-	// Keys is nil for a broker that runs alone. Releases up to level 2 send none.
+	// Keys is nil for a broker that runs alone.
 	Keys *ClusterKeys `json:"keys,omitempty"`
 	// Archive says that the broker has an object store, or has a restore to report. DescribeArchive
 	// tells more.
 	Archive bool `json:"archive,omitempty"`
 	// Background reports the broker's background work, with only the details that any user may see.
-	// Logs.Failing has the details that its caller may see. Background is nil from a release that
-	// does not report such work.
+	// Logs.Failing has the details that its caller may see.
 	Background *Background `json:"background,omitempty"`
 	// AloneOf is the broker's karst.bootstrap.expect. It is set only if that value is above 1
 	// although the cluster has no other broker.
 	AloneOf int32 `json:"alone_of,omitempty"`
-	// Bound is the IP:PORT on which the caller's listener listens. Earlier releases send none.
+	// Bound is the IP:PORT on which the caller's listener listens.
 	Bound string `json:"bound_address,omitempty"`
 	// HasMemoryLimit says whether a setting, GOMEMLIMIT or a container limits the broker's memory.
-	// Earlier releases send none.
-	HasMemoryLimit *bool `json:"has_memory_limit,omitempty"`
-	// Notify is nil from releases up to level 5.
-	Notify *Notify `json:"notify,omitempty"`
-	// Accepted has a digest of each entry of karst.findings.accepted, because the entries have names
-	// that the caller may not see. It is nil from releases up to 0.6.0.
+	HasMemoryLimit *bool   `json:"has_memory_limit,omitempty"`
+	Notify         *Notify `json:"notify,omitempty"`
+	// Accepted has a digest of each entry of karst.findings.accepted, because the entries have
+	// names that the caller may not see.
 	Accepted []string `json:"accepted,omitzero"`
 	// CrashesAgoMs has the ages of the last hour's starts without a clean stop, the oldest first.
 	CrashesAgoMs []int64 `json:"crashes_ago_ms,omitempty"`
-
-	// Releases up to level 4 send none of the following.
 
 	// Impairments is nil if the broker has not heard from a controller for some seconds.
 	Impairments *Impairments `json:"impairments,omitempty"`
@@ -157,12 +151,11 @@ type Node struct {
 	// Losses counts the losses of records that nobody has dismissed.
 	Losses int `json:"losses,omitempty"`
 
-	// Refusals is nil from releases up to level 5.
 	Refusals *Refusals `json:"refusals,omitempty"`
-	// ClientCertificates are those whose next login is at risk. Releases up to level 5 send none.
+	// ClientCertificates are those whose next login is at risk.
 	ClientCertificates []ClientCertificate `json:"client_certificates,omitempty"`
 	// RefusedHandshakes has the TLS error for each cluster port to which the broker cannot connect,
-	// by address. Releases up to level 5 send none.
+	// by address.
 	RefusedHandshakes map[string]string `json:"refused_handshakes,omitempty"`
 }
 
@@ -177,8 +170,6 @@ type Certificate struct {
 	// stay in force.
 	CRLProblem string `json:"crl_problem,omitempty"`
 
-	// Releases up to level 5 send none of the following, and their Expires ignores the CAs.
-
 	Rejection string `json:"rejection,omitempty"`  // why the renewal was rejected
 	DueCA     string `json:"due_ca,omitempty"`     // says which CA ends when, if that must be renewed
 	Fault     string `json:"fault,omitempty"`      // why peers refuse the certificate
@@ -186,7 +177,7 @@ type Certificate struct {
 	NewIssuer bool   `json:"new_issuer,omitempty"` // the doubt has come with a recent renewal
 	Weak      bool   `json:"weak,omitempty"`       // the doubt is about a key or a signature
 
-	// Expired says that Expires has passed by the broker's clock. Releases up to level 6 do not send it.
+	// Expired says that Expires has passed by the broker's clock.
 	Expired bool `json:"expired,omitempty"`
 }
 
@@ -219,22 +210,20 @@ type Directory struct {
 	Usable int64  `json:"usable_bytes"`
 	Error  string `json:"error,omitempty"` // it is offline
 	// Grown is how far Usable has fallen in the last GrownInMs, which spans one or two minutes.
-	// GrownInMs is 0 in a broker's first minutes, and from releases up to level 2.
+	// GrownInMs is 0 in a broker's first minutes.
 	Grown     int64 `json:"grown_bytes,omitempty"`
 	GrownInMs int64 `json:"grown_in_ms,omitempty"`
 	// StrayBytes are the used bytes of logs that are set aside.
 	StrayBytes int64 `json:"stray_bytes,omitempty"`
-	// LogBytes is the size of its logs. It is nil if the disk has too much room to be a finding, and
-	// from earlier releases.
+	// LogBytes is the size of its logs. It is nil if the disk has too much room to be a finding.
 	LogBytes *int64 `json:"log_bytes,omitempty"`
 	// Lacks are the bytes that must be freed before producers can write again.
 	Lacks int64 `json:"lacks_bytes,omitempty"`
-	// Reserve are the bytes that producers must leave free. Earlier releases send none.
+	// Reserve are the bytes that producers must leave free.
 	Reserve int64 `json:"reserve_bytes,omitempty"`
-	// Device is the same for a broker's directories on one file system. Earlier releases send none.
-	Device string `json:"device,omitempty"`
-	// Syncs is nil if the broker's release does not report them.
-	Syncs *SyncDelay `json:"syncs,omitempty"`
+	// Device is the same for a broker's directories on one file system.
+	Device string     `json:"device,omitempty"`
+	Syncs  *SyncDelay `json:"syncs,omitempty"`
 }
 
 // SyncDelay says how far a log directory is behind with its syncs. It is zero while it keeps up.
@@ -265,11 +254,10 @@ type DecommissionRequest struct {
 	Cancel bool  `json:"cancel"`
 	Status bool  `json:"status"`
 	DryRun bool  `json:"dry_run"`
-	// Throttle limits the moves, in bytes per second. Older brokers, whose answer has no Plan,
-	// ignore it.
+	// Throttle limits the moves, in bytes per second.
 	Throttle int64 `json:"throttle,omitempty"`
-	// Partly says that the caller understands stranded replicas (see Stranded). Without it, such
-	// replicas make the dry run fail, because an older kctl would wait for them for ever.
+	// Partly must be set for a broker of 0.8.0, whose dry run otherwise fails if replicas are
+	// stranded.
 	Partly bool `json:"partly,omitempty"`
 	// GiveUp lists the stranded replicas to abandon, exactly as a dry run reported them.
 	GiveUp []Stranded `json:"give_up,omitempty"`
@@ -282,14 +270,12 @@ type DecommissionRequest struct {
 type Progress struct {
 	Left   int `json:"replicas_left"`
 	Moving int `json:"replicas_moving"`
-	// Plan answers a dry run, for the replicas that are not moving yet. Releases up to level 2 send
-	// none.
+	// Plan answers a dry run, for the replicas that are not moving yet.
 	Plan *Plan `json:"plan,omitempty"`
 	// Stuck counts the replicas among Left that are stranded (see Stranded). A dry run lists them.
 	Stuck    int        `json:"replicas_stranded,omitempty"`
 	Stranded []Stranded `json:"stranded,omitempty"`
-	// Draining holds for one Incarnation of the broker, so a restart ends it. Older brokers send
-	// neither field.
+	// Draining holds for one Incarnation of the broker, so a restart ends it.
 	Draining    bool   `json:"draining,omitempty"`
 	Incarnation string `json:"incarnation,omitempty"`
 	Failure

@@ -6,7 +6,7 @@ package private
 // GroupProgress describes how well a consumer group keeps up with its topics.
 type GroupProgress struct {
 	Group      string          `json:"group"`
-	AtMs       int64           `json:"at_ms"` // on the coordinator's clock; 0: it runs an earlier release
+	AtMs       int64           `json:"at_ms"` // on the coordinator's clock
 	Members    int             `json:"members"`
 	Topics     []TopicProgress `json:"topics,omitempty"`
 	Rebalances []Rebalance     `json:"rebalances,omitempty"` // recent ones that lost a member, oldest first
@@ -147,7 +147,7 @@ type Retention struct {
 	Used float64 `json:"used"`
 	// PerSecond is how fast Used rises.
 	PerSecond float64 `json:"per_second"`
-	// Limit is the value of retention.ms or retention.bytes; 0 from an earlier release.
+	// Limit is the value of retention.ms or retention.bytes.
 	Limit int64 `json:"limit,omitempty"`
 }
 

@@ -2,8 +2,7 @@ package private
 
 import "strconv"
 
-// DescribeWriters asks a broker who has written to topics on it since it started. Releases up to
-// level 5 lack it.
+// DescribeWriters asks a broker who has written to topics on it since it started.
 var DescribeWriters = Method[WritersRequest, Writers]{10095}
 
 // Client is a client, as far as the broker knows it.
@@ -19,7 +18,6 @@ type Refusals struct {
 	// Begun has those that have not lasted yet. Only the brokers' own examination gets them.
 	Begun []Refused `json:"begun,omitempty"`
 	// Denied has the recent authorization failures that the caller may see; see refusal.Denial.
-	// Releases up to 0.7.0 neither send nor read it.
 	Denied []Refused `json:"denied,omitempty"`
 }
 
@@ -55,7 +53,7 @@ type Refused struct {
 	Group   string   `json:"group,omitempty"`
 	TxnID   string   `json:"transactional_id,omitempty"`
 	Name    string   `json:"name,omitempty"`
-	// Lacks is nil for errors other than authorization failures, and from releases up to 0.7.0.
+	// Lacks is nil for errors other than authorization failures.
 	Lacks *Permission `json:"lacks,omitempty"`
 }
 
@@ -93,8 +91,8 @@ type Writer struct {
 	// ThrottledAgoMs means nothing.
 	Throttles      int64 `json:"throttles,omitempty"`
 	ThrottledAgoMs int64 `json:"throttled_ago_ms,omitempty"`
-	// Acks is the setting of the last write: 0, 1, or -1 for all. It is nil if there has been no write,
-	// and from releases up to 0.7.0.
+	// Acks is the setting of the last write: 0, 1, or -1 for all. It is nil if there has been no
+	// write.
 	Acks *int16 `json:"acks"`
 }
 

@@ -1,7 +1,7 @@
 package private
 
 // Schemas carries one call of the schema registry's REST API, so that kctl needs no URL. The
-// registry checks the permissions for each subject. Releases up to level 2 lack it.
+// registry checks the permissions for each subject.
 var Schemas = Method[SchemaCall, SchemaAnswer]{SchemasKey}
 
 // SchemasKey is the API key of Schemas.

@@ -1,7 +1,7 @@
 package private
 
 // DescribeSegments asks a broker how its logs are divided into segments, which decides what a
-// deletion frees. Releases up to level 5 lack it.
+// deletion frees.
 var DescribeSegments = Method[SegmentsRequest, Segments]{10096}
 
 // SegmentsRequest selects the logs of a topic. With Dirs, it selects instead those of the largest
@@ -24,7 +24,7 @@ type LogSegments struct {
 	Partition int32   `json:"partition"`
 	Ends      []int64 `json:"ends"` // the offset after each
 	Sizes     []int64 `json:"sizes"`
-	// IdleMs is the time since each was last written. Releases up to 0.8.0 do not report it.
+	// IdleMs is the time since each was last written. Brokers of 0.8.0 do not report it.
 	IdleMs []int64 `json:"idle_ms,omitempty"`
 	// RetentionBytes is the present setting. It is only told in answer to Dirs.
 	RetentionBytes int64 `json:"retention_bytes,omitempty"`

@@ -20,7 +20,7 @@ type Waits struct {
 
 	Locks Locks `json:"locks,omitzero"`
 	// Counted is newer than the stored counts, and covers all deleted records. Without it, Counting
-	// says that the leader is about to count those. Brokers up to level 5 set neither.
+	// says that the leader is about to count those.
 	Counted  *GivenUp `json:"counted,omitempty"`
 	Counting bool     `json:"counting,omitempty"`
 }

@@ -1,6 +1,6 @@
 package private
 
-// Prune deletes logs that the answering broker has set aside. Earlier releases lack it.
+// Prune deletes the stray logs of the answering broker.
 var Prune = Method[PruneRequest, Pruned]{10012}
 
 // PruneRequest names the stray logs to delete. Without Paths, it deletes nothing and lists all
@@ -36,8 +36,8 @@ type Strays struct {
 	Reason      string  `json:"reason"`
 	Kept        bool    `json:"kept,omitempty"`
 	ExpiresInMs int64   `json:"expires_in_ms"`  // until the first log expires, unless the logs are kept
-	Path        string  `json:"path,omitempty"` // of the first log; releases up to level 4 send none
-	// Paths has the directory for each entry of Partitions; releases up to level 5 send none.
+	Path        string  `json:"path,omitempty"` // of the first log
+	// Paths has the directory for each entry of Partitions.
 	Paths []string `json:"paths,omitempty"`
 	// Replaced says that the logs are Kept only until their replicas have been copied again.
 	Replaced bool `json:"replaced,omitempty"`

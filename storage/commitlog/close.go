@@ -26,8 +26,8 @@ func (l *Log) Close() error {
 	l.writer.mu.Lock() // waits for an append that is in flight; later ones are refused
 	l.health.refuseAllCalls(&files.OfflineError{Dir: l.path(), Err: ErrClosed})
 	l.writer.saveWriteTimeLocked()
-	// An earlier release forgets no producers by itself, so those of a copy that has ended stay out
-	// of the snapshot.
+	// Apache Kafka, which may open the log next, forgets no producers by itself, so those of a copy
+	// that has ended stay out of the snapshot.
 	if c := l.config.Load(); c.KeepProducersBelow == 0 && !c.Hold {
 		l.writer.forgetCopiedLocked(l.writer.epochFence.Load() - 1)
 	}

@@ -92,7 +92,7 @@ func TestCoordinatorSeesNoCopiedProducer(t *testing.T) {
 	}
 }
 
-// An earlier release takes the snapshot as it is.
+// Apache Kafka takes the snapshot as it is.
 func TestSnapshotOfAnEndedCopyHasNoCopiedProducer(t *testing.T) {
 	disk := fixture.NewDisk(1)
 	l := openTest(t, disk)

@@ -30,8 +30,7 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if err := w.writeSnapshotLocked(base); err != nil {
 		w.o.Logger.Warn("failed to write a producer state snapshot", "offset", base, "err", err)
 	}
-	// Remove the padding now: after a kill, Kafka and earlier versions would drop all segments that
-	// follow the zeros.
+	// Remove the padding now: after a kill, Kafka would drop all segments that follow the zeros.
 	if old.prealloc.padded.Load() > old.size.Load() {
 		if err := old.trim(); err != nil {
 			return w.health.writeFailed(err)

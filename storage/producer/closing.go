@@ -14,8 +14,8 @@ import (
 // CopyGap, as it does when a copy ends. The jump is in the batches, so followers and recovery
 // arrive at the same state. A marker would do that too, but it takes an offset, and some clients
 // hand it to the application as a message. The marker of ForgetID is therefore only for what the
-// jump does not reach: a producer whose transaction is aborted after the jump, and a replica of an
-// earlier release.
+// jump does not reach: a producer whose transaction is aborted after the jump. Older releases also
+// wrote it at the end of every copy.
 
 // CopyGap is the least distance between the leader epochs of a copied batch and of a local one.
 const CopyGap = 10_000

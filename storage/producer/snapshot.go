@@ -20,11 +20,10 @@ import (
 // that Kafka does not read: "KARST", version int8 = 1, then for each producer in the same order: count int8 (0 to 4) and
 // that many earlier batches, oldest first: lastSequence int32, lastOffset int64, offsetDelta int32, timestamp int64.
 //
-// If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value for each producer,
-// as a uint64. Older releases do not read it.
+// If any producer's TxnGuard.Ended may be needed, a second block follows: "ENDED", then that value
+// for each producer, as a uint64.
 //
 // The next block is "EPOCH", then the leader epoch of the last batch as an int32, if that is known.
-// Older releases do not read it either.
 //
 // A log's own snapshots go on with "WROTE", then Txns.ForgottenBelow, and the time and the offset of
 // each producer's last write, all as int64.

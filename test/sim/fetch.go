@@ -292,7 +292,7 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			r.changeMark(mark.Mark.CaughtUp)
 		}
 		r.setHighWatermark(a.HighWatermark)
-		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart().Offset) {
+		if err == nil && (a.LogStart > r.log.Start() || a.AgreedStart > r.agreedStart()) {
 			r.raiseStart(func(to int64) error { return commitlog.FrontOf(r.log).Follow(to, a.AgreedStart) }, a.LogStart)
 		}
 	case partition.Truncate:

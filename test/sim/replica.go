@@ -134,7 +134,7 @@ func (r *replica) state() partition.LogState {
 		Eligible: r.view.Eligible(r.n.id), Undecided: r.log.Ends().Stable >= 0,
 		Compacted: r.log.Removals().Compacted(), CopiedAt: r.log.Removals().CopiedAt(),
 		LocalStart: r.log.LocalStart(), Archive: archiver{r}.archived(), Mark: r.log.Mark(),
-		AgreedStart: r.agreedStart().Offset, Copying: r.view.Copying, Unsettled: r.n.w.now < r.settledAt,
+		AgreedStart: r.agreedStart(), Copying: r.view.Copying, Unsettled: r.n.w.now < r.settledAt,
 	}
 }
 

@@ -5,14 +5,13 @@ import (
 
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/storage/commitlog"
 )
 
 // The shell around the comparison of log starts: what package replica does in the product.
 
-func (r *replica) agreedStart() partition.AgreedStart {
-	return partition.AgreedStart{Offset: commitlog.FrontOf(r.log).Agreed(), Reported: true}
+func (r *replica) agreedStart() int64 {
+	return commitlog.FrontOf(r.log).Agreed()
 }
 
 func (r *replica) appliesRetention() bool { return r.leader != nil && r.leader.Confirmed(r.n.mono()) }

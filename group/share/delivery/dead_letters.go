@@ -307,7 +307,7 @@ func (s *Service) API() protocol.API {
 		copy(topic[:], req.GetTopic())
 		resp := &wire.PbDeadLettersStored{}
 		if err := s.appendLetters(c.Ctx(), topic, req.GetPartition(), req.GetBatch()); err != nil {
-			resp.Failure = err.Error() // never Permanent, on which earlier releases drop the letters
+			resp.Failure = err.Error()
 		}
 		wire.DeadLetters.Reply(c, resp)
 	})

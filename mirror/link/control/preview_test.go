@@ -268,6 +268,14 @@ func TestSchemasOfTheSourceAreNotLeftOutInSilence(t *testing.T) {
 	})
 }
 
+// A controller of 0.8.0 records origins only if the feature is in use.
+func TestMirrorOfApacheKafkaRecordsOrigins(t *testing.T) {
+	r := newRig(t)
+	if _, err := r.create(false); err != nil || !r.Quorum.Image().Security().InUse(metadata.MirrorOrigins) {
+		t.Errorf("the feature is not recorded: %v", err)
+	}
+}
+
 func TestMirrorThatExistsKeepsItsTokenURL(t *testing.T) {
 	r := newRig(t)
 	const setting = "sasl.oauthbearer.token.endpoint.url" // without SASL, nothing is fetched from it

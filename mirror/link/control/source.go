@@ -75,7 +75,6 @@ type sourceListing struct {
 	// are not listed; copiedFromHere counts them.
 	origins        mirror.Origins
 	copiedFromHere int
-	isKarst        bool
 	replaced       map[string]mirror.LocalChoices // see mirror.Poll.Replaced
 }
 

@@ -170,7 +170,7 @@ type sourceSecurity struct {
 func (s *Service) readSourceSecurity(ctx context.Context, source *kgo.Client, settings map[string]string,
 ) (r sourceSecurity) {
 	origins, err := mirror.OriginsAround(func() (mirror.Origins, error) {
-		origins, _, err := remote.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
+		origins, err := remote.Origins(ctx, source, mirror.OriginsRequest(s.o.Image()))
 		return origins, err
 	}, func() { r = readRules(ctx, source, settings) })
 	if err != nil {

@@ -68,9 +68,6 @@ func TestGroupSettingsSurviveALostPermissionWhichHoldsUpNothing(t *testing.T) {
 
 func TestSettingsOfAnUnusedGroupGoAlsoUnderANewController(t *testing.T) {
 	r := newRig(t, map[string]string{mirror.GroupsInclude: "unused"})
-	keep := r.Target().Mirror.Alter()
-	keep.KeepOrigins = true
-	r.Propose(keep)
 	r.offer(kmsg.ConsumerGroupHeartbeat, 1)
 	for _, level := range []string{"read_committed", ""} {
 		linktest.Script(r.source, func(_ int32, resp *kmsg.DescribeConfigsResponse) {

@@ -135,20 +135,18 @@ func Users(ctx context.Context, source *kgo.Client) mirror.Fact[[]string] {
 
 // Origins asks the source what it has copied from this cluster. A source that cannot or may not
 // tell gives origins that are not Known, and no error. An error means that another attempt may give
-// an answer. isKarst reports whether the source is a Karst cluster, of any release that has
-// mirrors. Karst offers the request only to a client whose software name is kctl.
-func Origins(ctx context.Context, source *kgo.Client, q private.OriginsRequest,
-) (_ mirror.Origins, isKarst bool, _ error) {
+// an answer. Karst offers the request only to a client whose software name is kctl.
+func Origins(ctx context.Context, source *kgo.Client, q private.OriginsRequest) (mirror.Origins, error) {
 	if offered, err := Offers(ctx, source); !offered.Has(private.MirrorOriginsKey) {
-		return mirror.Origins{}, offered.Has(private.DescribeMirrorsKey), err
+		return mirror.Origins{}, err
 	}
 	answer, err := private.MirrorOrigins.Call(ctx, source, q)
 	if errors.As(err, new(*private.DeniedError)) {
-		return mirror.Origins{}, true, nil
+		return mirror.Origins{}, nil
 	}
 	if err = errors.Join(err, answer.Err()); err != nil {
-		return mirror.Origins{}, true, fmt.Errorf("cannot determine which topics the source mirrors from this "+
+		return mirror.Origins{}, fmt.Errorf("cannot determine which topics the source mirrors from this "+
 			"cluster: %w", err)
 	}
-	return mirror.OriginsFrom(answer), true, nil
+	return mirror.OriginsFrom(answer), nil
 }

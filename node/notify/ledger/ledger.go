@@ -1,8 +1,8 @@
 // Package ledger decides when findings begin and end, and which messages a person gets about them.
 //
 // The controller keeps a book of the open findings and of the messages that are not delivered yet.
-// The book is not in the metadata log, because earlier releases could not read it there. Instead,
-// brokers exchange their whole state, and each stores the newest book that it has seen:
+// The book is not in the metadata log. Instead, brokers exchange their whole state, and each stores
+// the newest book that it has seen:
 //
 //   - A new controller makes a claim that is higher than all it knows. It keeps the book once a
 //     majority of the voters has accepted the claim, and has shown it their copies.

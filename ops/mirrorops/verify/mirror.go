@@ -186,7 +186,7 @@ const unreadKey = "unread"
 // failure is the finding about something that an error has kept from being compared.
 func failure(what string, err error) finding {
 	kind := private.FindingIncomplete
-	if fault.IsDenied(err) || fault.IsUnsupported(err) || errors.Is(err, errOldBrokers) {
+	if fault.IsDenied(err) || fault.IsUnsupported(err) {
 		kind = private.FindingUnknown
 	}
 	return finding{kind.Finding("not compared: %s: %s", what, fault.Text(err)), unreadKey}

@@ -10,9 +10,6 @@ import (
 // missingRows returns a row for each thing that clients will miss here.
 func (j Job) missingRows(ctx context.Context) (rows []Row) {
 	answer, err := j.askBroker(ctx, private.CompareRequest{Missing: true, Patterns: j.Patterns})
-	if err == nil && answer.Missing == nil {
-		err = errOldBrokers
-	}
 	if err != nil {
 		f := failure(LeftBehind.Text(), err)
 		f.Kind = private.FindingUnknown // the list never decides the outcome

@@ -141,7 +141,7 @@ func (c *offsetCheck) compareGroup(name string, source *remote.Group, here local
 		o.atSource = source.Offset(group.TopicPartition(tp))
 		o.source = o.atSource.Value().Offset
 		if lag, isHere := here.offsets[tp]; isHere {
-			o.local, o.end, o.writerKnown = localOffset(lag, topic), lag.End, lag.Copied != nil
+			o.local, o.end = localOffset(lag, topic), lag.End
 		}
 		if int(tp.Partition) < len(topic.Ends) {
 			o.end = topic.Ends[tp.Partition]
@@ -173,11 +173,10 @@ type offsetPair struct {
 	sourceBusy    bool  // the group has members at the source
 	wasAtSource   bool  // the source has once copied the group's offsets from here
 
-	local       mirror.LocalOffset
-	writerKnown bool  // the coordinator tells whether a mirror has written the offset
-	end         int64 // the offset past which the mirror copies no group's offset; -1: unknown
-	inUse       bool  // the group has members here
-	movedHere   bool  // it has members here, or a client has committed here in this topic
+	local     mirror.LocalOffset
+	end       int64 // the offset past which the mirror copies no group's offset; -1: unknown
+	inUse     bool  // the group has members here
+	movedHere bool  // it has members here, or a client has committed here in this topic
 }
 
 func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOffset {
@@ -196,7 +195,7 @@ func (o offsetPair) judge() private.MirrorFinding {
 		return o.finding(private.FindingChanged, "")
 	case !o.local.Exists:
 		return o.finding(private.FindingDiffers, "")
-	case o.readsAtSource && o.writerKnown && !o.inUse && !o.topic.Ended() && mirror.Skips(source, o.local):
+	case o.readsAtSource && !o.inUse && !o.topic.Ended() && mirror.Skips(source, o.local):
 		return o.finding(private.FindingDiffers, "; "+mirror.SkipAdvice(o.at.group, o.at.Topic, o.share))
 	case !o.atSource.IsPresent():
 		return o.judgeLeftOver()
@@ -206,8 +205,6 @@ func (o offsetPair) judge() private.MirrorFinding {
 		return o.finding(private.FindingIntended, "; the offset in this cluster is at the end of the copied records")
 	case o.topic.Ended():
 		return o.judgeEnded()
-	case !o.writerKnown && here > o.source:
-		return o.finding(private.FindingUnknown, unknownWriter)
 	case !mirror.MayWrite(source, o.local) || o.inUse && !mirror.LeftBehind(source, o.local):
 		return o.finding(private.FindingIntended,
 			"; the group is in use in this cluster, so the mirror does not overwrite its offset")
@@ -217,9 +214,6 @@ func (o offsetPair) judge() private.MirrorFinding {
 	return o.finding(private.FindingDiffers, "")
 }
 
-const unknownWriter = "; this cluster's brokers run an older version that does not report whether the " +
-	"mirror or a client committed the offset"
-
 func (o offsetPair) isBeyondCopy() bool { return o.end >= 0 && o.source > o.end }
 
 // judgeLeftOver judges an offset that the source does not have.
@@ -228,8 +222,6 @@ func (o offsetPair) judgeLeftOver() private.MirrorFinding {
 	switch {
 	case o.topic.Ended():
 		return private.MirrorFinding{}
-	case !o.writerKnown:
-		return o.finding(private.FindingUnknown, unknownWriter)
 	case !lacking.Removes(o.local, o.movedHere):
 		return o.finding(private.FindingIntended, "; the mirror does not delete this offset")
 	case o.atSource.IsAbsent():

@@ -24,7 +24,7 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 	byClient := func(at, ms int64) private.GroupLag {
 		return private.GroupLag{Committed: at, CommittedMs: ms, End: 100, Copied: new(false)}
 	}
-	missing, oldBroker := private.GroupLag{Committed: none}, private.GroupLag{Committed: 50, End: 100}
+	missing := private.GroupLag{Committed: none}
 	running := private.MirrorTopic{State: private.Mirroring}
 	adopted := private.MirrorTopic{State: private.Mirroring, AdoptedAtMs: adoptedAt}
 	cutOver := private.MirrorTopic{State: private.Stopped, Ends: []int64{90}}
@@ -48,7 +48,6 @@ func TestFindingsAboutAnOffset(t *testing.T) {
 		{"tested here", running, []int64{3}, byClient(5, 2000), private.FindingDiffers},
 		{"from before the adoption", adopted, []int64{3}, byClient(5, 500), private.FindingDiffers},
 		{"tested here after the adoption", adopted, []int64{3}, byClient(5, 2000), private.FindingDiffers},
-		{"an earlier release", running, []int64{none}, oldBroker, private.FindingUnknown},
 		{"read on after the cut-over", cutOver, []int64{3}, byClient(5, 2000), ""},
 		{"rewound after the cut-over", cutOver, []int64{7}, byClient(5, 2000), private.FindingChanged},
 		{"deleted after the cut-over", cutOver, []int64{7}, missing, private.FindingChanged},

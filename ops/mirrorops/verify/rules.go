@@ -12,16 +12,13 @@ import (
 	"github.com/karstlog/karst/mirror"
 	"github.com/karstlog/karst/mirror/link/remote"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 // This file reads the source's settings, ACLs and quotas. A local broker compares them, because
 // only the brokers know which rules the mirror has created, and what it leaves out.
-
-var errOldBrokers error = &fault.Error{
-	Kind: fault.Precondition, Text: "this cluster's brokers run an older version that does not support this comparison",
-}
 
 // compareAtBroker returns a local broker's findings about a part of the source.
 func (j Job) compareAtBroker(ctx context.Context, q private.CompareRequest) (found []finding, _ error) {
@@ -35,7 +32,7 @@ func (j Job) compareAtBroker(ctx context.Context, q private.CompareRequest) (fou
 func (j Job) askBroker(ctx context.Context, q private.CompareRequest) (answer private.Comparison, _ error) {
 	q.Name = j.Mirror.Name
 	err := rawlog.Retry(ctx, j.Local, func(ctx context.Context) error {
-		b, err := j.Local.BrokerWith(ctx, private.CompareMirrorKey, errOldBrokers)
+		b, err := j.Local.BrokerWith(ctx, private.CompareMirrorKey, mirrorops.ErrUnsupported)
 		if err != nil {
 			return err
 		}
@@ -165,7 +162,7 @@ func (j Job) sourceOrigins(ctx context.Context) (origins mirror.Origins, _ error
 	}
 	err = rawlog.Retry(ctx, j.Source, func(ctx context.Context) (err error) {
 		if q.ClusterID, err = remote.ClusterID(ctx, j.Local.Kafka); err == nil {
-			origins, _, err = remote.Origins(ctx, source, q)
+			origins, err = remote.Origins(ctx, source, q)
 		}
 		return err
 	})

@@ -15,7 +15,7 @@ import (
 type Record struct {
 	Key, Value []byte
 	// Principal is charged for the record's space. It is stored in the header PrincipalHeader,
-	// which other registries and earlier releases ignore.
+	// which other registries ignore.
 	Principal string
 }
 

@@ -99,7 +99,7 @@ func verify(s *ui.Session, c *cli.Context, from archiveops.Points) (rows []priva
 }
 
 // namesAllDamage reports whether a check has found every object intact that it does not list as
-// damaged. A broker of an earlier release lists none.
+// damaged.
 func namesAllDamage(r private.Verified) bool {
 	return len(r.Problems) == 0 || len(r.Damaged) > 0 && len(r.Damaged) < private.MaxDamaged
 }

@@ -136,8 +136,6 @@ func decommission(s *ui.Session, c *cli.Context) (*brokerChange, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case p.Plan == nil && throttle > 0:
-		return nil, partitionops.ErrNoThrottle
 	case p.Plan != nil && p.Plan.Partitions > 0:
 		involved := func(m partitionops.ReplicaMove) bool {
 			return slices.Contains(m.From, id) != slices.Contains(m.To, id)

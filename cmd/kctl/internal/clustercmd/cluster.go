@@ -130,7 +130,7 @@ func nodeColumns(keys ...string) []output.Column[health.Member] {
 				if !r.Responded {
 					return nil
 				}
-				return max(1, r.Node.SupportedLevel)
+				return r.Node.SupportedLevel
 			},
 		},
 		{

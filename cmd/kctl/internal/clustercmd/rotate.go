@@ -218,7 +218,7 @@ func brokersLackingKeys(sn health.Cluster, ca bool, want private.KeyRing) (reaso
 		case !m.Responded:
 			reason = "did not respond"
 		case m.Node.Keys == nil:
-			reason = "does not report its keys, because it is standalone or runs an older version"
+			reason = "does not report its keys, because it is standalone"
 		case len(have.Accepts) == 0:
 			reason = "uses plaintext for inter-broker connections"
 		case have.Equal(want):

@@ -61,7 +61,7 @@ var noCommand = map[string]string{
 	"token-unverified":      "configure the identity provider and restart",
 	"group-acls-ignored":    "configure the identity provider and restart",
 	"allow-everyone":        "decide who needs which right",
-	"security-unknown":      "upgrade the broker, or log in as another user",
+	"security-unknown":      "log in as another user",
 	"listener-unreachable":  "choose an address, or change the firewall",
 	"clock-skew":            "run a time service",
 	"data-outside-volume":   "copy the data into a volume, and make the container again",

@@ -91,11 +91,9 @@ groups:
         expr: increase(karst_storage_sync_errors_total[10m]) > 0 or increase(karst_quorum_store_failures_total[10m]) > 0
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} failed to sync a partition or the metadata log to disk"}
-      # A burst ends sooner. Brokers of earlier releases report only the age, whatever their settings.
+      # A burst ends sooner.
       - alert: KarstSyncOverdue
-        expr: >-
-          karst_storage_sync_overdue_seconds > 30
-          or (karst_storage_unsynced_age_seconds > 300 unless karst_storage_sync_overdue_seconds)
+        expr: karst_storage_sync_overdue_seconds > 30
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Disk syncs on {{ $labels.instance }} are overdue by {{ $value | humanizeDuration }}; run kctl doctor"}

@@ -65,9 +65,7 @@ func createCommand(s *ui.Session) *cli.Command {
 			"the source, so they must be able to reach its advertised addresses. Topics that are created in the "+
 			"source later are also mirrored.\n\n"+
 			"--dry-run shows what would be copied, what cannot be copied, which permissions are missing on the "+
-			"source, and which broker settings in this cluster could cause data loss.\n\n"+
-			"Requires cluster level 3. After the first mirror is created, a Karst version that supports only "+
-			"level 2 can no longer open this cluster's data.",
+			"source, and which broker settings in this cluster could cause data loss.",
 			"kctl mirror create old --from kafka1:9092 --dry-run",
 			`kctl mirror create old --from kafka1:9092 --topics 'shop\..*,clicks'`,
 			"kctl mirror create old --mirror-config mm2.properties"),

@@ -20,10 +20,7 @@ func revokeCommand(s *ui.Session) *cli.Command {
 			"certificate, so change the password or revoke the certificate first.\n\n"+
 			"The command works for any user, including users that authenticate through a JAAS configuration, a "+
 			"certificate or OAuth.\n\n"+
-			"The exit status is 6 if a broker is unreachable.\n\n"+
-			"The cluster must have been upgraded to cluster level 3 (a feature version, like Kafka's "+
-			"metadata.version). After you use this command, you cannot downgrade the brokers to a release that "+
-			"supports only level 2.",
+			"The exit status is 6 if a broker is unreachable.",
 			"kctl user revoke app", "kctl user revoke CN=billing", "kctl user revoke app --undo"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "undo", Usage: "remove the user's revocations, so that older OAuth tokens are accepted again"},

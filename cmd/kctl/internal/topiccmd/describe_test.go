@@ -25,7 +25,7 @@ func TestAbbreviatedPartitionListKeepsTheUnhealthyOnes(t *testing.T) {
 	}
 }
 
-func TestAcksFromAnOlderBrokerAreUnknown(t *testing.T) {
+func TestAcksThatAreNotReportedAreUnknown(t *testing.T) {
 	if got := writerText(private.Writer{WroteAgoMs: 5}); !strings.HasSuffix(got, "acks=unknown") {
 		t.Errorf("got %q", got)
 	}
