@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"uuid"
 )
 
 // The record headers that name the schema of a key or value. If a header is repeated, the last one
@@ -120,6 +121,4 @@ func Join(id int32, p Payload) []byte {
 }
 
 // FormatGUID prints a GUID as the API does.
-func FormatGUID(g [16]byte) string {
-	return fmt.Sprintf("%x-%x-%x-%x-%x", g[:4], g[4:6], g[6:8], g[8:10], g[10:])
-}
+func FormatGUID(g [16]byte) string { return uuid.UUID(g).String() }

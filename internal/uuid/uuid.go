@@ -4,9 +4,9 @@ package uuid
 
 import (
 	"encoding/base64"
-	"encoding/binary"
 	"fmt"
 	"io"
+	"uuid"
 )
 
 // UUID is a 16-byte id. The zero UUID means "none".
@@ -47,15 +47,4 @@ func (u UUID) String() string { return base64.RawURLEncoding.EncodeToString(u[:]
 func (u UUID) IsZero() bool { return u == UUID{} }
 
 // Compare orders ids by their bytes, for places where iteration must have one order.
-func (u UUID) Compare(v UUID) int {
-	for i := 0; i < 16; i += 8 {
-		a, b := binary.BigEndian.Uint64(u[i:]), binary.BigEndian.Uint64(v[i:])
-		if a != b {
-			if a < b {
-				return -1
-			}
-			return 1
-		}
-	}
-	return 0
-}
+func (u UUID) Compare(v UUID) int { return uuid.UUID(u).Compare(uuid.UUID(v)) }
