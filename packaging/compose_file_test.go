@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/google/shlex"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 // service is the part of the compose format that the tests can run. Any other key of a service is an error.

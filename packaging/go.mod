@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/google/shlex v0.0.0-20191202100458-e7afc7fbc510
-	go.yaml.in/yaml/v3 v3.0.6
+	go.yaml.in/yaml/v4 v4.0.0
 	golang.org/x/mod v0.44.0
 	k8s.io/api v0.38.0
 	k8s.io/apimachinery v0.38.0

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"unicode"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/karsttest"

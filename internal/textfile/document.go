@@ -7,21 +7,30 @@ import (
 	"fmt"
 	"io"
 	"reflect"
-	"strings"
 	"unicode/utf8"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
+	"go.yaml.in/yaml/v4/plugin/aliasdata"
 )
 
-// YAML decodes every document of a file that is not empty. Field names match in any letter case; unknown ones are errors.
+// YAML decodes every document of a file that is not empty. Field names match in any letter case;
+// unknown ones are errors. An anchor remains valid in the file's later documents.
 func YAML[T any](text []byte) ([]T, error) {
 	if !utf8.Valid(text) {
 		return nil, ErrNotUTF8
 	}
+	anchors, err := aliasdata.New(aliasdata.WithStream(true))
+	if err != nil {
+		return nil, err
+	}
+	loader, err := yaml.NewLoader(bytes.NewReader(text), yaml.WithPlugin(anchors))
+	if err != nil {
+		return nil, err
+	}
 	var out []T
-	for d := yaml.NewDecoder(bytes.NewReader(text)); ; {
+	for {
 		var document yaml.Node
-		if err := d.Decode(&document); errors.Is(err, io.EOF) {
+		if err := loader.Load(&document); errors.Is(err, io.EOF) {
 			return out, nil
 		} else if err != nil {
 			return nil, yamlError(err, text)
@@ -42,7 +51,17 @@ func YAML[T any](text []byte) ([]T, error) {
 }
 
 func yamlError(err error, text []byte) error {
-	cause := strings.TrimPrefix(err.Error(), "yaml: ")
+	cause := err.Error()
+	if bad, ok := errors.AsType[*yaml.LoadError](err); ok {
+		cause = bad.Message
+		if bad.Mark.Line > 0 {
+			cause = fmt.Sprintf("line %d: %s", bad.Mark.Line, cause)
+		}
+		// The parser notices a missing colon or quote only on a later line.
+		if bad.ContextMsg != "" && bad.ContextMark.Line != bad.Mark.Line {
+			cause += fmt.Sprintf(" %s that starts on line %d", bad.ContextMsg, bad.ContextMark.Line)
+		}
+	}
 	if bytes.Contains(text, []byte("\n\t")) {
 		cause += "; indent with spaces, not tabs"
 	}

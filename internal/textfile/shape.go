@@ -8,7 +8,7 @@ import (
 	"strconv"
 	"strings"
 
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 )
 
 const maxProblems = 20
@@ -107,7 +107,7 @@ func (s *typeChecker) checkMapping(n *yaml.Node, t reflect.Type) {
 			key.Value = names[i]
 		}
 		switch {
-		case key.Kind == yaml.MappingNode || key.Kind == yaml.SequenceNode:
+		case key.Kind == yaml.MappingNode || key.Kind == yaml.SequenceNode || isNull(key):
 			s.fail(key, "expected a field name, found %s", describeNode(key))
 		case given[key.Value] != nil:
 			s.fail(key, "%s is specified more than once", key.Value)

@@ -160,7 +160,7 @@ var yamlDocuments = map[string]string{
 	"items: {name: a}":                                                  "items: expected a list",
 	"items: []\nItems: []":                                              "line 2: items is specified more than once",
 	"items:\n\t- name: a":                                               "indent with spaces",
-	"labels: &a {<<: *a}":                                               "contains itself",
+	"labels: &a {<<: *a}":                                               "line 1: merge-key: cyclic merge alias",
 }
 
 var jsonDocuments = map[string]string{

@@ -9,8 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"go.yaml.in/yaml/v3"
-
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/security/acl"
@@ -131,11 +130,11 @@ func TestOddNamesSurviveAnExport(t *testing.T) {
 		}
 		entry, _ := quotaEntry(q)
 		m.Quotas = append(m.Quotas, entry)
-		content, err := yaml.Marshal(m)
-		if err != nil {
+		content := new(strings.Builder)
+		if err := output.EncodeYAML(content, m); err != nil {
 			t.Fatal(err)
 		}
-		w := mustRead(t, string(content))
+		w := mustRead(t, content.String())
 		if _, user := w.passwords[name]; !user || w.resources[0].Name != name || !maps.Equal(w.acls, acls) ||
 			!maps.Equal(w.quotas[entityKey(q.Entity)].Values, q.Values) {
 			t.Errorf("%q came back as %+v from\n%s", name, w, content)

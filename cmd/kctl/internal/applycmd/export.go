@@ -11,11 +11,12 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
@@ -78,9 +79,7 @@ func export(s *ui.Session, c *cli.Context) error {
 		s.Warn("not exported: %s", ui.OneLine(gap))
 		fmt.Fprintf(s.Out, "# Not exported: %q\n", gap)
 	}
-	out := yaml.NewEncoder(s.Out)
-	out.SetIndent(2)
-	return errors.Join(out.Encode(e.m), out.Close())
+	return output.EncodeYAML(s.Out, e.m)
 }
 
 // unlessDenied notes a missing permission as a gap, and returns any other error.

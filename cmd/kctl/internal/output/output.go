@@ -15,7 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
-	"go.yaml.in/yaml/v3"
+	"go.yaml.in/yaml/v4"
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
@@ -316,12 +316,18 @@ func writeYAML(w io.Writer, b []byte) error {
 		return err
 	}
 	blockStyle(&n)
-	e := yaml.NewEncoder(w)
-	e.SetIndent(2)
-	if err := e.Encode(&n); err != nil {
+	return EncodeYAML(w, &n)
+}
+
+// EncodeYAML writes v as a YAML document. It does not fold long values, so that line-based tools
+// can read the output.
+func EncodeYAML(w io.Writer, v any) error {
+	b, err := yaml.Dump(v, yaml.WithV3Defaults(), yaml.WithIndent(2), yaml.WithLineWidth(-1))
+	if err != nil {
 		return err
 	}
-	return e.Close()
+	_, err = w.Write(b)
+	return err
 }
 
 func blockStyle(n *yaml.Node) {

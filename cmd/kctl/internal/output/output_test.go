@@ -97,3 +97,11 @@ func TestColoursMarkStatesAndKeepTheAlignment(t *testing.T) {
 		t.Error(d)
 	}
 }
+
+func TestYAMLKeepsALongValueOnOneLine(t *testing.T) {
+	var b bytes.Buffer
+	long := strings.Repeat("word ", 40) + "end"
+	if err := writeYAML(&b, []byte(`{"notes":["`+long+`"]}`)); err != nil || b.String() != "notes:\n  - "+long+"\n" {
+		t.Errorf("got %q, %v", &b, err)
+	}
+}
