@@ -77,7 +77,7 @@ var mirrorFaults = []example{
 		})},
 	{"mirror-schemas-differ", "warning mirror old, _schemas: why; no action", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
-			m.Skipped = []private.MirrorNote{{Kind: private.NoteOtherSchemas, Topic: "_schemas", Text: "why: advice"}}
+			m.Skipped = []private.MirrorNote{{Kind: private.NoteOtherSchemas, Topic: "_schemas", Text: "why; advice"}}
 		})},
 	{"mirror-schemas-differ", "warning mirror old: why; no action", false, mirrored(
 		func(m *private.Mirror, _ *private.MirrorTopic) {
