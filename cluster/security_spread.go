@@ -28,8 +28,7 @@ func (s Security) API() protocol.API {
 }
 
 // awaitPeers waits until the other live brokers have applied this broker's image, because the
-// client's next request may reach any of them. Call it only after a committed change, which proves
-// that all brokers support wire.AppliedIndex.
+// client's next request may reach any of them.
 func (s Security) awaitPeers(ctx context.Context) {
 	if s.admin.peers == nil {
 		return

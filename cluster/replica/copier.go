@@ -253,7 +253,7 @@ func isCopyAboutToEnd(c *metadata.Copy) bool {
 
 // logConfigForCopy returns the configuration of a log whose partition has the copy state c, which
 // may be nil. During a copy, producer ids that may collide with local ones do not expire, so that
-// each replica still knows them when the copy ends; see NeedsForgetMarker.
+// each replica still knows them when the copy ends; see producer.ClosingMarkers.
 func (s *Settings) logConfigForCopy(c *metadata.Copy) commitlog.Config {
 	config := s.Log
 	config.Hold = c != nil && c.Hold

@@ -56,10 +56,9 @@ type Peers interface {
 	// Mark asks a broker to write markers. It returns a result for each partition, or an error if
 	// the broker did not answer.
 	Mark(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error)
-	// Sync calls Coordinator.Sync on another broker. It returns nil for a broker whose release
-	// lacks that call.
+	// Sync calls Coordinator.Sync on another broker.
 	Sync(ctx context.Context, broker metadata.BrokerID, s Syncs) error
-	// Begin calls Coordinator.ServeBegin on another broker. It fails if that broker may lack the call.
+	// Begin calls Coordinator.ServeBegin on another broker.
 	Begin(ctx context.Context, broker metadata.BrokerID, b Begins) (index uint64, err error)
 	// Search calls Coordinator.Search on another broker.
 	Search(ctx context.Context, broker metadata.BrokerID, q Questions) (Answers, error)

@@ -50,7 +50,7 @@ type View struct {
 	Ready         bool // it has started, and is not stopping
 	IsController  bool
 	HasController bool
-	Voters        []int32 // of the metadata log, without those whose release has no ledger
+	Voters        []int32 // of the metadata log
 	Incarnations  map[int32]string
 	// RefusedHandshake is the TLS error of its connections to another broker, if any.
 	RefusedHandshake string
