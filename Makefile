@@ -19,7 +19,7 @@ SEEDS ?= 3000
 export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-clusters race-full race-quick race-costly
-.PHONY: test test-all test-slow test-brokers test-releases test-unraced
+.PHONY: test test-all test-slow test-brokers test-releases test-upgrade test-unraced
 .PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench scale interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest apache
@@ -72,7 +72,7 @@ test-slow: build
 test-brokers: build
 	@$(TALLY) -p 1 $(BROKERS)
 
-test-releases: build ## run only the tests against earlier releases
+test-releases: build ## check that the data and backups of every earlier release open intact
 	@$(TALLY) -p 1 -run 'Release|Upgrade' $(BROKERS)
 
 check: lint test ## run the checks that every commit should pass
@@ -200,6 +200,9 @@ LIFE = rm -rf build/life && mkdir -p build/life && KCTL=$(abspath $(or $(KCTL),b
 # REQUIRE=short requires less; it can also name steps and faults, with commas.
 life: $(if $(KCTL),,build) ## run the soak test with injected faults for at least TIME; SEED=n repeats a scenario, KCTL=path tests that binary
 	@$(LIFE) -run TestLife -time=$(TIME) -require='$(REQUIRE)'
+
+test-upgrade: build ## upgrade two secured clusters from the previous release under load, and roll them back
+	@$(LIFE) -run TestLife -require='upgrade,the applications finish'
 
 wronglife: build ## check that the soak test detects each deliberately faulty variant of kctl; RUN=Wrong/always selects variants
 	@$(LIFE) -run '$(or $(RUN),TestWrong)' -parallel 2 -wrong

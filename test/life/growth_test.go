@@ -105,7 +105,7 @@ func walk(dir string, each func(path string, bytes int64)) {
 }
 
 func (w *world) noteYouth() {
-	w.counters, w.young = map[string]float64{}, map[string]float64{}
+	w.young = map[string]float64{}
 	for _, b := range w.brokers() {
 		for metric, value := range w.metrics(b) {
 			w.young[metric] = max(w.young[metric], value)

@@ -197,14 +197,12 @@ func (w *world) take(s step) {
 	w.startApps()
 }
 
-// attempt takes a step and counts it. It leaves it out if a release lacks one of its commands.
+// attempt takes a step and counts it.
 func (w *world) attempt(heading string, s step) {
 	defer func() {
 		w.spared = nil
 		switch p := recover().(type) {
 		case nil:
-		case lacks:
-			w.leaveOut("because the release lacks a command", s.name)
 		case worldEnds:
 			w.leaveOut("after a dead end", s.name)
 			panic(p)

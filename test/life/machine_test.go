@@ -64,10 +64,6 @@ func (w *world) scrap(b *broker) {
 
 // install sets the binary of a broker's next start.
 func (w *world) install(b *broker, binary string) {
-	if binary == w.subject && !w.isRelease && b.site.webhook != nil && !b.notifies { // releases lack the setting
-		b.AddSettings("karst.notify.url=" + b.site.webhook.url)
-		b.notifies = true
-	}
 	if network.Joined() {
 		w.check(os.WriteFile(filepath.Join(b.machine, "binary"), fmt.Appendln(nil, binary), 0o600))
 		script, err := filepath.Abs("testdata/boot.sh")

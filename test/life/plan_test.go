@@ -208,9 +208,7 @@ func (p *plan) occurred(heading, name string) bool {
 			return true
 		}
 	}
-	p.tally.mu.Lock()
-	defer p.tally.mu.Unlock()
-	return p.tally.counts[heading][name] > 0
+	return p.tally.count(heading, name) > 0
 }
 
 // missing lists what has not occurred under some headings, or under all.
@@ -240,6 +238,12 @@ func (t *tally) add(heading, name string, n int) {
 		t.counts[heading] = map[string]int{}
 	}
 	t.counts[heading][name] += n
+}
+
+func (t *tally) count(heading, name string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.counts[heading][name]
 }
 
 // period counts an occurrence of a period, unless it has been counted under that key.

@@ -142,9 +142,6 @@ func (w *world) execute(s *site, line string, cmd *exec.Cmd) answer {
 	return a
 }
 
-// lacks is the value of the panic that leaves a step, because a release lacks one of its commands.
-type lacks string
-
 // kctl runs a command until it succeeds, as an operator would during a fault. An attempt that has
 // failed may have taken effect, so a later one may find that there is nothing left to do.
 func (w *world) kctl(s *site, args ...string) (a answer) {
@@ -152,9 +149,7 @@ func (w *world) kctl(s *site, args ...string) (a answer) {
 	again := false
 	w.until(recovers, func() error {
 		a = w.run(s, args...)
-		if w.isRelease && a.status == usageStatus && strings.Contains(a.said, "error: unknown ") {
-			panic(lacks(a.command))
-		} else if a.status == usageStatus {
+		if a.status == usageStatus {
 			w.deadEnd(recovers, "%v", a)
 		}
 		creates := slices.Contains(args, "create")

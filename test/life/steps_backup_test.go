@@ -125,8 +125,7 @@ func (w *world) restoreDeleted() {
 	w.topics[name].reborn = true
 	said := w.restore(w.main, "--topic", name, "--point", b.Name)
 	for _, a := range w.apps { // a member that could not leave stays until its session ends
-		if strings.Contains(said, fmt.Sprintf("%q has active members", a.name)) ||
-			strings.Contains(said, fmt.Sprintf("%q has members", a.name)) { // 0.7.0 and earlier
+		if strings.Contains(said, fmt.Sprintf("%q has active members", a.name)) {
 			w.forget(" " + a.name + " in " + name + "-")
 		}
 	}

@@ -16,12 +16,16 @@ import (
 // roll restarts the brokers of a site one by one.
 func (w *world) roll(s *site) {
 	for _, b := range s.brokers {
-		w.stop(b)
-		w.install(b, w.binary)
-		w.start(b)
-		w.spared = nil
-		w.until(recovers, func() error { return w.awaitBrokers(s) })
+		w.restartBroker(b)
 	}
+}
+
+func (w *world) restartBroker(b *broker) {
+	w.stop(b)
+	w.install(b, w.binary)
+	w.start(b)
+	w.spared = nil
+	w.until(recovers, func() error { return w.awaitBrokers(b.site) })
 }
 
 func (w *world) restart() {
@@ -30,13 +34,6 @@ func (w *world) restart() {
 	} else {
 		w.roll(w.other)
 	}
-}
-
-// upgrade has no faults, because brokers of the last release would show their own defects.
-func (w *world) upgrade() {
-	w.binary = w.subject
-	w.roll(w.main)
-	w.roll(w.standby)
 }
 
 // expectPartitions is expect for the number of the main site's partitions that match.

@@ -39,9 +39,6 @@ func warnsOfAcks1(text string, since time.Time) bool {
 
 // handOver drains a broker and restarts all of them, while a producer writes with acks=1.
 func (w *world) handOver() {
-	if w.isRelease {
-		panic(lacks("handovers"))
-	}
 	s, began := w.live, time.Now()
 	stop := w.produceWithAcks1(s)
 	defer stop()

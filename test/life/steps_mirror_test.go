@@ -276,10 +276,7 @@ func (w *world) failOver() {
 
 func (w *world) cutOver() {
 	w.stopApps()
-	args := []string{"mirror", "cutover", w.live.name, "--timeout", "20s"}
-	if strings.Contains(w.run(nil, "mirror", "cutover", "--help").out, "--yes") { // 0.3.0 never asks
-		args = append(args, "--yes")
-	}
+	args := []string{"mirror", "cutover", w.live.name, "--timeout", "20s", "--yes"}
 	w.tell("%s: kctl %s", w.other.name, strings.Join(args, " "))
 	w.until(recovers, func() error {
 		err := w.run(w.other, args...).err()

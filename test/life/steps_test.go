@@ -99,8 +99,8 @@ func (w *world) createTopic(name string) {
 	w.topics[name], t.reborn = t, true
 }
 
-// setUp starts the sites and the applications. A world that begins with the last release is
-// upgraded under load, before the standby is set up.
+// setUp starts the sites, the applications and the mirror. A world that begins with the previous
+// release is then upgraded under load.
 func (w *world) setUp() {
 	w.start(w.brokers()...)
 	for _, s := range []*site{w.main, w.standby} {
@@ -126,15 +126,14 @@ func (w *world) setUp() {
 	w.writeNotes(50)
 	w.t.Cleanup(func() { w.stopApps() })
 	w.startApps()
-	if w.binary != w.subject {
-		w.pass(10 * time.Second) // the release writes some of everything
-		w.attempt(setUpHeading, upgrade)
-	}
-	if w.requires(finaleHeading, refusalIsTold) && !w.isRelease {
-		w.beginRefusal()
-	}
 	w.attempt(setUpHeading, step{name: "delay jobs", take: (*world).delayJobs})
 	w.mirrorAgain()
+	if w.requires(setUpHeading, upgrade.name) {
+		w.attempt(setUpHeading, upgrade)
+	}
+	if w.requires(finaleHeading, refusalIsTold) {
+		w.beginRefusal()
+	}
 	w.noteYouth()
 }
 
@@ -146,14 +145,8 @@ func (w *world) delayJobs() {
 	if *withWrong { // no seed may hide that a binary drops the delay
 		delay = 1500 * time.Millisecond
 	}
-	args := []string{
-		"config", "set", "group", shareGroup, "karst.share.retry.backoff.ms=" + ms(pause),
-		"karst.share.retry.backoff.max.ms=" + ms(longest), "karst.share.delivery.delay.ms=" + ms(delay),
-	}
-	if w.isRelease && strings.Contains(w.run(w.live, args...).said, "INVALID_CONFIG") {
-		panic(lacks(strings.Join(args, " ")))
-	}
-	w.kctl(w.live, args...)
+	w.kctl(w.live, "config", "set", "group", shareGroup, "karst.share.retry.backoff.ms="+ms(pause),
+		"karst.share.retry.backoff.max.ms="+ms(longest), "karst.share.delivery.delay.ms="+ms(delay))
 	w.Lock()
 	defer w.Unlock()
 	w.queue.delay, w.queue.pause, w.queue.delayedFrom = delay, pause, time.Now().Add(catchingUp)

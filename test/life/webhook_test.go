@@ -152,8 +152,7 @@ func (w *world) noteCauses(s *site) {
 		unchecked := w.mirrored && s == w.other && len(t.policies) > 1 && t.copied.to.IsZero()
 		h.note("a new policy of "+name, unchecked, func(f toldFinding) bool {
 			return f.ID == "mirror-stalled" && strings.HasSuffix(f.Subject, ", "+name) &&
-				(strings.Contains(f.Evidence, "that are within this cluster's retention limits") ||
-					strings.Contains(f.Evidence, "which the retention here would keep")) // 0.7.0 and earlier
+				strings.Contains(f.Evidence, "that are within this cluster's retention limits")
 		})
 	}
 }
@@ -256,9 +255,6 @@ func (w *world) watchRefusal() {
 
 // awaitRefusalsEnd waits for what the other steps have left no time for.
 func (w *world) awaitRefusalsEnd() {
-	if w.refusalBegan.IsZero() {
-		panic(lacks("notifications"))
-	}
 	if w.other.lost {
 		w.mirrorAgain()
 	}

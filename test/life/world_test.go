@@ -52,7 +52,6 @@ type world struct {
 	settings      []string // of all brokers
 	synced        bool     // they have karst.durability=fsync
 	binary        string   // with which brokers start
-	isRelease     bool     // the binary under test says that it is an earlier release
 	main, standby *site
 	live, other   *site         // the clients use live
 	mirrored      bool          // a mirror copies live to other
@@ -100,7 +99,6 @@ type broker struct {
 	machine  string // the directory that holds its disk
 	logRead  int    // how much of its log the judge has read
 	seen     process
-	notifies bool // it has the address of the webhook
 }
 
 func (b *broker) String() string { return fmt.Sprintf("%s %d", b.site.name, b.id) }
@@ -152,6 +150,7 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
 		nemesis: nemesis{faultDice: rand.New(rand.NewPCG(seed, 1))}, binary: l.subject, roots: x509.NewCertPool(),
 	}
+	w.counters = map[string]float64{}
 	w.web = &http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: w.tls()}}
 	t.Cleanup(w.web.CloseIdleConnections)
 	w.makeHall()
@@ -164,10 +163,7 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 		"karst.journal.min.partitions=" + pick(w.dice, "4", "50"),
 	}
 	w.settings = slices.Concat(commonSettings, drawn)
-	w.isRelease = proc.IsReleased(decode[struct{ Version string }](w, w.run(nil, "version", "-o", "json")).Version)
-	if w.isRelease && w.requires(setUpHeading, upgrade.name) {
-		w.leaveOut("because the binary is a release", upgrade.name)
-	} else if w.requires(setUpHeading, upgrade.name) {
+	if w.requires(setUpHeading, upgrade.name) {
 		w.binary = proc.PreviousRelease(t)
 	}
 	for _, name := range []string{mainSite, standbySite, drillSite} {
@@ -263,6 +259,9 @@ func (w *world) newBroker(s *site, rack string) *broker {
 	o.Data, o.Together, o.Env = filepath.Join(b.disk(), "data"), true, w.environment()
 	o.Settings, o.Quiet = slices.Concat(w.settings, s.settings, []string{"broker.rack=" + rack}), true
 	b.Broker = proc.New(w.t, o)
+	if s.webhook != nil {
+		b.AddSettings("karst.notify.url=" + s.webhook.url)
+	}
 	w.install(b, w.binary)
 	w.secure(b)
 	s.brokers = append(s.brokers, b)

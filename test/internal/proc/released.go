@@ -98,13 +98,6 @@ func PreviousRelease(t testing.TB) string {
 	return Release(t, PreviousVersion)
 }
 
-// IsReleased reports whether `kctl version` has printed the number of a release. A suffix does not
-// count, because some were released with -dev.
-func IsReleased(version string) bool {
-	number, _, _ := strings.Cut(strings.TrimPrefix(version, "v"), "-")
-	return slices.ContainsFunc(releases, func(r release) bool { return r.version == number })
-}
-
 // EachRelease runs a subtest with the kctl and the cluster level of each release.
 func EachRelease(t *testing.T, test func(t *testing.T, released string, level int)) {
 	for _, r := range releases {
