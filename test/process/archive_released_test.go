@@ -53,9 +53,7 @@ func continueAndRestoreStore(t *testing.T, version string) {
 	s.demandValues("t", values)
 	aged.end()
 	s.MustKctl("backup", "verify", "--all", "--deep")
-	for _, b := range s.Brokers {
-		b.Kill()
-	}
+	s.Kill()
 
 	next.MustKctl("backup", "restore", "--take-over", "--owner-is-gone")
 	next.demandValues("t", values)

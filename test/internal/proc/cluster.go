@@ -96,6 +96,13 @@ func (c *Cluster) Stop() {
 	stopping.Wait()
 }
 
+// Kill kills all brokers with SIGKILL.
+func (c *Cluster) Kill() {
+	for _, b := range c.Brokers {
+		b.Kill()
+	}
+}
+
 // Broker is the one with an id.
 func (c *Cluster) Broker(id int) *Broker { return c.Brokers[id-1] }
 
