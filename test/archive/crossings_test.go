@@ -58,7 +58,7 @@ func TestRestoredTokenLogsInAndEveryChangeIsAudited(t *testing.T) {
 	testkit.SlowParallel(t)
 	old := startGuarded(t, directory(t))
 	old.CreateTopic("t", 1)
-	old.completePoint() // the cluster has its level now
+	old.completePoint()
 	token, err := old.Admin.CreateDelegationToken(old.Ctx(), kadm.CreateDelegationToken{})
 	old.Must(err)
 	point := old.completePoint()

@@ -66,11 +66,9 @@ func (s *site) wantNoBackup() {
 
 func (s *site) addUser(name, password string) {
 	s.T.Helper()
-	s.Eventually(func() error { // a new cluster needs a moment for the level
-		altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
-			[]kadm.UpsertSCRAM{{User: name, Password: password, Mechanism: kadm.ScramSha256, Iterations: 4096}})
-		return errors.Join(err, altered.Error())
-	})
+	altered, err := s.Admin.AlterUserSCRAMs(s.Ctx(), nil,
+		[]kadm.UpsertSCRAM{{User: name, Password: password, Mechanism: kadm.ScramSha256, Iterations: 4096}})
+	s.Must(errors.Join(err, altered.Error()))
 }
 
 func TestTakeOverRestoresAWholeCluster(t *testing.T) {

@@ -54,7 +54,7 @@ func (s *site) completePoint() private.Point {
 	return p
 }
 
-// askController sends a request to each running broker until one is the controller, at the level.
+// askController sends a request to each running broker until one is the controller.
 func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m private.Method[Q, A], q Q,
 ) (a A, err error) {
 	s.T.Helper()
@@ -69,7 +69,7 @@ func askController[Q any, A interface{ Refusal() private.Failure }](s *site, m p
 			f := a.Refusal()
 			failover := f.Code == kerr.NotController.Code || f.Code == kerr.RequestTimedOut.Code // as for kctl
 			err = f.Err()
-			if !failover && !strings.Contains(f.Reason, "cluster level") {
+			if !failover {
 				return nil
 			}
 		}

@@ -59,7 +59,7 @@ func TestRecordsInChromium(t *testing.T) {
 			[]string{"PAID", "SHIPPED", "REFUNDED"}[i%3], i, i%5 == 0, i)
 	}
 	c.kctl(orders.String(), "produce orders --input jsonl")
-	testkit.Await(t, func() error { // until the cluster has its level
+	testkit.Await(t, func() error { // until the registry is available
 		const schema = `{"type":"record","name":"Payment","fields":[{"name":"id","type":"long"},` +
 			`{"name":"method","type":"string"}]}`
 		resp, err := http.Post(c.url+"/registry/subjects/payments-value/versions", "application/json",

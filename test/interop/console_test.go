@@ -105,13 +105,7 @@ func mirrorForConsole(t *testing.T, addr string) {
 	on(source, "topic", "create", "legacy", "-p", "2")
 	on(source, "produce", "legacy")
 	on(source, "acl", "create", "--allow", "<script>alert(1)</script>", "--op", "read", "--topic", "legacy")
-	testkit.Await(t, func() error { // until the cluster has its level
-		out, err := exec.Command(kctl(t), "mirror", "create", "old", "--from", source, "-b", addr).CombinedOutput()
-		if err != nil {
-			return fmt.Errorf("%w: %s", err, out)
-		}
-		return nil
-	})
+	on(addr, "mirror", "create", "old", "--from", source)
 	on(source, "topic", "alter", "legacy", "-c", "retention.ms=3600000")
 }
 

@@ -91,7 +91,7 @@ func TestAMirrorOfOneTopicOpensNothingElse(t *testing.T) {
 	source.grant(allowing("*", kadm.OpRead).Topics("*").Groups("*"))
 	source.grant(allowing("intern", kadm.OpAlter).Clusters())
 	source.setQuota(kadm.AlterClientQuotaOp{Value: 1})
-	here.Eventually(func() error { // the cluster level may not have risen yet
+	here.Eventually(func() error { // until the plan shows the ACLs
 		all := here.tryCreate("all", source, true)
 		return testkit.Unless(notesName(all.AccessEffects, "", "own topic payroll"), "the plan is %+v", all)
 	})

@@ -33,15 +33,9 @@ func (s *site) tryCreate(name string, from *site, dryRun bool, pairs ...string) 
 	return plan
 }
 
-// create waits for the cluster level that mirrors need, which a new cluster reaches in a moment.
-func (s *site) create(name string, from *site, pairs ...string) (plan private.MirrorPlan) {
+func (s *site) create(name string, from *site, pairs ...string) private.MirrorPlan {
 	s.T.Helper()
-	s.Eventually(func() error {
-		if plan = s.tryCreate(name, from, false, pairs...); strings.Contains(plan.Reason, "cluster level") {
-			return plan.Err()
-		}
-		return nil
-	})
+	plan := s.tryCreate(name, from, false, pairs...)
 	s.Must(plan.Err())
 	return plan
 }

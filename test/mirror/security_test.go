@@ -225,14 +225,7 @@ func TestSecretsOfAMirrorAreNeverReadable(t *testing.T) {
 	}
 
 	here := start("")
-	var plan private.MirrorPlan
-	here.Eventually(func() error {
-		plan = here.tryCreate("old", old.site, false, old.loginPairs()...)
-		if strings.Contains(plan.Reason, "cluster level") {
-			return plan.Err()
-		}
-		return nil
-	})
+	plan := here.tryCreate("old", old.site, false, old.loginPairs()...)
 	refused(plan, plan.Failure, "openssl rand -base64 32")
 	here.Brokers[0].Stop()
 

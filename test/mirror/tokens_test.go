@@ -7,7 +7,6 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/rig"
 )
 
@@ -30,10 +29,9 @@ func TestBrokerFetchesTokensOnlyFromAllowedURLs(t *testing.T) {
 			"sasl.oauthbearer.token.endpoint.url="+url, "sasl.oauthbearer.client.id=c",
 			"sasl.oauthbearer.client.secret=s").Reason
 	}
-	here.Eventually(func() error { // a new cluster needs a moment to reach the level of mirrors
-		got := preview(issuer.URL + "/other")
-		return testkit.Unless(strings.Contains(got, "allowed.urls"), "another URL: %s", got)
-	})
+	if got := preview(issuer.URL + "/other"); !strings.Contains(got, "allowed.urls") {
+		t.Errorf("another URL: %s", got)
+	}
 	if asked.Load() > 0 {
 		t.Error("a URL that is not allowed got a request")
 	}

@@ -42,14 +42,10 @@ func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 			source.create(topic, unsynced)
 			source.produce(topic, "a", "b")
 		}
-		create := func(dryRun bool) error {
-			_, err := s.mirrors().Create(s.Ctx(), private.CreateMirrorRequest{
-				Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr}, DryRun: dryRun,
-			})
-			return err
-		}
-		testkit.Eventually(s, "the cluster has the level for mirrors", func() bool { return create(true) == nil })
-		s.Must(create(false))
+		_, err := s.mirrors().Create(s.Ctx(), private.CreateMirrorRequest{
+			Name: "old", Settings: map[string]string{"bootstrap.servers": source.Brokers[0].Addr},
+		})
+		s.Must(err)
 		s.awaitEnd("moved", 2)
 		s.cycle()
 

@@ -65,7 +65,7 @@ func TestRestoreOutlastsPowerCuts(t *testing.T) {
 			}
 			s := newSite(t, n, settings...)
 			var plan private.RestorePlan
-			testkit.Eventually(t, "the cluster has the level for a restore", func() bool {
+			testkit.Eventually(t, "the restore starts", func() bool {
 				var err error
 				plan, err = s.archives().StartRestore(s.Ctx(), q, func(archiveops.Progress) {})
 				return err == nil

@@ -37,7 +37,6 @@ func newGrowing(t *testing.T, brokers int, settings ...string) *growing {
 	g.Start()
 	g.AwaitHealth()
 	g.cl = g.client()
-	testkit.Eventually(t, "level 6", func() bool { return strings.Contains(g.status(), "cluster level 6") })
 	return g
 }
 

@@ -407,12 +407,7 @@ func readAsMirror(t *testing.T, b *proc.Broker) {
 	local := mirrorSite{t: t, Cluster: proc.NewCluster(t, 1, "offsets.topic.num.partitions=1",
 		"log.cleaner.enable=false", "mirror.metadata.refresh.interval.ms=2000")}
 	local.whole()
-	create := []string{"mirror", "create", "m", "--from", b.Addr, "--topics", "t,tail", "--groups", "g,in-txn,bystander"}
-	testkit.Eventually(t, "the cluster has the level for mirrors", func() bool {
-		_, _, status := local.Kctl(append(create, "--dry-run")...)
-		return status == 0
-	})
-	local.MustKctl(create...)
+	local.mirror(0, "create", "m", "--from", b.Addr, "--topics", "t,tail", "--groups", "g,in-txn,bystander")
 	local.awaitEqual("m")
 	local.mirror(0, "cutover", "m", "--timeout", "60s")
 	demandEqualBatches(t, batchesOf(t, local.Broker(1).Addr, "t"), batchesOf(t, b.Addr, "t"))

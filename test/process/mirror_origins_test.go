@@ -26,6 +26,8 @@ func TestStandbyOfAReleaseFailsOverAndBack(t *testing.T) {
 	main, standby := mirrorSites(t, 1, 3, proc.Options{
 		Binary: released, Settings: []string{"authorizer.class.name=karst", "super.users=User:ANONYMOUS"},
 	})
+	awaitKctl(t, main.Cluster, "\ncluster level 3\n", "cluster", "status")
+	awaitKctl(t, standby.Cluster, "\ncluster level 3\n", "cluster", "status")
 	main.topic("t", 1)
 	for _, user := range []string{"ann", "bob"} {
 		main.MustKctl("acl", "create", "--allow", user, "--op", "read", "--topic", "t")

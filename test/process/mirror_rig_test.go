@@ -50,7 +50,6 @@ func mirrorSites(t *testing.T, sources, copies int, o proc.Options) (source, loc
 	source, local = site(sources), site(copies)
 	source.whole()
 	local.whole()
-	local.awaitLevel(source)
 	return source, local
 }
 
@@ -111,15 +110,6 @@ func (s mirrorSite) mirror(status int, args ...string) string {
 		s.t.Fatalf("kctl mirror %s: status %d, want %d\n%s%s", strings.Join(args, " "), got, status, out, said)
 	}
 	return out + said
-}
-
-// awaitLevel waits until a mirror could be made. A new cluster needs a moment for that level.
-func (s mirrorSite) awaitLevel(source mirrorSite) {
-	s.t.Helper()
-	testkit.Eventually(s.t, "the cluster has the level for mirrors", func() bool {
-		_, _, status := s.Kctl("mirror", "create", "probe", "--from", source.address(), "--dry-run")
-		return status == 0
-	})
 }
 
 // awaitEqual waits until `verify` has compared all that the source holds now. It must never differ.

@@ -104,7 +104,6 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 		sessions = append(sessions, c.awaitLogin(b, "ann"))
 	}
 	other := c.awaitLogin(c.Broker(3), "bob")
-	c.demand("cluster level 6", 0, "cluster", "status")
 	began := time.Now()
 	c.demand("done", 0, "user", "revoke", "ann")
 	took := time.Since(began)

@@ -46,7 +46,6 @@ func forEachSeed(t *testing.T, first, second string, test func(*seededRun)) {
 				"mirror.metadata.refresh.interval.ms=500", "log.cleaner.backoff.ms=100",
 				"transaction.state.log.num.partitions=1", "authorizer.class.name=karst", "super.users=User:ANONYMOUS",
 			}})
-			a.awaitLevel(b)
 			test(&seededRun{
 				t: t, random: rand.New(rand.NewPCG(uint64(seed), 0)), sites: [2]namedSite{{a, first}, {b, second}},
 				seed: seed, store: store,

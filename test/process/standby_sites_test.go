@@ -100,7 +100,6 @@ func (s *service) restoreHome() {
 		}
 	}
 	s.startSite(s.home)
-	s.home.awaitLevel(s.liveSite.mirrorSite)
 	s.stepAt(s.home, "kctl backup restore --take-over, on new disks")
 	s.home.MustKctl("backup", "restore", "--take-over", "--owner-is-gone", "--yes")
 	if found, _, _ := s.home.Findings("retention-raised"); len(found) > 0 {

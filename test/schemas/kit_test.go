@@ -132,7 +132,7 @@ func (s *site) refused(method, uri, body string, code int, words string) {
 	}
 }
 
-// awaitRegistry waits for the cluster level, and for a leader of the registry's topic if it exists.
+// awaitRegistry waits for a leader of the registry's topic if it exists.
 func (s *site) awaitRegistry() {
 	s.T.Helper()
 	s.Eventually(func() error {
