@@ -263,7 +263,9 @@ func (q *requestV2) answer(w *write) error {
 	return w.answer(status, string(head), tail, func(b []byte, s recordRef) []byte {
 		offset, e := s.outcome()
 		if e == nil {
-			return fmt.Appendf(b, `{"partition":%d,"offset":%d,"error_code":null,"error":null}`, s.partition, offset)
+			b = strconv.AppendInt(append(b, `{"partition":`...), int64(s.partition), 10)
+			b = strconv.AppendInt(append(b, `,"offset":`...), offset, 10)
+			return append(b, `,"error_code":null,"error":null}`...)
 		}
 		text := e.name() + ": " + e.text
 		b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":`, failureV2(e).proxyCode())

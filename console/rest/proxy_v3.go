@@ -113,7 +113,8 @@ type streamV3 struct {
 	cluster  string
 	registry *schemaops.Client
 	body     *body
-	ahead    []byte // bytes that were read, but belong to later objects
+	piece    *bufio.Reader // reads the body; it is empty between calls of next
+	ahead    []byte        // bytes that were read, but belong to later objects
 
 	anyWritten, anyPassing bool // whether a record is written, and whether one has a passing error
 }
@@ -132,6 +133,11 @@ func (c *call) produceV3() (err error) {
 		return err
 	}
 	defer s.body.claim.Release()
+	size := pieceBytes
+	if told := c.r.ContentLength; told >= 0 {
+		size = int(min(told, pieceBytes))
+	}
+	s.piece = bufio.NewReaderSize(s.body, size)
 	_ = http.NewResponseController(c.w).EnableFullDuplex() // if it cannot, reads fail after the first line
 	for {
 		s.awaitQuota()
@@ -180,16 +186,13 @@ func failureV3(err error) []byte { return jsonLine(classify(err).proxy()) }
 // next returns the next JSON object of the body. It makes a new decoder each time, because a
 // lasting one would keep a buffer as large as the largest object.
 func (s *streamV3) next() (object []byte, err error) {
-	size := pieceBytes
-	if told := s.c.r.ContentLength; told >= 0 {
-		size = int(min(told, pieceBytes))
-	}
-	ahead, piece := bytes.NewReader(s.ahead), bufio.NewReaderSize(s.body, size)
-	decoder := textfile.NewDecoder(io.MultiReader(ahead, piece))
+	ahead := bytes.NewReader(s.ahead)
+	decoder := textfile.NewDecoder(io.MultiReader(ahead, s.piece))
 	s.body.start()
 	object, err = decoder.ReadValue()
-	last, _ := piece.Peek(piece.Buffered()) // it is in memory
+	last, _ := s.piece.Peek(s.piece.Buffered()) // it is in memory
 	s.ahead = slices.Concat(decoder.UnreadBuffer(), s.ahead[len(s.ahead)-ahead.Len():], last)
+	s.piece.Reset(s.body)
 	if refused, ok := errors.AsType[*refusal](err); ok {
 		err = refused // without the text in which jsontext wraps a read error
 	} else if bad, ok := errors.AsType[*jsontext.SyntacticError](err); ok {
