@@ -1,7 +1,6 @@
 package settings
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/karstlog/karst/internal/textfile"
@@ -14,11 +13,7 @@ func isKeyOfStoredData(option string) bool {
 	return option == "delegation.token.secret.key" || option == "karst.mirror.key"
 }
 
-func hasByteOrderMark(text string) bool {
-	return slices.ContainsFunc([]string{"\ufeff", "\xff\xfe", "\xfe\xff"}, func(mark string) bool {
-		return strings.HasPrefix(text, mark)
-	})
-}
+func hasByteOrderMark(text string) bool { return textfile.HasByteOrderMark([]byte(text)) }
 
 // valueOfFile returns the value in a file that holds nothing else, as any editor saves it. A file
 // that is no text keeps its bytes.
