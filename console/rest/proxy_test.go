@@ -169,7 +169,8 @@ func TestTheWholeBodyDecidesWhichRecordsAreWritten(t *testing.T) {
 		r.expect(postV2, `{"records":[{"value":1},{"vaule":2}],"records":[{"value":[ 3 ]}]}`, 200, "", jsonV2)
 		wantLog("=[3]")
 		const good = `{"value":{"data":[ 4 ],"type":"JSON"}}`
-		r.expect(postV3, good+`{"value":{"type":"STRING","data":"`+"\xff"+`"}}`+good+good[:len(good)-1], 200, "not UTF-8")
+		const latin1 = `{"value":{"type":"STRING","data":"` + "\xff" + `"}}`
+		r.expect(postV3, good+latin1+good+good[:len(good)-1], 200, "not UTF-8")
 		wantLog("=[4]", "=[4]")
 	})
 }

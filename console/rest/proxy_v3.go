@@ -301,7 +301,8 @@ func (s *streamV3) arrived(first []byte) iter.Seq[*recordV3] {
 		p = textfile.NewParser(ahead)
 		defer p.Close()
 		for yield(r) && p.Kind() == '{' {
-			if r = s.read(p); p.Failed() {
+			r = s.read(p)
+			if p.Failed() {
 				return
 			}
 			s.ahead = ahead[len(p.Consumed()):]

@@ -91,8 +91,8 @@ func jsonError(err error) error {
 }
 
 // Fields calls visit for each field of one JSON object, with its name in lower case, until visit
-// fails. The values share the object's memory. A repeated name is an error, and a syntax error takes
-// precedence over the error of visit. It is meant for objects with few fields.
+// fails. The values share the object's memory. A repeated name is an error, and a syntax error
+// takes precedence over the error of visit. It is meant for objects with few fields.
 func Fields(object []byte, visit func(name string, value json.RawMessage) error) (err error) {
 	p := NewParser(object)
 	defer p.Close()
@@ -104,10 +104,10 @@ func Fields(object []byte, visit func(name string, value json.RawMessage) error)
 	}
 	seen := make([]string, 0, 8)
 	for quoted := range p.Items() {
-		name := FieldName(quoted)
+		name, value := FieldName(quoted), p.Value()
 		if slices.Contains(seen, name) {
 			err = fmt.Errorf("duplicate field %s", name)
-		} else if value := p.Value(); !p.Failed() {
+		} else if !p.Failed() {
 			seen, err = append(seen, name), visit(name, value)
 		}
 		if err != nil {

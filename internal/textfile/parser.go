@@ -23,8 +23,8 @@ func NewDecoder(r io.Reader) *jsontext.Decoder { return jsontext.NewDecoder(r, l
 
 // Parser validates and splits a JSON text in one pass. The parts share the text's memory.
 //
-// After an error, every value is null and every object or array ends. Check End or Failed before you
-// act on the parts.
+// After an error, every value is null and every object or array ends. Check End or Failed before
+// you act on the parts.
 type Parser struct {
 	decoder jsontext.Decoder
 	in      bytes.Buffer // jsontext reads a bytes.Buffer in place
@@ -38,7 +38,7 @@ var parsers = sync.Pool{New: func() any { return new(Parser) }}
 
 // NewParser returns a parser for JSON in UTF-8. The caller must call Close.
 func NewParser(text []byte) *Parser {
-	// The decoder's own UTF-8 check saves a pass, but it also rejects an escaped unpaired surrogate.
+	// The decoder's UTF-8 check saves a pass, but it also rejects an escaped unpaired surrogate.
 	if bytes.Contains(text, []byte(`\u`)) {
 		return newParser(text, lenient, true)
 	}
@@ -157,7 +157,8 @@ func (p *Parser) Compact() (value, compact []byte) {
 			}
 		}
 	}
-	if value = p.text[start:end:end]; from == start {
+	value = p.text[start:end:end]
+	if from == start {
 		return value, value
 	}
 	return value, append(compact, p.text[from:end]...)

@@ -84,7 +84,8 @@ func appendItems(b []byte, p *Parser) []byte {
 	}
 	b, separator := append(b, brackets[0]), ""
 	for name := range p.Items() {
-		if b, separator = append(b, separator...), ","; name != nil {
+		b, separator = append(b, separator...), ","
+		if name != nil {
 			b = append(append(b, name...), ':')
 		}
 		b = appendItems(b, p)
@@ -93,7 +94,9 @@ func appendItems(b []byte, p *Parser) []byte {
 }
 
 func TestNestingIgnoresBracketsInStrings(t *testing.T) {
-	for text, want := range map[string]bool{`[[1],[2],{}]`: false, `["[[["]`: false, `["]]]",{"a":[]}]`: true, `[[[`: true} {
+	for text, want := range map[string]bool{
+		`[[1],[2],{}]`: false, `["[[["]`: false, `["]]]",{"a":[]}]`: true, `[[[`: true,
+	} {
 		if got := NestsDeeper([]byte(text), 2); got != want {
 			t.Errorf("%s: %t", text, got)
 		}

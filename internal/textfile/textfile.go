@@ -45,8 +45,8 @@ func HasByteOrderMark(b []byte) bool {
 	return !bytes.Equal(text, head)
 }
 
-// Decode is ToUTF8 for a text file. It rejects NUL bytes, which indicate UTF-16 without a byte order
-// mark, or a binary file.
+// Decode is ToUTF8 for a text file. It rejects NUL bytes, which indicate UTF-16 without a byte
+// order mark, or a binary file.
 func Decode(b []byte) ([]byte, error) {
 	text := ToUTF8(b)
 	if bytes.IndexByte(text, 0) >= 0 {
