@@ -384,6 +384,7 @@ func TestEmptyFollowerSkipsWhatIsArchived(t *testing.T) {
 			request, correlation := leader.next()
 			if len(request.Topics) == 0 { // the partition joins the session later
 				leader.begin(correlation, 9)
+				go (<-s.dials).ignore() // the bulk lane
 			}
 			for len(request.Topics) == 0 {
 				request, _ = leader.next()
