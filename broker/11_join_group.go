@@ -3,6 +3,7 @@ package broker
 import (
 	"errors"
 	"time"
+	"uuid"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -27,16 +28,11 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		h.replyJoinError(c, req, err)
 		return
 	}
-	fresh, err := randomMemberID()
-	if err != nil {
-		h.replyJoinError(c, req, err)
-		return
-	}
 	r := &group.Join{
 		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		ProtocolType: req.ProtocolType, Session: millis(req.SessionTimeoutMillis), Rebalance: millis(req.RebalanceTimeoutMillis),
-		Fresh: fresh, TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9, Reason: orEmpty(req.Reason),
-		Protocols: make([]group.Protocol, len(req.Protocols)),
+		Fresh: uuid.New().String(), TwoStep: req.Version >= 4, SkipAssignment: req.Version >= 9,
+		Reason: orEmpty(req.Reason), Protocols: make([]group.Protocol, len(req.Protocols)),
 	}
 	if req.Version == 0 {
 		r.Rebalance = 0
