@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
-// These tests let the last release leave a fault behind, start today's broker on its data, and follow
+// These tests let 0.2.0 leave a fault behind, start today's broker on its data, and follow
 // doctor's advice.
 
 func releasedBroker(t *testing.T, settings ...string) (*proc.Cluster, *proc.Broker) {

@@ -193,7 +193,6 @@ func TestRepairedFollowerIsCopiedAgain(t *testing.T) {
 }
 
 func TestLateReplicaKeepsItsRecordsAsideAlsoUnderThePreviousRelease(t *testing.T) {
-	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
 	s := newWorseDisk(t, "3,1")
 	s.write("t", "precious")
