@@ -27,7 +27,7 @@ type setting struct {
 	dispensable bool
 }
 
-const flagSource = "flag"
+const flagSource, setSource = "flag", "--set"
 
 // environment holds the settings found in environment variables.
 type environment struct {

@@ -65,9 +65,10 @@ type Loaded struct {
 	IgnoredVariables int
 	// CompatImage says that the process runs in the image that stands in for Kafka's images.
 	CompatImage bool
+	// FirstStart says that the data directory holds no broker yet.
+	FirstStart bool
 
-	redact       func(string) string // hides the secrets of secrets.go in a text
-	firstReading reading             // see RecordReading
+	redact func(string) string // hides the secrets of secrets.go in a text
 }
 
 // Warning is a problem that the operator should see but that does not prevent startup.
@@ -130,26 +131,40 @@ func Load(o Options) (*Loaded, error) {
 	if err := in.read(); err != nil {
 		return nil, err
 	}
-	l, err := in.load()
-	if err != nil {
-		return nil, err
+	l := in.interpretLeniently()
+	if !o.Embedded {
+		l = l.checkMigration()
 	}
 	return l.Loaded, secrets{l}.hideSecrets()
 }
 
-// interpret checks the input in one reading. refused has the dispensable sources to do without.
-func (in *input) interpret(r reading, refused map[string]bool) *loader {
+// interpretLeniently starts over as long as a source is refused at which Kafka would not stop.
+func (in *input) interpretLeniently() *loader {
+	refused := map[string]bool{}
+	for {
+		l := in.interpret(refused)
+		i := slices.IndexFunc(l.blamed, func(s setting) bool { return s.dispensable && !refused[s.source] })
+		if i < 0 {
+			return l
+		}
+		refused[l.blamed[i].source] = true
+	}
+}
+
+// interpret checks the input. refused has the dispensable sources to do without.
+func (in *input) interpret(refused map[string]bool) *loader {
 	l := &loader{
 		Loaded: &Loaded{
 			Static: map[string]string{}, Sources: map[string]string{}, Warnings: slices.Clone(in.warnings),
 			IgnoredVariables: in.env.ignored, CompatImage: in.image == imageCompat,
 		},
-		input: in, reading: r, raw: map[string]setting{}, used: map[string]bool{}, rejected: map[string]string{},
+		input: in, refused: refused, raw: map[string]setting{}, used: map[string]bool{}, rejected: map[string]string{},
 	}
-	l.merge(refused)
+	l.merge()
 	l.warnOfDifferences()
 	secrets{l}.readSecrets(false)
 	l.translateKafkaSettings()
+	l.FirstStart = !l.existing
 	l.checkKindOfFile()
 	l.checkInitialTopics()
 	old := &outdatedReview{loader: l}
@@ -252,7 +267,7 @@ func splitSets(sets []string) ([]setting, error) {
 			}
 			return nil, fmt.Errorf("--set %q: expected name=value", s)
 		}
-		out = append(out, setting{name: name, value: value, source: "--set"})
+		out = append(out, setting{name: name, value: value, source: setSource})
 	}
 	return out, nil
 }

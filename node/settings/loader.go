@@ -24,8 +24,6 @@ type input struct {
 	env      environment
 	dialect  dialect
 	warnings []Warning
-
-	ambiguous bool // an interpretation has found that another reading may give other values
 }
 
 // loader holds the state of one interpretation of the input. It collects all problems, so that the
@@ -35,8 +33,8 @@ type loader struct {
 	*input
 	raw map[string]setting // all sources merged, and the settings derived from them
 
-	reading     reading
-	unlikeKafka []config.Outdated // where this reading does not give Kafka's value
+	refused     map[string]bool   // the dispensable sources that an earlier attempt has refused
+	unlikeKafka []config.Outdated // where Kafka's value is not used, because it may be less safe
 
 	existing   bool     // the data directory holds a broker already
 	fromVoters bool     // see config.Cluster.FromVoters
@@ -114,6 +112,8 @@ func (l *loader) given(name string) bool {
 	s, ok := l.raw[name]
 	return ok && !s.derived
 }
+
+func (l *loader) isDispensable(name string) bool { return l.raw[name].dispensable }
 
 func (l *loader) isTrue(name string) bool { return strings.EqualFold(l.value(name), "true") }
 
@@ -196,9 +196,9 @@ func (l *loader) refuse(text string, names ...string) {
 
 // refuseAtFirstStart rejects settings, but only at a broker's first start. A broker that has data,
 // or that a program embeds, may have run with these settings under an earlier version; an upgrade
-// must not stop it, so it gets a warning.
+// must not stop it, so it gets a warning. A dispensable source is dropped at every start.
 func (l *loader) refuseAtFirstStart(text string, names ...string) {
-	if l.isDispensable(names...) && l.reading != asBefore || !l.existing && !l.o.Embedded {
+	if slices.ContainsFunc(names, l.isDispensable) || !l.existing && !l.o.Embedded {
 		l.refuse(text, names...)
 		return
 	}

@@ -13,7 +13,7 @@ import (
 // A setting can be given several times: in several sources, and under several names, such as
 // log.retention.ms and log.retention.hours. Kafka's images write their variables into one file, so
 // a later source replaces only the same name, and then the finest unit wins. Karst's own sources
-// replace all names. See reading.go for the brokers that do not follow Kafka in this.
+// replace all names. So does a KAFKA_ variable if Kafka's choice may weaken a protection.
 
 // layer is a kind of source, in rising order of precedence.
 type layer int8
@@ -27,18 +27,15 @@ const (
 )
 
 // merge fills l.raw, without the sources that an earlier attempt has refused.
-func (l *loader) merge(refused map[string]bool) {
-	rivals := map[string][]setting{}
+func (l *loader) merge() {
 	for _, s := range l.settings {
-		if s.dispensable && refused[s.source] {
+		if s.dispensable && l.refused[s.source] {
 			l.warn("this environment variable is ignored, because its value is not valid for "+s.name, s.source)
-			continue
 		}
-		first := namesOf(s.name)[0]
-		rivals[first] = append(rivals[first], s)
 	}
+	rivals := l.rivals(l.refused)
 	for _, name := range slices.Sorted(maps.Keys(rivals)) {
-		chosen := l.choose(rivals[name], refused)
+		chosen := l.choose(rivals[name])
 		for _, s := range chosen {
 			l.raw[s.name] = s
 		}
@@ -46,31 +43,47 @@ func (l *loader) merge(refused map[string]bool) {
 	}
 }
 
-// choose returns the settings that stay of the rivals for one option. The first one counts.
-func (l *loader) choose(rivals []setting, refused map[string]bool) []setting {
-	before, kafkas := survivors(rivals, func(setting) bool { return true }), l.readAsKafka(rivals)
-	old, kafka := before[0], kafkas[0]
-	if old.meaning() == kafka.meaning() {
-		return before
+// rivals groups the settings by option, without the dispensable ones that were refused.
+func (in *input) rivals(refused map[string]bool) map[string][]setting {
+	rivals := map[string][]setting{}
+	for _, s := range in.settings {
+		if !s.dispensable || !refused[s.source] {
+			first := namesOf(s.name)[0]
+			rivals[first] = append(rivals[first], s)
+		}
 	}
-	l.ambiguous = true
-	if refused[old.source] || l.reading.takes(kafka, old) {
+	return rivals
+}
+
+// choose returns the settings that stay of the rivals for one option. The first one counts.
+func (l *loader) choose(rivals []setting) []setting {
+	literals, kafkas := literalSurvivors(rivals), l.readAsKafka(rivals)
+	literal, kafka := literals[0], kafkas[0]
+	if literal.meaning() == kafka.meaning() {
+		return literals
+	}
+	if l.refused[literal.source] || !mayWeakenProtection(kafka, literal) {
 		return kafkas
 	}
 	o := config.Outdated{
-		Name: old.name, Source: config.SourceStatic,
-		Reason: fmt.Sprintf("Karst uses %s, whereas Kafka would use %s", old.origin(), kafka.origin()),
+		Name: literal.name, Source: config.SourceStatic,
+		Reason: fmt.Sprintf("Karst uses %s, whereas Kafka would use %s", literal.origin(), kafka.origin()),
 		Fix:    "the two values conflict, so remove the unwanted one on every broker",
 	}
-	if old.source == kafka.source {
-		o.Reason = "Karst preserves the backslashes in " + old.source + ", whereas Kafka's container images remove " +
-			"one level of escaping"
-		o.Fix = "set the intended value in " + ownVariableOf(old.name) + ", which is read literally"
+	if literal.source == kafka.source {
+		o.Reason = "Karst preserves the backslashes in " + literal.source + ", whereas Kafka's container images " +
+			"remove one level of escaping"
+		o.Fix = "set the intended value in " + ownVariableOf(literal.name) + ", which is read literally"
 	}
 	l.warn(o.Reason+"; "+o.Fix, o.Name)
 	l.unlikeKafka = append(l.unlikeKafka, o)
-	before[0].dispensable = old.source == kafka.source
-	return before
+	literals[0].dispensable = literal.source == kafka.source
+	return literals
+}
+
+// literalSurvivors is survivors by the rules of Karst's own sources.
+func literalSurvivors(rivals []setting) []setting {
+	return survivors(rivals, func(setting) bool { return true })
 }
 
 // survivors returns the last setting of each name, the finest unit first. A setting also removes
@@ -123,21 +136,18 @@ func (in *input) isKafkas(s setting) bool {
 	return s.layer <= inKafkaVariable || s.layer == inSet && in.o.AsKafka
 }
 
-// takes reports whether Kafka's value replaces the different one of earlier releases.
-func (r reading) takes(kafka, old setting) bool {
-	o, _ := config.Lookup(config.ScopeBroker, old.name)
-	switch {
-	case r == asBefore:
-		return false
+// mayWeakenProtection reports whether Kafka's value may be less safe than the literal one.
+func mayWeakenProtection(kafka, literal setting) bool {
+	switch o, _ := config.Lookup(config.ScopeBroker, literal.name); {
 	case o.Sensitive:
-		return r == asKafka && kafka.meaning() != ""
-	case isProtection(old.name) && old.source == kafka.source:
+		return kafka.meaning() == ""
+	case !isProtection(literal.name):
+		return false
+	case literal.source == kafka.source:
 		// Without its backslash, \. in a rule matches more, and \, in a name means another user.
-		return !strings.Contains(intendedEscapes.Replace(old.value), `\`)
-	case isProtection(old.name), r == asJoiner && (isRetention(old.name) || strings.HasPrefix(old.name, "log.clean")):
-		return isSafer(kafka, old)
+		return strings.Contains(intendedEscapes.Replace(literal.value), `\`)
 	}
-	return true
+	return !isSafer(kafka, literal)
 }
 
 var intendedEscapes = strings.NewReplacer(`\\`, "", "\\\n", "", "\\\r", "", `\:`, "", `\=`, "", `\u`, "")
@@ -221,7 +231,7 @@ func (s setting) meaning() string {
 func (s setting) origin() string {
 	value := ""
 	if o, _ := config.Lookup(config.ScopeBroker, s.name); o.Type == config.TypeInt || o.Type == config.TypeLong {
-		if number, err := o.Canonical(s.value); err == nil {
+		if number, err := o.Canonical(s.value); err == nil && !s.secret {
 			value = "=" + number
 		}
 	}

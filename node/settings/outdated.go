@@ -28,7 +28,7 @@ type outdatedReview struct {
 // reportMisreadValue refuses or reports one value that an earlier release misread.
 func (l *outdatedReview) reportMisreadValue(o config.Outdated) {
 	founds := l.isFirstStart() && !l.mayJoin()
-	if l.isDispensable(o.Name) && l.reading == asKafka || founds {
+	if l.isDispensable(o.Name) || founds {
 		l.reject(o, o.Name)
 		return
 	}

@@ -231,6 +231,9 @@ func (b *Broker) AddSettings(settings ...string) {
 	b.o.Settings = slices.Concat(b.o.Settings, settings)
 }
 
+// AddEnv adds name=value environment variables for the next start.
+func (b *Broker) AddEnv(variables ...string) { b.o.Env = slices.Concat(b.o.Env, variables) }
+
 // EncryptPeers encrypts the cluster port and the gossip from the next start on. One file has the
 // broker's key and certificate, and the other the certificate of the authority.
 func (b *Broker) EncryptPeers(pem, authority string) {

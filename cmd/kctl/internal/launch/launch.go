@@ -85,10 +85,12 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 			return err
 		}
 	}
-	if err := loaded.RecordReading(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
-		return &exit.Error{Err: err, Advice: node.FullDiskAdvice}
-	} else if err != nil {
-		return explainStartError(err, loaded)
+	if loaded.FirstStart {
+		if err := loaded.RecordInterpretation(vfs.OS()); errors.Is(err, syscall.ENOSPC) {
+			return &exit.Error{Err: err, Advice: node.FullDiskAdvice}
+		} else if err != nil {
+			return explainStartError(err, loaded)
+		}
 	}
 	tuneMemory(loaded.Broker.Process.MemoryLimit)
 	n := node.New(node.Options{
@@ -108,6 +110,11 @@ func RunBroker(ctx context.Context, s *ui.Session, loaded *settings.Loaded, asKa
 	case err := <-done:
 		return explainStartError(err, loaded)
 	case <-n.Ready():
+	}
+	// An existing directory is migrated only now. A process that fails to start, for example because
+	// the directory is in use, may not have the broker's real environment.
+	if err := loaded.RecordInterpretation(vfs.OS()); err != nil {
+		log.Warn("failed to record the migration of the settings; the next startup repeats it", "err", err)
 	}
 	hideFromGit(loaded.Broker.Data)
 	releasing, stopReleasing := context.WithCancel(ctx)
