@@ -247,7 +247,7 @@ func TestLossOfTheOnlyReplicaIsToldUntilItIsDismissed(t *testing.T) {
 	s.MustKctl("partition", "reassign", "t", "--to", "1", "--yes", "--wait")
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
-	s.dismiss("t-0 may have lost an unknown number of records starting at offset 0", "the log was missing when")
+	s.dismiss("t-0 may have lost an unknown number of records starting at offset 0", "came back without the log")
 	s.Broker(3).Kill()
 	s.Broker(3).Start()
 	s.AwaitNoFinding("records-lost")

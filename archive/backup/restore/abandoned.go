@@ -21,17 +21,19 @@ func (c *chooser) warnOfAbandoned(ctx context.Context, in *plan.Input) error {
 	}
 	chosen := c.Main().PointHead
 	if c.line.Abandons(chosen) {
-		warn("A take-over or a claim has abandoned the backup %s. The object store's owner may have other "+
-			"records at its offsets.", chosen)
+		warn("Backup %s is abandoned, because a takeover or `kctl store claim` continued from an earlier state. The "+
+			"cluster that now owns the object store may have different records at the same offsets.", chosen)
 	} else if c.line.Doubts(chosen) {
-		warn("It is unknown whether the object store's owner continues the backup %s, or has abandoned it.", chosen)
+		warn("Cannot determine whether backup %s was abandoned by a takeover or `kctl store claim`. If it was, the "+
+			"cluster that now owns the object store may have different records at the same offsets.", chosen)
 	}
 	if c.q.Point != "" || !c.history.LeftOut() {
 		return nil
 	}
 	w, err := c.all.Search(ctx, c.q.AtMs, func(w points.Window) (bool, error) { return len(w.Heads) > 0, nil })
 	if h, ok := archive.ChoosePoint(w.Heads, c.q.AtMs, c.q.Partial); ok && c.line.Abandons(h) {
-		warn("A take-over or a claim has abandoned a later backup, so that is passed over. --point %s restores it.", h)
+		warn("A newer backup was skipped because it is abandoned: a takeover or `kctl store claim` continued from an "+
+			"earlier state. To restore that backup instead, use --point %s.", h)
 		in.PassesAbandoned = !h.Partial && h.Name.Generation == chosen.Name.Generation
 	}
 	return err

@@ -105,9 +105,9 @@ func (c *copier) checkPieces(ctx context.Context, l *layout, limit int64) error 
 		return nil
 	}
 	return c.proposeChange(ctx, func(_ *metadata.Image, change *metadata.AlterRestore) error {
-		plan.AddNote(&change.Restore, c.local.Topic(), fmt.Sprintf("The older records of %s are in the object store, "+
-			"but it is unknown whether they are intact: a take-over reads %s in all. "+
-			"`kctl backup verify --deep` reads them.",
+		plan.AddNote(&change.Restore, c.local.Topic(), fmt.Sprintf("The older records of topic %s are in the object "+
+			"store but were not checked for corruption, because a takeover verifies only the newest records, about "+
+			"%s across all partitions. To verify the rest, run `kctl backup verify --deep`.",
 			c.local.Topic(), humanize.Size(checkBytes)))
 		return nil
 	})

@@ -160,7 +160,8 @@ func (c *chooser) readPlanInput(ctx context.Context, in *plan.Input) error {
 	in.Source, in.Heads, in.Newest, in.Line = c.Source, c.Heads, c.Last().Image, c.line
 	for _, u := range c.skipped(c.Main().Name.Stamp) {
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
-			"The backup %s cannot be read (%v), so an earlier one is restored.", archive.FormatName(u.Name), u.Err)})
+			"Backup %s cannot be read, so an earlier one is restored. The error was: %v.",
+			archive.FormatName(u.Name), u.Err)})
 		in.Skipped = u.Err
 	}
 	if err := c.warnOfAbandoned(ctx, in); err != nil {

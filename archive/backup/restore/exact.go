@@ -30,7 +30,8 @@ func (c *chooser) checkExact(ctx context.Context, in *plan.Input) error {
 			}
 		case metadata.IsOwn(t.Name):
 			in.Warnings = append(in.Warnings, metadata.RestoreNote{
-				Text: fmt.Sprintf("%s was compacted after that time, so groups may get earlier offsets.", t.Name),
+				Text: fmt.Sprintf("Topic %s was compacted after the time given with --at, so groups may be restored "+
+					"with older offsets and process some records again.", t.Name),
 			})
 		default:
 			return archive.Refusedf("--exact cannot restore topic %s, because compaction has since removed records "+

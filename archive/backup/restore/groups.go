@@ -57,8 +57,9 @@ func (a *attempt) commitOffsetsAndOpen(ctx context.Context, r *metadata.Restore,
 			notes = append(notes, text)
 		}
 		if g := (*a.groups)[i]; g.Finished > 0 && result.GetOutcome() == wire.PbGroupCopied_DONE {
-			notes = append(notes, fmt.Sprintf("The share group %q will run about %s again, because it gets only its "+
-				"start offsets. If that does harm, move them with `kctl group reset` before its workers start.",
+			notes = append(notes, fmt.Sprintf("Share group %q will receive records that it has already processed "+
+				"(about %s), because only its start offsets are restored. If duplicates are a problem, move the "+
+				"offsets with `kctl group reset` before you start its consumers.",
 				g.ID, humanize.Count(g.Finished, "finished job")))
 		}
 	}
@@ -80,8 +81,9 @@ func missingGroupSettings(groups []extras.RestoredGroup, backup, here *metadata.
 			}
 		}
 		if len(missing) > 0 {
-			notes = append(notes, fmt.Sprintf("The group %q lacks settings that it has in the backup: %s. "+
-				"Set them with `kctl config set group` before its members start.", g.ID, strings.Join(missing, " ")))
+			notes = append(notes, fmt.Sprintf("Group %q has settings in the backup that are not set in this cluster: "+
+				"%s. Set them with `kctl config set group` before you start the group's consumers.",
+				g.ID, strings.Join(missing, " ")))
 		}
 	}
 	return notes
@@ -99,7 +101,8 @@ func (a *attempt) recordLostOffsets(ctx context.Context, losses []offsetsLoss) e
 		for _, l := range losses {
 			plan.AddLoss(&c.Restore, l.topic, l.partition, l.Closed)
 		}
-		plan.AddNote(&c.Restore, "", "Commits of offsets are lost, so groups may get earlier offsets, or none.")
+		plan.AddNote(&c.Restore, "", "Some offset commits cannot be read from the backup, so groups may be restored "+
+			"with older offsets or with no offsets.")
 		return nil
 	})
 }

@@ -58,8 +58,9 @@ func (s *Service) checkOwnerIsGone(ctx context.Context, owner archive.Owner, in 
 	if silence.Owner != owner || in.NewestMillis > silence.TimeMillis+points.WatchTime.Milliseconds() {
 		age := time.Duration(max(0, in.NowMillis-in.NewestMillis)) * time.Millisecond
 		in.Warnings = append(in.Warnings, metadata.RestoreNote{Text: fmt.Sprintf(
-			"It is unknown whether the object store's owner still runs: it gives no signs of life, "+
-				"as earlier releases do not. Its newest object is %s old. Make sure that it is stopped.",
+			"Cannot determine whether the cluster that owns the object store is still running, because it writes no "+
+				"heartbeats, which is normal for older versions. Its newest object is %s old. Make sure that the old "+
+				"cluster is stopped.",
 			humanize.Duration(age))})
 	}
 	return nil

@@ -110,8 +110,9 @@ func (c Closed) Filler(epoch metadata.LeaderEpoch) []byte {
 // may be recorded again.
 func AddLoss(r *metadata.Restore, topic string, partition int32, c Closed) {
 	for _, first := range c.Unknown {
-		AddNote(r, topic, fmt.Sprintf("%s-%d may have lost the marker of the transaction that begins at offset %d. "+
-			"Readers with read_committed may not get its records.", topic, partition, first))
+		AddNote(r, topic, fmt.Sprintf("Partition %s-%d may have lost the commit or abort marker of the transaction "+
+			"that begins at offset %d. Consumers with isolation.level=read_committed may not receive that "+
+			"transaction's records.", topic, partition, first))
 	}
 	all := append(slices.Clone(r.Lost), metadata.RestoreLoss{
 		Topic: topic, Partition: partition, Start: c.Start, End: c.End, Cause: strings.ToValidUTF8(c.Cause.Error(), "?"),

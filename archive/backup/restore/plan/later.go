@@ -18,9 +18,6 @@ import (
 // the user accepts that with --partial. That flag adopts all there is, also of topics that are only
 // backed up, and of topics and partitions that no backup knows. A note names whatever is left.
 
-// partialAdopts says "begins", because a restore that is resumed with --partial keeps its plan.
-const partialAdopts = "A take-over that begins with --partial adopts them"
-
 // TakesNewest reports whether a request is for a take-over of the store's newest state.
 func TakesNewest(q private.RestoreRequest) bool { return q.TakeOver && q.Point == "" && q.AtMs == 0 }
 
@@ -61,7 +58,8 @@ func (p *planner) withLaterPartitions(t Topic) Topic {
 	if n <= len(t.Partitions) || metadata.IsOwn(t.Name) {
 		return t
 	} else if !p.Request.Partial {
-		p.warnf(t.Name, "The partitions that %s got after the backup are left behind. %s.", t.Name, partialAdopts)
+		p.warnf(t.Name, "Partitions that were added to topic %s after the backup are not restored. To restore them, "+
+			"start the takeover with --partial; adding the flag on resume does not recover them.", t.Name)
 		return t
 	}
 	added := slices.Repeat(t.Partitions[:1], n-len(t.Partitions))
@@ -78,8 +76,8 @@ func (p *planner) planLaterTopics() error {
 		}
 		name := "recovered-" + id.String()
 		if !p.Request.Partial {
-			p.warnf("", "The topic with the id %s was created after the backup. Its records are left behind. "+
-				"%s as the topic %s.", id, partialAdopts, name)
+			p.warnf("", "The topic with ID %s was created after the backup and is not restored. To restore it as "+
+				"topic %s, start the takeover with --partial; adding the flag on resume does not recover it.", id, name)
 			continue
 		}
 		p.warnf(name, "The topic with the id %s was created after the backup, so its name and settings are unknown. "+
@@ -105,8 +103,9 @@ func (p *planner) tierIfLater(t Topic, configs map[string]string, settings confi
 		"remote.storage.enable": "true", "cleanup.policy": "delete", retentionMs: "-1", "retention.bytes": "-1",
 		"local.retention.ms": "86400000",
 	})
-	p.warnf(t.Name, "%s began to upload after the backup. It is tiered, and keeps all records until you set "+
-		"its retention.", t.Name)
+	p.warnf(t.Name, "Topic %s started uploading records to the object store after the backup. It is restored with "+
+		"tiered storage enabled and unlimited retention, so it keeps all records until you set a retention limit.",
+		t.Name)
 	return true
 }
 
@@ -145,7 +144,8 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Poi
 				t.Name, i, end, archive.Range{Start: end, End: later.WithPieces.End})
 		}
 		if later.Unreadable {
-			p.warnf(t.Name, "%s-%d may lack records from offset %d on: a later upload cannot be read.", t.Name, i, end)
+			p.warnf(t.Name, "Partition %s-%d may be missing records from offset %d onward, because an object that "+
+				"was uploaded after the backup cannot be read.", t.Name, i, end)
 		}
 	}
 	p.warnOfLater(t.Name, left, beyond, transactions)
@@ -155,15 +155,16 @@ func (p *planner) adoptedPointers(t Topic, a config.TopicArchive) []metadata.Poi
 func (p *planner) warnOfLater(topic string, left, beyond, transactions bool) {
 	switch {
 	case left && !p.Request.Partial:
-		p.warnf(topic, "Records that %s uploaded after the backup are left behind. %s, which may "+
-			"split transactions.", topic, partialAdopts)
+		p.warnf(topic, "Records of topic %s that were uploaded after the backup are not restored. To restore them, "+
+			"start the takeover with --partial; adding the flag on resume does not recover them. With --partial, "+
+			"transactions may be restored incompletely.", topic)
 	case left:
-		p.warnf(topic, "Records that %s uploaded after the backup are left behind.", topic)
+		p.warnf(topic, "Some records of topic %s that were uploaded after the backup are not restored.", topic)
 	}
 	switch {
 	case beyond && transactions:
-		p.warnf(topic, "%s also gets what it uploaded after the backup. Transactions of that time may be split, and "+
-			"those without a marker are aborted.", topic)
+		p.warnf(topic, "The restore of topic %s also includes records uploaded after the backup. Transactions that "+
+			"ran after the backup may be restored incompletely, and those without a commit marker are aborted.", topic)
 	case beyond:
 		p.notef(topic, "The restore of %s also includes records uploaded after the backup.", topic)
 	}

@@ -15,8 +15,9 @@ func (p *planner) setRegistryOwnership(t Topic, name string, configs map[string]
 		delete(configs, config.RegistryOwner)
 	case !t.BackedUp():
 		delete(configs, config.RegistryOwner)
-		p.warnf(name, "The schemas are not in the backup, so the registry stays read-only. After `kctl schema adopt`, "+
-			"import them with their ids: new schemas would get the ids of restored records.")
+		p.warnf(name, "The schemas are not in the backup, so the schema registry is read-only. Run `kctl schema "+
+			"adopt` to make it writable, and import the schemas with their original IDs before any client registers "+
+			"a schema. Otherwise, a new schema can receive an ID that restored records already use.")
 	}
 }
 
