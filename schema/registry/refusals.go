@@ -2,7 +2,6 @@ package registry
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -26,11 +25,10 @@ func (u *userCall) countDenial(q acl.Request) {
 
 // countRefusal enters an answer into the broker's ledger of refusals, if it is one.
 func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time.Time) {
-	if a.Status == http.StatusOK || ctx.Err() != nil {
+	e := a.Err
+	if e == nil || ctx.Err() != nil {
 		return
 	}
-	var e state.Error
-	_ = json.Unmarshal(a.Body, &e) // routes.Refusal has written it
 	r := refusal.Refusal{
 		Caller: u.who.Caller(u.clientID), Request: "Registry", Error: refusal.HTTPError(a.Status),
 		Reason: fmt.Sprintf("error %d: %s", e.Code, e.Message), Name: u.method + " " + u.path, Waited: time.Since(began),
@@ -47,7 +45,7 @@ func (u *userCall) countRefusal(ctx context.Context, a routes.Answer, began time
 		r.Class = refusal.Step
 	case e.Code == state.CodeNoConfig, e.Code == state.CodeNoMode: // the subject has no setting of its own
 		r.Class = refusal.Step
-	case e.Message == state.Busy().Error(): // karst.memory.limit, which one client's calls can reach
+	case e.Busy: // karst.memory.limit, which one client's calls can reach
 		r.Class = refusal.Client
 	}
 	u.o.Refusals.Add(r)

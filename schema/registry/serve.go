@@ -33,11 +33,11 @@ func (s *Service) API() protocol.API {
 		u.clientID = c.ClientID()
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
-		a := u.answer(c.Ctx(), q)
+		a := u.serve(c.Ctx(), q)
 		if q.Method != http.MethodGet { // kctl and the console also look for schemas that need not exist
-			u.countRefusal(c.Ctx(), routes.Answer{Status: a.Status, Body: a.Body}, c.Received())
+			u.countRefusal(c.Ctx(), a, c.Received())
 		}
-		private.Schemas.Reply(c, a)
+		private.Schemas.Reply(c, u.encode(a))
 	})
 }
 
@@ -45,11 +45,10 @@ func (s *Service) API() protocol.API {
 func (s *Service) Serve(ctx context.Context, who protocol.Identity, q private.SchemaCall) private.SchemaAnswer {
 	u := s.newUser(who, q.Method, q.URI)
 	defer u.reservation.Release()
-	return u.answer(ctx, q)
+	return u.encode(u.serve(ctx, q))
 }
 
-func (u *userCall) answer(ctx context.Context, q private.SchemaCall) private.SchemaAnswer {
-	a := u.serve(ctx, q)
+func (u *userCall) encode(a routes.Answer) private.SchemaAnswer {
 	return private.SchemaAnswer{Status: a.Status, Body: a.Body, AllPatterns: u.AllPatterns()}
 }
 

@@ -57,6 +57,7 @@ type Call struct {
 type Answer struct {
 	Status int
 	Body   []byte
+	Err    *state.Error // the error that Body encodes, or nil
 }
 
 // route is one HTTP method and path pattern of the API. A segment in braces matches any segment.
@@ -135,13 +136,13 @@ func serveBody(ctx context.Context, b Backend, c Call, readBody func() ([]byte, 
 	if err != nil {
 		return Refusal(err)
 	}
-	return Answer{http.StatusOK, body}
+	return Answer{Status: http.StatusOK, Body: body}
 }
 
 // Refusal returns the answer for an error. One that is no *state.Error is an internal error.
 func Refusal(err error) Answer {
 	e := state.AsError(err)
-	return Answer{e.Status(), state.JSON(e)}
+	return Answer{Status: e.Status(), Body: state.JSON(e), Err: e}
 }
 
 // serve splits the path before it unescapes it, because subjects have slashes and dots.

@@ -41,6 +41,8 @@ type Error struct {
 	Message string `json:"message"`
 	// Denied is the permission that the user lacks, for the audit log. Only CodeDenied has one.
 	Denied *Need `json:"-"`
+	// Busy means that the call was rejected for lack of memory.
+	Busy bool `json:"-"`
 }
 
 // Errorf returns an *Error.
@@ -91,5 +93,7 @@ func NotOwned(topic string) error {
 
 // Busy refuses a call that has got no memory in time.
 func Busy() error {
-	return Errorf(CodeNoLeader, "The registry is busy with other large requests; try again later")
+	return &Error{
+		Code: CodeNoLeader, Busy: true, Message: "The registry is busy with other large requests; try again later",
+	}
 }

@@ -79,7 +79,10 @@ func (v View) deniedError(n Need) error {
 	case v.hiddenTopic:
 		resource = fmt.Sprintf("the topic %q", v.aliasTopic)
 	}
-	return &Error{CodeDenied, fmt.Sprintf("Access denied: this operation requires %s on %s", n.Operation, resource), &n}
+	return &Error{
+		Code: CodeDenied, Denied: &n,
+		Message: fmt.Sprintf("Access denied: this operation requires %s on %s", n.Operation, resource),
+	}
 }
 
 // mayRead reports whether the user may describe the subject of a version, or may read a version
@@ -114,8 +117,10 @@ func (v View) firstReadable(entries []*entry) (*entry, error) {
 	}
 	if best == nil {
 		n := permissionFor(Describe, slices.MinFunc(entries, byName).subject)
-		return nil, &Error{CodeDenied, "Access denied: this operation requires Describe on a topic whose subject " +
-			"contains the schema", &n}
+		return nil, &Error{
+			Code: CodeDenied, Denied: &n,
+			Message: "Access denied: this operation requires Describe on a topic whose subject contains the schema",
+		}
 	}
 	return best, nil
 }
