@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/protocol/batch"
@@ -50,6 +51,16 @@ func TestProduceByTopicID(t *testing.T) {
 			t.Errorf("%s/%d: error %d, want %d", q.id, q.index, p.ErrorCode, q.want)
 		}
 	}
+}
+
+func TestOversizedBatchIsRecordedWithItsCause(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	r.topic("t", 1, map[string]string{"max.message.bytes": "1000"})
+	r.dial().produce(9, -1, part{"t", 0, plain(t, 100)})
+	testkit.Eventually(t, "the ledger has the cause", func() bool {
+		streaks := r.ledger.Begun()
+		return len(streaks) > 0 && streaks[0].BatchTooLarge
+	})
 }
 
 func TestProduceRefusals(t *testing.T) {

@@ -41,6 +41,7 @@ type rig struct {
 	set    *replica.Set
 	im     *metadata.Image
 	srv    *protocol.Server
+	ledger *refusal.Ledger
 	faults *vfs.Faulty
 	ids    atomic.Int64
 }
@@ -91,6 +92,7 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		r.fetch.check = o.check
 	}
 	counts := Refusals{refusal.NewLedger(time.Now, slog.New(slog.DiscardHandler), prometheus.NewRegistry()), r.set.Image}
+	r.ledger = counts.Ledger
 	r.srv, err = protocol.NewServer(protocol.ServerOptions{
 		Ledger: counts.Ledger, Refused: counts.Count, TopicName: counts.TopicName,
 		APIs: b.APIs(), Listeners: []protocol.ListenerOptions{{Name: "PLAINTEXT", Addr: "127.0.0.1:0"}}, NodeID: 1, Poison: !o.disk,

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestRecoveryCutsTheArchiveWithTheLog(t *testing.T) {
@@ -79,8 +80,11 @@ func TestOlderRecordsOfTheSourceAreLeftToRecovery(t *testing.T) {
 		t.Errorf("the obstacle is %+v", o)
 	}
 	losses := c.do(c.target().Recover(Recovery{Source: c.source, Progress: progress})).Losses
-	if len(losses) != 1 || !losses[0].Anew || !LosesNothing(losses[0]) {
-		t.Errorf("recover: %+v", losses)
+	if len(losses) != 1 || !losses[0].Anew || !LosesNothing(private.MirrorLoss{Cause: losses[0].Cause}) {
+		t.Fatalf("recover: %+v", losses)
+	}
+	if !LosesNothing(private.MirrorLoss{Reason: losses[0].Reason}) {
+		t.Errorf("the previous release does not recognize %q", losses[0].Reason)
 	}
 }
 

@@ -11,8 +11,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
 // Store is the object store as tiering, backup and restore use it. Names are relative to the
@@ -82,7 +80,7 @@ var (
 )
 
 // ErrThrottled is the temporary error with which a store asks for fewer requests.
-var ErrThrottled = errors.New(fixedtext.StoreThrottles)
+var ErrThrottled = errors.New("the object store throttles requests")
 
 // Op is a kind of request, as errors and metrics name it.
 type Op string

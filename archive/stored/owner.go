@@ -8,7 +8,6 @@ import (
 	"github.com/karstlog/karst/archive"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
 // ReadOwner reads which cluster owns the store. It returns the zero Owner if there is no owner
@@ -38,14 +37,17 @@ func CheckOwner(ctx context.Context, store Store, im *metadata.Image) error {
 	case have.Cluster != im.ClusterID():
 		return Foreign(have, im)
 	case have != archive.OwnerOf(im) || metadata.ArchivesOf(im).Claim().State != metadata.ClaimHeld:
-		return archive.Refusedf("this cluster does not currently own its object store (generation %d); unless "+
-			"another cluster has replaced this one, %s", have.Generation, fixedtext.RunStoreClaim)
+		return fmt.Errorf("%w (generation %d); unless another cluster has replaced this one, run kctl store claim",
+			ErrNotOwner, have.Generation)
 	}
 	return nil
 }
 
+// ErrNotOwner means that the cluster must take ownership of its own object store again.
+var ErrNotOwner = archive.Refusedf("this cluster does not currently own its object store")
+
 // ErrCancelled is why a cluster does not use its store while TakeOverCancelled is true.
-var ErrCancelled = archive.Refusedf(fixedtext.TakeOverCancelled + ", so this cluster does not own its object store; " +
+var ErrCancelled = archive.Refusedf("the take-over was cancelled, so this cluster does not own its object store; " +
 	"run kctl backup restore --take-over again, or configure an empty prefix on the brokers and claim it")
 
 // TakeOverCancelled reports whether the cluster has given its store up by cancelling a take-over.

@@ -294,7 +294,7 @@ func TestClaimTakesNoAcknowledgedRecordBack(t *testing.T) {
 			time.Sleep(time.Minute)
 			_, err := p.Append(keyed(t, 0, "new", "new", 0), AppendOptions{Now: testTime})
 			problems := s.Problems()
-			if (err == nil) != c.takes || !c.takes && !strings.Contains(problems[0].Awaits.Error(), "kctl store claim") {
+			if (err == nil) != c.takes || !c.takes && !errors.Is(problems[0].Awaits, ErrUnclaimed) {
 				t.Errorf("%s: %v; problems: %+v", name, err, problems)
 			}
 			pending := metadata.Claim{State: metadata.ClaimPending, Generation: 2}

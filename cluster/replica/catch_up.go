@@ -9,7 +9,6 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/storage/commitlog"
@@ -44,10 +43,11 @@ const (
 )
 
 var (
-	errStopped   = errors.New("cancelled: the replica is no longer catching up from the object store")
-	errMore      = errors.New("more archived records remain to be copied")
-	errUnclaimed = errors.New("the object store has newer data for this partition than the cluster metadata lists: " +
-		fixedtext.RunStoreClaim)
+	errStopped = errors.New("cancelled: the replica is no longer catching up from the object store")
+	errMore    = errors.New("more archived records remain to be copied")
+	// ErrUnclaimed means that a leader waits for the cluster to take ownership of its object store.
+	ErrUnclaimed = errors.New("the object store has newer data for this partition than the cluster metadata lists: " +
+		"run kctl store claim")
 )
 
 // archiveCatchUp is the job of bringing one replica up to its archive, in one leader epoch. Only
@@ -242,7 +242,7 @@ func (c *archiveCatchUp) checkStoreOwnership(ctx context.Context, im *metadata.I
 		c.newer, err = c.p.env.remote.Newer(ctx, c.id(), PointerOf(c.p))
 	}
 	if c.newer {
-		return errUnclaimed
+		return ErrUnclaimed
 	}
 	return err
 }

@@ -567,6 +567,7 @@ type PbGroupCopied struct {
 	Outcome       PbGroupCopied_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=karst.wire.PbGroupCopied_Outcome" json:"outcome,omitempty"`
 	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
 	KnowsLacking  bool                   `protobuf:"varint,3,opt,name=knows_lacking,json=knowsLacking,proto3" json:"knows_lacking,omitempty"` // always true; 0.8.0 requires it
+	Cause         string                 `protobuf:"bytes,4,opt,name=cause,proto3" json:"cause,omitempty"`                                    // the private.Cause of the reason, if it has one
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -622,6 +623,13 @@ func (x *PbGroupCopied) GetKnowsLacking() bool {
 	return false
 }
 
+func (x *PbGroupCopied) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
 var File_offsets_proto protoreflect.FileDescriptor
 
 const file_offsets_proto_rawDesc = "" +
@@ -664,11 +672,12 @@ const file_offsets_proto_rawDesc = "" +
 	"\x06topics\x18\x04 \x03(\v2\x18.karst.wire.PbLocalTopicR\x06topics\"<\n" +
 	"\fPbLocalTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x18\n" +
-	"\amanaged\x18\x02 \x03(\x05R\amanaged\"\xb6\x01\n" +
+	"\amanaged\x18\x02 \x03(\x05R\amanaged\"\xcc\x01\n" +
 	"\rPbGroupCopied\x12;\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2!.karst.wire.PbGroupCopied.OutcomeR\aoutcome\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12#\n" +
-	"\rknows_lacking\x18\x03 \x01(\bR\fknowsLacking\"+\n" +
+	"\rknows_lacking\x18\x03 \x01(\bR\fknowsLacking\x12\x14\n" +
+	"\x05cause\x18\x04 \x01(\tR\x05cause\"+\n" +
 	"\aOutcome\x12\t\n" +
 	"\x05RETRY\x10\x00\x12\b\n" +
 	"\x04DONE\x10\x01\x12\v\n" +

@@ -87,9 +87,15 @@ func describeProblem(t replica.Problem) private.Log {
 		out.Kind, out.From, out.To, out.Reason = private.LogDamaged, t.Damage.From, t.Damage.To, t.Damage.Err.Error()
 	case t.Unopened != nil:
 		out.Kind, out.Reason = private.LogUnopened, t.Unopened.Error()
+		if ahead, ok := errors.AsType[*commitlog.EpochAheadError](t.Unopened); ok && ahead.Damage == nil {
+			out.Cause = private.CauseMetadataOlderThanLog
+		}
 	case t.Awaits != nil:
 		out.Kind, out.Reason = private.LogAwaits, t.Awaits.Error()
 		out.From, out.To = t.Awaits.End, t.Awaits.ArchiveEnd
+		if errors.Is(t.Awaits, replica.ErrUnclaimed) {
+			out.Cause = private.CauseStoreUnclaimed
+		}
 	case t.Ahead != nil:
 		out.Kind, out.From, out.To = private.LogAhead, t.Ahead.From, t.Ahead.To
 		out.Reason = fmt.Sprintf("the leader, broker %d, is missing these committed records", t.Ahead.Leader)

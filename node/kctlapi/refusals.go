@@ -21,6 +21,9 @@ func describeRefusals(streaks []refusal.Streak, who caller) (out []private.Refus
 		}
 		r := bare
 		r.Reason, r.Topic, r.Group, r.TxnID, r.Name = s.Reason, s.Topic, s.Group, s.TxnID, s.Name
+		if s.BatchTooLarge {
+			r.Cause = private.CauseBatchTooLarge
+		}
 		for _, c := range s.Clients {
 			r.Clients = append(r.Clients, describeClient(c))
 		}

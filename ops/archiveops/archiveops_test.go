@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -46,6 +48,16 @@ func TestVerifyTakesEveryStep(t *testing.T) {
 	point.errs = map[int]error{2: context.DeadlineExceeded}
 	if _, err := Verify(t.Context(), point, private.VerifyRequest{}, func(Progress) {}); err == nil {
 		t.Error("a check that broke off has passed")
+	}
+}
+
+func TestThrottledRequestIsRetried(t *testing.T) {
+	for cause, want := range map[private.Cause]bool{private.CauseStoreThrottles: true, "": false} {
+		c := Client{Client: ops.Client{Timeout: time.Hour}}
+		err := refusalError(private.Failure{Code: -1, Reason: "why", Cause: cause})
+		if got := c.retriable(err); got != want || !errors.As(err, new(*fault.Error)) {
+			t.Errorf("cause %q: retriable is %v for %v", cause, got, err)
+		}
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -22,10 +21,6 @@ const (
 	claimStore = "unless another cluster has replaced this one, take ownership of the object store with `kctl store " +
 		"claim --yes`"
 )
-
-// needsOwnership reports whether a broker's reason is that the cluster must take ownership of its
-// object store again. Brokers send only the reason's text.
-func needsOwnership(reason string) bool { return strings.Contains(reason, fixedtext.RunStoreClaim) }
 
 // ArchiveChecks lists the checks of the store, backups and restores.
 func ArchiveChecks() []Check {
@@ -122,9 +117,9 @@ func storeHalted(s *Snapshot) (out []Finding) {
 			if r.Starting && s.isStarting() {
 				severity = Info
 			}
-			if needsOwnership(r.Halted) {
+			if r.HaltedBy.Is(private.CauseStoreUnclaimed, r.Halted) {
 				fix = claimStore
-			} else if strings.Contains(r.Halted, fixedtext.TakeOverCancelled) {
+			} else if r.HaltedBy.Is(private.CauseTakeOverCancelled, r.Halted) {
 				fix = "run `kctl backup restore --take-over` to restart the takeover. To continue without the " +
 					"backups in this object store, set karst.store to an empty prefix on all brokers, and take " +
 					"ownership of that prefix with `kctl store claim`"

@@ -35,6 +35,15 @@ var archiveFaults = []example{
 		r.Store = ""
 	})},
 	{"store-halted", "local segments. Reason: why", false, reported(func(r *private.Archive) { r.Halted = "why" })},
+	{"store-halted", "`kctl store claim --yes`", false, reported(func(r *private.Archive) {
+		r.Halted, r.HaltedBy = "why", private.CauseStoreUnclaimed
+	})},
+	{"store-halted", "to restart the takeover", false, reported(func(r *private.Archive) {
+		r.Halted, r.HaltedBy = "why", private.CauseTakeOverCancelled
+	})},
+	{"leader-behind-archive", "`kctl store claim --yes`", false, logFault(private.Log{
+		Topic: "t", Kind: private.LogAwaits, Reason: "why", Cause: private.CauseStoreUnclaimed,
+	})},
 	{"upload-failing", "warning broker 2: topic t: 403 (and 1 more topic)", false, reported(func(r *private.Archive) {
 		r.Topics[0].Error = "403"
 		r.Topics = append(r.Topics, r.Topics[0])

@@ -218,6 +218,9 @@ var faults = []example{
 	})},
 	{"log-damaged", "kctl storage repair", false, logFault(private.Log{Topic: "alone", Kind: private.LogDamaged, Reason: "bad"})},
 	{"log-unopened", "t-0 on broker 2: why", false, logFault(private.Log{Topic: "t", Kind: private.LogUnopened, Reason: "why"})},
+	{"log-unopened", "do not delete this log", false, logFault(private.Log{
+		Topic: "t", Kind: private.LogUnopened, Reason: "why", Cause: private.CauseMetadataOlderThanLog,
+	})},
 	{"replicas-differ", "t:0 --away-from 2 -r 2", false, logFault(private.Log{Topic: "t", Kind: private.LogDiffers, To: 6})},
 	{"replica-ahead", "offsets 3 to 6", false, logFault(private.Log{Topic: "t", Kind: private.LogAhead, From: 3, To: 7})},
 	{"leader-behind-archive", "cannot use 2 partitions until the leader", true, onBroker2(func(n *private.Node) { n.WaitingLeaders = 2 })},
@@ -225,7 +228,7 @@ var faults = []example{
 		Topic: "t", Kind: private.LogAwaits, Reason: "why",
 	})},
 	{"retention-held", "until 2030-03-17T17:46:40Z; run `kctl topic trim t --before-offset 0:0", false, logFault(private.Log{
-		Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", Reason: "timestamps", UntilMs: 1_900_000_000_000,
+		Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", UntilMs: 1_900_000_000_000,
 	})},
 	{"retention-held", "info broker 0: the system clock jumped by 2h", false, logs(private.Logs{ClockJumpMs: 7_200_000})},
 	{"retention-held", "warning broker 0: the system clock", false, logs(private.Logs{ClockJumpMs: 5 * 86_400_000})},
@@ -423,7 +426,7 @@ func TestTrimIsAdvisedOnlyWhereItIsAllowed(t *testing.T) {
 	}{{"delete", false, true}, {"compact,delete", false, true}, {"compact", false, false}, {"delete", true, false}} {
 		s := sound()
 		s.Topics[0].CleanupPolicy, s.Topics[0].Internal = c.policy, c.internal
-		logFault(private.Log{Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps", Reason: "timestamps"})(s)
+		logFault(private.Log{Topic: "t", Kind: private.LogHeld, HeldBy: "timestamps"})(s)
 		if text := texts(s, "retention-held")[0]; strings.Contains(text, "topic trim") != c.trim {
 			t.Errorf("%+v: %s", c, text)
 		}

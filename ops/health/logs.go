@@ -8,7 +8,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -46,7 +45,7 @@ func atOffsets(l private.Log) string {
 func logsUnopened(s *Snapshot) []Finding {
 	return s.logsOfKind(private.LogUnopened, func(_ int32, l private.Log) Finding {
 		fix := "fix the cause, then restart the broker; no restart is needed if the cause is a full or stalled disk"
-		if strings.HasPrefix(l.Reason, fixedtext.MetadataOlderThanLog) {
+		if l.Cause.Is(private.CauseMetadataOlderThanLog, l.Reason) {
 			fix = "do not delete this log: it is not corrupt. Stop all brokers, and recover the metadata with kctl " +
 				"cluster recover, as described in docs/backup.md#restore-disk-snapshots"
 		}
@@ -119,7 +118,7 @@ func leadersBehindArchive(s *Snapshot) []Finding {
 	out := s.logsOfKind(private.LogAwaits, func(_ int32, l private.Log) Finding {
 		fix := "if the object store is responding, wait for the leader to download the records; otherwise run " +
 			"`kctl store check` to find the cause"
-		if needsOwnership(l.Reason) {
+		if l.Cause.Is(private.CauseStoreUnclaimed, l.Reason) {
 			fix = claimStore
 		}
 		fix += ". Alternatively, to abandon the records in the object store and make the partition available, " +

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -36,7 +35,8 @@ var refusalFaults = []example{
 	{
 		id: "clients-refused", text: "`kctl config set topic __consumer_offsets max.message.bytes=BYTES`",
 		cause: refusing(private.Refused{
-			Request: "SyncGroup", Error: "MESSAGE_TOO_LARGE", Group: "g", Current: true, Reason: new(batch.TooLargeError).Error(),
+			Request: "SyncGroup", Error: "MESSAGE_TOO_LARGE", Group: "g", Current: true,
+			Cause: private.CauseBatchTooLarge,
 		}),
 	},
 	{

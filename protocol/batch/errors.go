@@ -3,8 +3,6 @@ package batch
 import (
 	"errors"
 	"fmt"
-
-	"github.com/karstlog/karst/internal/fixedtext"
 )
 
 // ErrShort says that the bytes end inside a batch: read more, or truncate the tail.
@@ -56,7 +54,7 @@ type TooLargeError struct {
 }
 
 func (e *TooLargeError) Error() string {
-	return fmt.Sprintf("batch of %d %s of %d", e.Size, fixedtext.BatchTooLarge, e.Max)
+	return fmt.Sprintf("batch of %d bytes exceeds the limit of %d", e.Size, e.Max)
 }
 
 // UnsupportedCodecError says that the protocol version in use does not know the codec: zstd before Produce 7 and Fetch

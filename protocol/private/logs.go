@@ -108,8 +108,9 @@ type Log struct {
 	Partition int32  `json:"partition"`
 	Kind      string `json:"kind"`
 	Reason    string `json:"reason"` // the problem in words
-	From      int64  `json:"from"`   // the first offset that the problem affects
-	To        int64  `json:"to"`     // the offset after the last one that it affects
+	Cause     Cause  `json:"cause,omitempty"`
+	From      int64  `json:"from"` // the first offset that the problem affects
+	To        int64  `json:"to"`   // the offset after the last one that it affects
 	Bytes     int64  `json:"bytes"`
 	UntilMs   int64  `json:"until_ms"` // when it ends by itself, since 1970; 0: not known
 	// HeldBy is the cause of LogHeld: timestamps, replicas, transaction, room or failure.

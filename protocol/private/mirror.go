@@ -319,4 +319,5 @@ type MirrorLoss struct {
 	To     int64  `json:"to"`
 	Anew   bool   `json:"anew,omitempty"`
 	Reason string `json:"reason,omitempty"`
+	Cause  Cause  `json:"cause,omitempty"`
 }

@@ -311,6 +311,7 @@ type Done struct {
 type Failure struct {
 	Code   int16  `json:"error_code,omitempty"` // Kafka's number
 	Reason string `json:"error,omitempty"`
+	Cause  Cause  `json:"error_cause,omitempty"`
 }
 
 // Err is the refusal as an error.

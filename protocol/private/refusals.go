@@ -49,6 +49,7 @@ type Refused struct {
 	Hidden  bool     `json:"hidden,omitempty"`
 	Clients []Client `json:"clients,omitempty"`
 	Reason  string   `json:"reason,omitempty"`
+	Cause   Cause    `json:"cause,omitempty"`
 	Topic   string   `json:"topic,omitempty"`
 	Group   string   `json:"group,omitempty"`
 	TxnID   string   `json:"transactional_id,omitempty"`

@@ -51,6 +51,7 @@ type Refusal struct {
 	Class          Class
 	Reason         string // the broker's own words, without secrets or records
 	Handshake      bool   // a TLS handshake has failed
+	BatchTooLarge  bool   // the cause is an oversized batch, whichever error the client received
 
 	Topic, Group, TxnID string
 	Name                string // of anything else, such as a subject of the registry

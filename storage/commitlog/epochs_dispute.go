@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -25,8 +24,8 @@ func (e *EpochAheadError) Error() string {
 	if e.Damage != nil {
 		return e.Damage.Error()
 	}
-	return fmt.Sprintf("%s: the log has leader epoch %d, but the metadata has %d; to fix this, run kctl cluster recover",
-		fixedtext.MetadataOlderThanLog, e.Last, e.Newest)
+	return fmt.Sprintf("the metadata is older than the log: the log has leader epoch %d, but the metadata has %d; "+
+		"to fix this, run kctl cluster recover", e.Last, e.Newest)
 }
 
 // Unwrap returns Damage.

@@ -11,7 +11,6 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/internal/fixedtext"
 	"github.com/karstlog/karst/internal/tick"
 )
 
@@ -23,7 +22,7 @@ var (
 	errUnclaimed = errors.New("the cluster has not claimed ownership of the object store yet, so brokers cannot upload to it")
 	errReleased  = errors.New(
 		"the cluster released ownership of the object store during a recovery or a cancelled takeover; " +
-			fixedtext.RunStoreClaim)
+			"run kctl store claim")
 	errOwnerUnchecked = errors.New("this broker has not yet checked which cluster owns the object store")
 )
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/karstlog/karst/archive/stored"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
@@ -16,6 +17,12 @@ import (
 func (u *Uploader) Status(q private.ArchiveRequest) (a private.Archive) {
 	if err := u.o.Owner.Halted(); err != nil {
 		a.Halted, a.Starting = err.Error(), errors.Is(err, errUnclaimed) || errors.Is(err, errOwnerUnchecked)
+		switch {
+		case errors.Is(err, errReleased), errors.Is(err, stored.ErrNotOwner):
+			a.HaltedBy = private.CauseStoreUnclaimed
+		case errors.Is(err, stored.ErrCancelled):
+			a.HaltedBy = private.CauseTakeOverCancelled
+		}
 	}
 	im := u.o.Replicas.Image()
 	topics := im.Topics()

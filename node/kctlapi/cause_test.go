@@ -1,0 +1,51 @@
+package kctlapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+
+	"github.com/karstlog/karst/archive/objects"
+	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/protocol/refusal"
+	"github.com/karstlog/karst/storage/commitlog"
+)
+
+func TestResponsesCarryTheirCause(t *testing.T) {
+	check := func(want, got private.Cause, text string) {
+		t.Helper()
+		if got != want {
+			t.Errorf("%q has the cause %q, want %q", text, got, want)
+		}
+		if want != "" && !private.Cause("").Is(want, text) {
+			t.Errorf("the previous release does not recognize %q as %s", text, want)
+		}
+	}
+	other := errors.New("other")
+	for _, c := range []struct {
+		problem replica.Problem
+		want    private.Cause
+	}{
+		{replica.Problem{Unopened: &commitlog.EpochAheadError{}}, private.CauseMetadataOlderThanLog},
+		{replica.Problem{Unopened: &commitlog.EpochAheadError{Damage: other}}, ""},
+		{replica.Problem{Awaits: &replica.AwaitsArchiveError{Err: replica.ErrUnclaimed}}, private.CauseStoreUnclaimed},
+		{replica.Problem{Awaits: &replica.AwaitsArchiveError{Unclaimed: true, Err: other}}, ""},
+	} {
+		l := describeProblem(c.problem)
+		check(c.want, l.Cause, l.Reason)
+	}
+	for err, want := range map[error]private.Cause{
+		fmt.Errorf("get: %w", objects.ErrThrottled):                 private.CauseStoreThrottles,
+		errors.Join(objects.ErrThrottled, context.DeadlineExceeded): private.CauseStoreThrottles,
+		other: "",
+	} {
+		f := storeFailure(err)
+		check(want, f.Cause, f.Reason)
+	}
+	large := refusal.Refusal{BatchTooLarge: true, Reason: new(batch.TooLargeError).Error()}
+	r := describeRefusals([]refusal.Streak{{Refusal: large}}, denying{})[0]
+	check(private.CauseBatchTooLarge, r.Cause, r.Reason)
+}
