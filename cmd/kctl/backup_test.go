@@ -70,7 +70,7 @@ func TestBackupCommandsSayWhatClientsSee(t *testing.T) {
 		return status == 0
 	})
 	for _, b := range c.Bootstrap() { // two of them are not the controller
-		newWitness(t, b).says("backup status", 0, `point +`+second, `last good +\d+m?s ago`)
+		newWitness(t, b).says("backup status", 0, `last good name +`+second, `last good +\d+m?s ago`)
 	}
 	w.says("backup list", 0, `(?s)`+first+` .* complete .*`+second+` .* complete `)
 	w.says("backup verify --all --deep", 0, `(?s)intact.*intact`)
