@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -90,6 +92,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 		backup = strings.TrimSpace(r.MustKctl("backup", "list", "-o", "name"))
 	}
 
+	r.awaitStoredTrim()
 	stop(r.Cluster)
 	r.addSASLListener()
 	r.Upgrade()
@@ -136,6 +139,18 @@ func (a *agedCluster) checkRestored(s mirrorSite) {
 	}
 	if records := s.committed(agedTxns, 0); len(records) != 1 || records[0].Offset != 0 {
 		a.Errorf("want only the first transaction's record, got %v", records)
+	}
+}
+
+// awaitStoredTrim waits until the trim of the aged topic is on disk. Early releases keep a new
+// log start offset only in memory until their next checkpoint.
+func (r *releasedCluster) awaitStoredTrim() {
+	for _, b := range r.Brokers {
+		testkit.Await(r.t, func() error {
+			starts, err := os.ReadFile(filepath.Join(b.Data, "log", "log-start-offset-checkpoint"))
+			stored := strings.Contains(string(starts), fmt.Sprintln(agedTrimmed, 0, agedStart))
+			return cmp.Or(err, testkit.Unless(stored, "the checkpoint is %q", starts))
+		})
 	}
 }
 
