@@ -138,7 +138,7 @@ func TestReportLagsUnlessItsPointerEndsAtTheCut(t *testing.T) {
 
 func TestChoosePoint(t *testing.T) {
 	head := func(index uint64, millis int64, partial bool) PointHead {
-		name := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: index}}
+		name := metadata.ObjectName{Generation: 1, Index: index}
 		return PointHead{Name: name, TimeMillis: millis, Partial: partial}
 	}
 	// The clock was set back before the third backup.

@@ -65,11 +65,11 @@ func newSamples(t testing.TB) samples {
 	im, _, _ := metadata.Empty().Apply(300, metadata.SetClusterID{ID: s.owner.Cluster})
 	im, _, _ = im.Apply(300, metadata.CreateTopic{ID: s.id.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}, {1}}})
 	s.point = &Point{
-		PointHead: PointHead{Name: s.name, Cluster: s.owner.Cluster, TimeMillis: 1, ExpiresMillis: 2, Partial: true},
-		Image:     im, Defaults: map[string]string{"retention.ms": "-1", "cleanup.policy": "compact"},
+		Name: s.name, Cluster: s.owner.Cluster, TimeMillis: 1, ExpiresMillis: 2, Partial: true,
+		Image: im, Defaults: map[string]string{"retention.ms": "-1", "cleanup.policy": "compact"},
 		Cuts: []Cut{
 			{PartitionID: s.id, Start: 2, End: 21, Pointer: pointer},
-			{PartitionID: metadata.PartitionID{Topic: s.id.Topic}, Start: 5, End: 5, Lagging: true},
+			{Topic: s.id.Topic, Start: 5, End: 5, Lagging: true},
 		},
 	}
 	object, pointErr := s.point.Encode()

@@ -52,7 +52,7 @@ func (o Origin) MayBeClaim() bool { return o.Last == EndOf(o.Last.Generation) }
 
 // EndOf returns a name after all others of a generation.
 func EndOf(generation uint32) metadata.ObjectName {
-	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: generation, Index: math.MaxInt64}}
+	return metadata.ObjectName{Generation: generation, Index: math.MaxInt64}
 }
 
 // OriginKey returns the object key of a generation's origin.

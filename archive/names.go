@@ -49,7 +49,7 @@ func ParseName(s string) (metadata.ObjectName, bool) {
 	generation, _ := strconv.ParseUint(s[:8], 16, 32)
 	index, _ := strconv.ParseUint(s[9:25], 16, 64)
 	random, _ := strconv.ParseUint(s[26:], 16, 64)
-	n := metadata.ObjectName{Stamp: metadata.Stamp{Generation: uint32(generation), Index: index}, Random: random}
+	n := metadata.ObjectName{Generation: uint32(generation), Index: index, Random: random}
 	return n, FormatName(n) == s
 }
 

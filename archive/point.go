@@ -214,8 +214,8 @@ func (e *encoder) cut(c Cut) {
 
 func (d *decoder) cut() Cut {
 	return Cut{
-		PartitionID: metadata.PartitionID{Topic: d.id(), Partition: int32(d.int())},
-		Start:       d.int(), End: d.int(), Lagging: d.flag(),
+		Topic: d.id(), Partition: int32(d.int()),
+		Start: d.int(), End: d.int(), Lagging: d.flag(),
 		Pointer: metadata.Pointer{
 			Catalog: d.name(), CatalogBytes: d.int(), Start: d.int(), End: d.int(),
 			LastEpoch: metadata.LeaderEpoch(d.int()), Bytes: d.int(), OldestMillis: d.int(), NewestMillis: d.int(),

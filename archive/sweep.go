@@ -169,7 +169,7 @@ func NeededBy(im *metadata.Image) *Needed {
 // AddImage keeps the objects that a metadata image needs, and all later uploads of the same owner.
 // It is AddHorizon for metadata that is not part of a stored backup.
 func (n *Needed) AddImage(im *metadata.Image) {
-	n.AddHorizon(&Point{PointHead: PointHead{Name: NewName(im, 0)}, Image: im})
+	n.AddHorizon(&Point{Name: NewName(im, 0), Image: im})
 }
 
 // AddHorizon keeps the objects that a backup needs, and all that later uploads by the same owner of

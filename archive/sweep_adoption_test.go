@@ -14,7 +14,7 @@ func TestFirstPointOfATakeOverStaysWhileAbandonedPiecesMay(t *testing.T) {
 		t.Fatal(err)
 	}
 	head := func(generation uint32, index uint64, interim bool) PointHead {
-		name := metadata.ObjectName{Stamp: metadata.Stamp{Generation: generation, Index: index}}
+		name := metadata.ObjectName{Generation: generation, Index: index}
 		return PointHead{Name: name, ExpiresMillis: 100, Interim: interim, Partial: interim}
 	}
 	heads := []PointHead{head(1, 5, false), head(2, 1, true), head(2, 2, true), head(2, 3, false)}
@@ -33,7 +33,7 @@ func TestPointOfADeletedTopicReplacesNoOtherAndIsNotReplaced(t *testing.T) {
 	}
 	var heads []PointHead
 	for i, deletion := range []bool{true, false, true} {
-		name := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: uint64(i)}}
+		name := metadata.ObjectName{Generation: 1, Index: uint64(i)}
 		heads = append(heads,
 			PointHead{Name: name, ExpiresMillis: 100, Partial: true, Interim: !deletion, Deletion: deletion})
 	}

@@ -17,7 +17,7 @@ func TestBackupThatAWrongClockHasDatedExpiresWithItsNeighbours(t *testing.T) {
 	var heads []PointHead
 	var names []metadata.ObjectName
 	for i, made := range []int64{1000, 5, 9000, 1030, 1100} {
-		names = append(names, metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1, Index: uint64(i)}})
+		names = append(names, metadata.ObjectName{Generation: 1, Index: uint64(i)})
 		heads = append(heads, PointHead{Name: names[i], TimeMillis: made * minute, ExpiresMillis: (made + 200) * minute})
 	}
 	for now, expired := range map[int64]int{0: 0, 1199: 0, 1200: 2, 1230: 4} {

@@ -21,10 +21,8 @@ func ago(d time.Duration) int64 { return uploadNow.Add(-d).UnixMilli() }
 // 1,000.
 func tieredLeader() Leader {
 	return Leader{
-		Policy: Policy{
-			TopicArchive: config.TopicArchive{Tiered: true, LocalAge: -1, LocalBytes: -1},
-			Retention:    config.Retention{Delete: true, Age: -1, Bytes: -1}, PieceBytes: 1000, MaxWait: time.Hour,
-		},
+		Tiered: true, LocalAge: -1, LocalBytes: -1,
+		Retention: config.Retention{Delete: true, Age: -1, Bytes: -1}, PieceBytes: 1000, MaxWait: time.Hour,
 		Pointer: metadata.Pointer{Catalog: metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1}}, End: 100, Bytes: 500},
 		End:     110, Bytes: 550, Waiting: []Span{{Start: 100, End: 110, Bytes: 50, Millis: ago(time.Minute)}},
 	}
@@ -322,7 +320,7 @@ func TestNextCatalogKeepsWhatTheLogHasForgotten(t *testing.T) {
 
 func TestOffsetsThatARepairGaveUpAreCrossedWithoutAPause(t *testing.T) {
 	l := Leader{
-		Policy:  Policy{TopicArchive: config.TopicArchive{Tiered: true}, MinPause: time.Hour, PieceBytes: 1},
+		Tiered: true, MinPause: time.Hour, PieceBytes: 1,
 		Pointer: metadata.Pointer{End: 10}, LocalStart: 15, End: 15, GaveUp: true,
 	}
 	if plan, err := l.Decide(time.Unix(0, 0)); err != nil || !plan.Write {

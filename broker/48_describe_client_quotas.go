@@ -51,7 +51,7 @@ func (h *accountsAPI) quotaFilter(c *protocol.Call, req *kmsg.DescribeClientQuot
 				quota.ErrInvalid)
 		}
 		components = append(components, quota.Component{
-			Part: quota.Part{Type: r.EntityType, Name: r.Match}, AnyName: r.MatchType == kmsg.QuotasMatchTypeAny,
+			Type: r.EntityType, Name: r.Match, AnyName: r.MatchType == kmsg.QuotasMatchTypeAny,
 		})
 	}
 	return quota.Filter(components, req.Strict)

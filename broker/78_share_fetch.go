@@ -35,7 +35,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 	var fault string
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			named := delivery.PartitionAcks{TopicPartition: share.TopicPartition{Topic: t.TopicID, Partition: p.Partition}}
+			named := delivery.PartitionAcks{Topic: t.TopicID, Partition: p.Partition}
 			for _, b := range p.AcknowledgementBatches {
 				named.Acks = append(named.Acks, share.Ack{First: b.FirstOffset, Last: b.LastOffset, Types: b.AcknowledgeTypes})
 			}

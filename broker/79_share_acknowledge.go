@@ -14,7 +14,7 @@ func (h *shareAPI) shareAcknowledge(c *protocol.Call, req *kmsg.ShareAcknowledge
 	r := delivery.Request{Group: orEmpty(req.GroupID), Member: orEmpty(req.MemberID), Epoch: req.ShareSessionEpoch, Renewing: req.IsRenewAck}
 	for _, t := range req.Topics {
 		for _, p := range t.Partitions {
-			named := delivery.PartitionAcks{TopicPartition: share.TopicPartition{Topic: t.TopicID, Partition: p.Partition}}
+			named := delivery.PartitionAcks{Topic: t.TopicID, Partition: p.Partition}
 			for _, b := range p.AcknowledgementBatches {
 				named.Acks = append(named.Acks, share.Ack{First: b.FirstOffset, Last: b.LastOffset, Types: b.AcknowledgeTypes})
 			}

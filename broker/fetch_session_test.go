@@ -13,7 +13,7 @@ import (
 func targets(names ...string) []fetchTarget {
 	var ts []fetchTarget
 	for i, n := range names {
-		ts = append(ts, fetchTarget{fetchKey: fetchKey{name: n}, fetchPosition: fetchPosition{from: int64(i)}})
+		ts = append(ts, fetchTarget{name: n, from: int64(i)})
 	}
 	return ts
 }
@@ -31,7 +31,7 @@ func TestSessionFollowsIncrementalChanges(t *testing.T) {
 	c := newSessionCache(10, 100)
 	s := c.create(targets("a", "b", "c"), false, now)
 	over, err := c.update(s, sessionUpdate{
-		epoch: 1, set: []fetchTarget{{fetchKey{name: "b"}, fetchPosition{from: 77}}, {fetchKey: fetchKey{name: "d"}}},
+		epoch: 1, set: []fetchTarget{{fetchKey{name: "b"}, fetchPosition{from: 77}}, {name: "d"}},
 		forget: []fetchKey{{name: "a"}, {name: "nobody"}}, now: now,
 	})
 	if over || err != nil {

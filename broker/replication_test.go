@@ -22,7 +22,6 @@ func TestFollowersHaveWhatTheLeaderAcknowledges(t *testing.T) {
 	}
 	c.untilEqual("t")
 	for _, id := range []metadata.BrokerID{2, 3} {
-		id := id
 		c.until("high watermark of a follower", func() bool {
 			l, _ := c.nodes[id].dirs.Get(tp("t"))
 			return l.HighWatermark() == 150

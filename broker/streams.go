@@ -6,7 +6,6 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/karstlog/karst/group/roster"
 	"github.com/karstlog/karst/group/streams"
 	"github.com/karstlog/karst/protocol"
 )
@@ -29,17 +28,15 @@ func convertAll[A, B any](in []A, convert func(A) B) []B {
 
 func streamsHeartbeat(c *protocol.Call, req *kmsg.StreamsGroupHeartbeatRequest) *streams.Heartbeat {
 	offset := func(o kmsg.TaskOffset) streams.TaskOffset {
-		return streams.TaskOffset{Task: streams.Task{Subtopology: o.SubtopologyID, Partition: o.Partition}, Offset: o.Offset}
+		return streams.TaskOffset{Subtopology: o.SubtopologyID, Partition: o.Partition, Offset: o.Offset}
 	}
 	tag := func(t kmsg.StreamsGroupHeartbeatRequestClientTag) streams.Pair {
 		return streams.Pair{Key: t.Key, Value: t.Value}
 	}
 	h := &streams.Heartbeat{
-		Caller: roster.Caller{MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch},
-		Client: streams.Client{
-			ProcessID: orEmpty(req.ProcessID), Tags: convertAll(req.ClientTags, tag),
-			Offsets: convertAll(req.TaskOffsets, offset), EndOffsets: convertAll(req.TaskEndOffsets, offset),
-		},
+		MemberID: req.MemberID, InstanceID: orEmpty(req.InstanceID), Epoch: req.MemberEpoch,
+		ProcessID: orEmpty(req.ProcessID), Tags: convertAll(req.ClientTags, tag),
+		Offsets: convertAll(req.TaskOffsets, offset), EndOffsets: convertAll(req.TaskEndOffsets, offset),
 		RackID: orEmpty(req.RackID), ClientID: c.ClientID(), ClientHost: clientHost(c),
 		RebalanceTimeout: millis(req.RebalanceTimeoutMillis), Shutdown: req.ShutdownApplication,
 	}

@@ -95,12 +95,13 @@ func (r *rig) create(t testing.TB, names ...string) []*metadata.Topic {
 	return out
 }
 
-func value(s string) *string { return &s }
+//go:fix inline
+func value(s string) *string { return new(s) }
 
 func retention(name, ms string) controller.ConfigChange {
 	return controller.ConfigChange{
 		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: name},
-		Ops:      []controller.ConfigOp{{Name: "retention.ms", Value: value(ms)}},
+		Ops:      []controller.ConfigOp{{Name: "retention.ms", Value: new(ms)}},
 	}
 }
 
@@ -144,7 +145,7 @@ func TestCreateTopicsAnswersEach(t *testing.T) {
 	r := registered(t, "", Options{})
 	r.create(t, "there", "a.b")
 	withConfig := newTopic("configured")
-	withConfig.Configs = []controller.ConfigValue{{Name: "retention.ms", Value: value("1h")}}
+	withConfig.Configs = []controller.ConfigValue{{Name: "retention.ms", Value: new("1h")}}
 	topics := []controller.NewTopic{
 		newTopic("new"), newTopic("there"), newTopic("a_b"), newTopic("twice"), newTopic("twice"), newTopic("c.d"), newTopic("c_d"),
 		newTopic(""), withConfig,
@@ -250,7 +251,7 @@ func TestConcurrentAppendsAreAllThere(t *testing.T) {
 		return controller.ConfigChange{
 			Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: "t"},
 			Ops: []controller.ConfigOp{{
-				Name: "leader.replication.throttled.replicas", Op: controller.OpAppend, Value: value(fmt.Sprintf("%d:1", i)),
+				Name: "leader.replication.throttled.replicas", Op: controller.OpAppend, Value: new(fmt.Sprintf("%d:1", i)),
 			}},
 		}
 	}

@@ -9,7 +9,7 @@ import (
 
 func pairs(text string) map[string]string {
 	values := map[string]string{}
-	for _, pair := range strings.Fields(text) {
+	for pair := range strings.FieldsSeq(text) {
 		name, value, _ := strings.Cut(pair, "=")
 		values[name] = value
 	}

@@ -12,7 +12,7 @@ import (
 // ResolveBroker is ParseBroker with the settings made at run time on top. Listeners, directories and whatever else is
 // read-only come from l.Static alone.
 func ResolveBroker(l Layers) (*Broker, []Warning, error) {
-	p := &brokerParser{parser: parser{layers: &l, scope: ScopeBroker}}
+	p := &brokerParser{layers: &l, scope: ScopeBroker}
 	p.checkAll(l.Static)
 	if p.err != nil { // continuing would report follow-up errors
 		return nil, nil, errors.Join(p.errs...)
@@ -356,7 +356,7 @@ func (p *brokerParser) cluster(listeners []Listener) Cluster {
 // Directories returns the data directory and the log directories that static settings name. It
 // works even if other settings are invalid.
 func Directories(static map[string]string) (data string, logs []string) {
-	p := &brokerParser{parser: parser{layers: &Layers{Static: static}, scope: ScopeBroker}}
+	p := &brokerParser{layers: &Layers{Static: static}, scope: ScopeBroker}
 	b := Broker{Data: p.string("karst.data")}
 	p.directories(&b)
 	return b.Data, b.LogDirs

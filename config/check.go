@@ -162,7 +162,7 @@ func checkOffsetReset(v string) string {
 }
 
 func checkPrincipals(v string) string {
-	for _, p := range strings.Split(v, ";") {
+	for p := range strings.SplitSeq(v, ";") {
 		kind, name, ok := strings.Cut(strings.TrimSpace(p), ":")
 		if strings.TrimSpace(p) != "" && (!ok || kind == "" || name == "") {
 			return "Expected principals of the form Type:name, separated by semicolons"

@@ -165,9 +165,7 @@ func TestHonouredBrokerSettingsAreParsed(t *testing.T) {
 		if perListener(o.Name) || strings.Contains(o.Name, "authentication") {
 			static["listeners"] = "SSL://:1,SASL_PLAINTEXT://:2"
 		}
-		for k, v := range together[o.Name] {
-			static[k] = v
-		}
+		maps.Copy(static, together[o.Name])
 		plain, _, err := ParseBroker(static)
 		if err != nil && len(static) == 0 {
 			t.Fatal(err)
@@ -426,8 +424,7 @@ func TestEveryTypedSettingIsRead(t *testing.T) {
 	}
 	var walk func(reflect.Type)
 	walk = func(typ reflect.Type) {
-		for i := range typ.NumField() {
-			f := typ.Field(i)
+		for f := range typ.Fields() {
 			if !f.IsExported() {
 				continue
 			}

@@ -21,7 +21,7 @@ func TestWhenHTTPSAsksForCertificates(t *testing.T) {
 		"karst.http.addr=ftp://k1:1":                                      "https://HOST:PORT",
 	} {
 		static := map[string]string{"karst.http.addr": "HTTPS://k1:9644/"}
-		for _, set := range strings.Fields(sets) {
+		for set := range strings.FieldsSeq(sets) {
 			name, value, _ := strings.Cut(set, "=")
 			static[name] = value
 		}

@@ -86,10 +86,8 @@ func (o Option) parse(v string) (out, reason string) {
 // parseList returns the canonical form of a list value. It drops duplicates, as Kafka does.
 func parseList(v string) (out, reason string) {
 	list := SplitList(v)
-	for _, e := range list {
-		if e == "" {
-			return "", "Values must not be empty"
-		}
+	if slices.Contains(list, "") {
+		return "", "Values must not be empty"
 	}
 	return AppendList("", strings.Join(list, ",")), ""
 }

@@ -178,8 +178,8 @@ func (b browser) keyPartitions(bounds records.Cursor) recordops.Place {
 	for i, p := range b.Partitions {
 		r := bounds[int32(i)]
 		logs = append(logs, ops.PartitionLog{
-			TopicPartition: ops.TopicPartition{Topic: b.Name, Partition: int32(i)},
-			Leader:         int32(p.Leader), Start: r.From, End: r.To,
+			Topic: b.Name, Partition: int32(i),
+			Leader: int32(p.Leader), Start: r.From, End: r.To,
 		})
 	}
 	return b.filter.Key.Place(b.v.ctx, b.v.ops(), b.codec, logs)

@@ -206,7 +206,7 @@ func (o Options) deny(w http.ResponseWriter, status int, advice string) {
 	http.Error(w, advice, status)
 }
 
-func writeJSON(w http.ResponseWriter, status int, v interface{}) {
+func writeJSON(w http.ResponseWriter, status int, v any) {
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	w.WriteHeader(status)

@@ -132,7 +132,7 @@ func TestReasonsNeedALogin(t *testing.T) {
 
 // Patterns lists the routes of a port with everything switched on.
 func Patterns() []string {
-	all := (&site{PageOptions: PageOptions{Logins: struct{ Logins }{}, SignOn: true}}).endpoints()
+	all := (&site{Logins: struct{ Logins }{}, SignOn: true}).endpoints()
 	maps.Copy(all, Options{Loopback: true}.endpoints())
 	return slices.Sorted(maps.Keys(all))
 }

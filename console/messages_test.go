@@ -187,7 +187,7 @@ func TestNextPageRefusesAnotherTopicOfTheSameName(t *testing.T) {
 }
 
 func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) (id int32) {
-	v := state.Version{Subject: subject, Schema: state.Schema{Type: schema.Type(x.Type), Text: x.Schema}}
+	v := state.Version{Subject: subject, Type: schema.Type(x.Type), Text: x.Schema}
 	retry(t, func() error {
 		registered, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), v, false)
 		id = registered.ID
@@ -239,10 +239,9 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u := newUser(t, b)
 	registerSchema(t, u, "money", recordtest.Example{Type: "PROTOBUF", Schema: recordtest.MoneyProto})
-	orders := state.Version{Subject: "my orders", Schema: state.Schema{
+	orders := state.Version{Subject: "my orders",
 		Type: schema.Protobuf, Text: recordtest.OrderProto,
-		References: []schema.Reference{{Name: "shop/money.proto", Subject: "money", Version: 1}},
-	}}
+		References: []schema.Reference{{Name: "shop/money.proto", Subject: "money", Version: 1}}}
 	if _, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), orders, false); err != nil {
 		t.Fatal(err)
 	}

@@ -128,7 +128,7 @@ func TestSkipRefusesWhatHasChangedSinceItsPlan(t *testing.T) {
 	g.expectOffset(2)
 
 	// The offset may also move between the page's plan and the commit.
-	late := groupops.Skip{Group: "g", TopicPartition: ops.TopicPartition{Topic: "t"}, Committed: 0, Record: 0}
+	late := groupops.Skip{Group: "g", Topic: "t", Committed: 0, Record: 0}
 	err := late.Apply(t.Context(), ops.Client{Kafka: g.client, Admin: kadm.NewClient(g.client)})
 	if err == nil || !strings.Contains(err.Error(), "has changed from 0 to 2") {
 		t.Errorf("an outdated plan: %v", err)

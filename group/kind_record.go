@@ -59,7 +59,7 @@ func decodeKindRecord(typ int16, key *codec.Reader, value []byte) (Record, error
 	if !ok {
 		return nil, &UnknownTypeError{Type: typ, Version: -1}
 	}
-	r := &KindRecord{Group: key.String(), Key: Key{Type: typ}, Value: bytes.Clone(value)}
+	r := &KindRecord{Group: key.String(), Type: typ, Value: bytes.Clone(value)}
 	if t.named {
 		r.Name = key.String()
 	}

@@ -28,7 +28,7 @@ func TestScripts(t *testing.T) {
 			if d.Cmd == "new" {
 				s = newScript(t)
 			}
-			for _, line := range strings.Split(strings.TrimSpace(d.Input), "\n") {
+			for line := range strings.SplitSeq(strings.TrimSpace(d.Input), "\n") {
 				s.line(line)
 			}
 			out := s.out.String()

@@ -67,7 +67,7 @@ func (r *rot) until(what string, ok func() bool) {
 func (r *rot) partition() kmsg.MetadataResponseTopicPartition {
 	req := kmsg.NewPtrMetadataRequest()
 	topic := kmsg.NewMetadataRequestTopic()
-	topic.Topic = kmsg.StringPtr("t")
+	topic.Topic = new("t")
 	req.Topics = append(req.Topics, topic)
 	resp, err := r.client.Broker(1).RetriableRequest(r.Context(), req)
 	if err != nil {

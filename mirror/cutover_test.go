@@ -17,11 +17,9 @@ var a0 = PartitionName{"a", 0}
 func quietLook(at time.Time) Look {
 	return Look{
 		Asked: at, Answered: at,
-		Ends: map[string][]SourceEnd{"a": {{Known: true, Stable: 10, HighWatermark: 10, End: 10, Epoch: 700}}},
-		Gathered: Gathered{
-			Progress: Progresses{a0: {End: 10, HighWatermark: 10, Known: true, Verified: true, SourceEnd: 10}},
-			Synced:   map[PartitionName]int64{a0: 10},
-		},
+		Ends:     map[string][]SourceEnd{"a": {{Known: true, Stable: 10, HighWatermark: 10, End: 10, Epoch: 700}}},
+		Progress: Progresses{a0: {End: 10, HighWatermark: 10, Known: true, Verified: true, SourceEnd: 10}},
+		Synced:   map[PartitionName]int64{a0: 10},
 	}
 }
 

@@ -28,7 +28,7 @@ func (a *ObservedAccess) copyRule(b acl.Binding) {
 func plainMove() Observed {
 	o := Observed{
 		View:   controller.View{Image: metadata.Empty()},
-		Mirror: &metadata.Mirror{Name: "old", MirrorHead: metadata.MirrorHead{Settings: map[string]string{}}},
+		Mirror: &metadata.Mirror{Name: "old", Settings: map[string]string{}},
 		Topics: []string{"admin", "t"}, Whole: true,
 		Others: []SourceTopic{{Name: metadata.OffsetsTopic}, {Name: tieringTopic}},
 		Access: &ObservedAccess{

@@ -26,7 +26,7 @@ func TestWhoseOffsetWinsAndWhichGoes(t *testing.T) {
 		{"a share group of unknown origin", OffsetHistory{Unread: true}, false, never},
 	} {
 		local := tt.history.At(Position{Offset: 150})
-		source := SourceOffset{Position: Position{Offset: 120}}
+		source := SourceOffset{Offset: 120}
 		p, write := DecideOffset(source, local, OffsetRange{HighWatermark: 300})
 		if write != tt.sourceWins || p.Offset != 120 || LeftBehind(source, local) != tt.sourceWins {
 			t.Errorf("%s: got %v, write %v", tt.name, p, write)

@@ -108,7 +108,7 @@ func (p *accessPlanner) restoredRules(k ruleKind) (rules []metadata.Record) {
 		if _, err := ParseSettings(filters); err != nil {
 			continue // they are those of a later release
 		}
-		reach := newReach(&metadata.Mirror{MirrorHead: metadata.MirrorHead{Settings: filters}}, scope)
+		reach := newReach(&metadata.Mirror{Settings: filters}, scope)
 		for _, r := range localRules(p.here, private.CompareRequest{ACLsKnown: true, QuotasKnown: reach.allQuotas}) {
 			if a, ok := r.(metadata.ACL); !ok || !isDeny(a) && reach.holds(acl.Binding(a)) {
 				rules = append(rules, r)

@@ -83,7 +83,7 @@ func (h *httpLogins) FinishSignOn(r *http.Request, a sso.Attempt, code string) (
 // loginByPassword logs a user in by password. It keeps the password and checks it at every request,
 // so that a changed password or a deleted user ends the session.
 func (h *httpLogins) loginByPassword(r *http.Request, user, password string, session bool) (console.Login, error) {
-	a := loginAttempt{Holder: sasl.Holder{Principal: "User:" + user}, mechanism: "PLAIN", session: session}
+	a := loginAttempt{Principal: "User:" + user, mechanism: "PLAIN", session: session}
 	if !h.TakesPasswords() {
 		return h.finishLogin(r, a, errNoPasswords)
 	}
@@ -120,7 +120,7 @@ func (h *httpLogins) loginByToken(r *http.Request, token string) (console.Login,
 
 func (h *httpLogins) loginByCertificate(r *http.Request) (console.Login, error) {
 	principal, err := h.n.logins.CheckCertificate(r.TLS)
-	a := loginAttempt{Holder: sasl.Holder{Principal: principal}, mechanism: "SSL"}
+	a := loginAttempt{Principal: principal, mechanism: "SSL"}
 	a.outdated = func(r *http.Request) protocol.Ended { return h.n.logins.WatchCertificate(r.TLS) }
 	result, err := h.finishLogin(r, a, err)
 	result.Automatic = true

@@ -70,7 +70,7 @@ func ParsePosition(s string) (Position, error) {
 		return Position{Kind: atTime, time: strings.TrimPrefix(s, "@")}, nil
 	case strings.Contains(s, ":"):
 		p := Position{Kind: PerPartition, partitions: map[int32]int64{}}
-		for _, pair := range strings.Split(s, ",") {
+		for pair := range strings.SplitSeq(s, ",") {
 			number, offset, _ := strings.Cut(strings.TrimSpace(pair), ":")
 			part, err := strconv.ParseInt(number, 10, 32)
 			if err != nil || part < 0 {

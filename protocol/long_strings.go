@@ -58,8 +58,8 @@ func truncateStrings(v reflect.Value) {
 			truncateStrings(v.Index(i))
 		}
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if field := v.Field(i); field.CanSet() {
+		for _, field := range v.Fields() {
+			if field.CanSet() {
 				truncateStrings(field)
 			}
 		}

@@ -10,7 +10,7 @@ import (
 // its login has ended.
 func (s *Server) ServeAs(ctx context.Context, nc net.Conn, listenerName string, who Identity, ended Ended) {
 	defer nc.Close()
-	l := &listener{ListenerOptions: ListenerOptions{Name: listenerName}, metrics: s.metrics.listener(who.Listener)}
+	l := &listener{Name: listenerName, metrics: s.metrics.listener(who.Listener)}
 	if who.Principal == Examiner { // it must be able to report that a limit is reached
 		l.exempt, l.Unlimited = true, true
 	}

@@ -13,9 +13,9 @@ import (
 func populate(v reflect.Value) {
 	switch v.Kind() {
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if v.Field(i).CanSet() {
-				populate(v.Field(i))
+		for _, field := range v.Fields() {
+			if field.CanSet() {
+				populate(field)
 			}
 		}
 	case reflect.Pointer:

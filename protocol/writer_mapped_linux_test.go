@@ -34,7 +34,7 @@ func newLent(t *testing.T, content []byte, sound int) *lentRange {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }()
-	r := &lentRange{memoryRange: memoryRange{b: content}}
+	r := &lentRange{b: content}
 	if r.mapped, err = unix.Mmap(int(f.Fd()), 0, len(content), unix.PROT_READ, unix.MAP_SHARED); err != nil {
 		t.Fatal(err)
 	}

@@ -33,7 +33,7 @@ func BenchmarkThousandPartitions(b *testing.B) {
 	var rs []OpenRequest
 	for i := range int32(1000) {
 		rs = append(rs, OpenRequest{
-			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1},
+			Topic: "t", Partition: i, TopicID: uuid.UUID{1},
 			Config: commitlog.DefaultConfig(), New: true,
 		})
 	}
@@ -64,7 +64,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 	const n = 2000
 	rs := make([]OpenRequest, n)
 	for i := range rs {
-		rs[i] = OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: int32(i)}, TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig()}
+		rs[i] = OpenRequest{Topic: "t", Partition: int32(i), TopicID: uuid.UUID{1}, Config: commitlog.DefaultConfig()}
 	}
 	for name, many := range map[string]int{"together": 200, "each": math.MaxInt} {
 		b.Run(name, func(b *testing.B) {
@@ -90,7 +90,7 @@ func BenchmarkRecoverManyLogs(b *testing.B) {
 
 // What the watch costs an append, beside the write itself.
 func BenchmarkWatchedWrite(b *testing.B) {
-	o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, DirsLimits: DirsLimits{Stall: time.Minute}}
+	o := DirsOptions{Paths: []string{filepath.Join(b.TempDir(), "d")}, ClusterID: "c", NodeID: 1, Stall: time.Minute}
 	d, err := OpenDirs(o)
 	if err != nil {
 		b.Fatal(err)

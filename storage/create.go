@@ -41,7 +41,7 @@ func (d *Dirs) create(j *openJob, many bool) (err error) {
 		return err
 	}
 	j.sharesSync = sharesSync
-	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Trust: dirstate.Trust{Tracked: true, SameBoot: true}}
+	s.hint = dirstate.Hints{Offsets: dirstate.NoOffsets(), Clean: true, Created: true, Tracked: true, SameBoot: true}
 	return nil
 }
 

@@ -89,7 +89,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 		return nil, errors.New("no log directory is configured")
 	}
 	d := &Dirs{
-		env:           env{o: o, incarnation: o.Incarnation},
+		o: o, incarnation: o.Incarnation,
 		cache:         commitlog.NewFileCache(o.MaxOpenFiles),
 		unaccounted:   map[files.TopicPartition]bool{},
 		limitsChanged: make(chan struct{}, 1),

@@ -310,7 +310,7 @@ func TestEmptyDirectoryOfAnOldNodeIsOffline(t *testing.T) {
 		t.Errorf("a log that may lie in the missing directory was made anew: %v", err)
 	}
 	err := d.OpenAll(context.Background(), []OpenRequest{{
-		TopicPartition: files.TopicPartition{Topic: "fresh", Partition: 0}, TopicID: r.id(3),
+		Topic: "fresh", Partition: 0, TopicID: r.id(3),
 		Config: small(), New: true,
 	}},
 		func(_ files.TopicPartition, _ *commitlog.Log, err error) {

@@ -131,7 +131,7 @@ func (d *Dirs) TellLossIn(s Stray, lost mark.Loss) error {
 
 // TellLossOf is TellLoss for something that has no log here. It replaces that name's last loss.
 func (d *Dirs) TellLossOf(name, why string) (err error) {
-	lost := mark.Loss{Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Why: why}
+	lost := mark.Loss{From: mark.Unknown, To: mark.Unknown, Why: why}
 	for _, dir := range d.dirs {
 		if err = dir.offline(); err == nil {
 			return dir.tellLoss(name, files.TopicPartition{Topic: name}, lost, LossNote{})

@@ -70,7 +70,7 @@ func TestKeepingAsideCanBeInterruptedAnywhere(t *testing.T) {
 		if err != nil {
 			return err
 		}
-		return errors.Join(d.KeepStrays(r.id(1), 0), d.TellLoss(l, mark.Loss{Range: mark.Range{From: 30, To: 80}}, path))
+		return errors.Join(d.KeepStrays(r.id(1), 0), d.TellLoss(l, mark.Loss{From: 30, To: 80}, path))
 	}
 	for n, crashed := 1, true; crashed; n++ {
 		r := newRig(t, uint64(n))

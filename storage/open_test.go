@@ -74,12 +74,12 @@ func TestOpenAllTellsOfEachLog(t *testing.T) {
 	r := newRig(t, 1, "/a", "/b")
 	d := r.start()
 	rs := []OpenRequest{
-		{TopicPartition: files.TopicPartition{Topic: "../evil", Partition: 0}, Config: small()},
+		{Topic: "../evil", Partition: 0, Config: small()},
 		{TopicPartition: orders, Config: small()},
 		{TopicPartition: orders, Config: small()},
 	}
 	for i := range int32(50) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	got, failed := map[files.TopicPartition]*commitlog.Log{}, 0
 	err := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, err error) {
@@ -125,7 +125,7 @@ func TestNewLogsCostTwoSyncsEach(t *testing.T) {
 	const n = 20
 	var rs []OpenRequest
 	for i := range int32(n) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small(), New: true})
+		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small(), New: true})
 	}
 	if err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, _ *commitlog.Log, err error) {
 		if err != nil {
@@ -226,7 +226,7 @@ func TestRecoveryIsBounded(t *testing.T) {
 	})
 	var rs []OpenRequest
 	for i := range int32(40) {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{Topic: "t", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	err := d.OpenAll(context.Background(), rs, func(_ files.TopicPartition, l *commitlog.Log, err error) {
 		if err != nil || l.End() != 5 {
@@ -255,7 +255,7 @@ func TestTenThousandPartitionsWithFewFiles(t *testing.T) {
 	var rs []OpenRequest
 	for i := range n {
 		rs = append(rs, OpenRequest{
-			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: r.id(1), Config: commitlog.DefaultConfig(),
+			Topic: "t", Partition: i, TopicID: r.id(1), Config: commitlog.DefaultConfig(),
 			New: true,
 		})
 	}
@@ -347,7 +347,7 @@ func TestDescriptorLimitIsNotReached(t *testing.T) {
 	var rs []OpenRequest
 	for i := range int32(300) {
 		rs = append(rs, OpenRequest{
-			TopicPartition: files.TopicPartition{Topic: "t", Partition: i}, TopicID: uuid.UUID{1},
+			Topic: "t", Partition: i, TopicID: uuid.UUID{1},
 			Config: commitlog.DefaultConfig(), New: true,
 		})
 	}

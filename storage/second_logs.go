@@ -45,7 +45,7 @@ func (s *slot) keepIfForkedFrom(served *slot) (kept bool, err error) {
 		return false, err
 	}
 	lost := mark.Loss{
-		Range: mark.Range{From: mark.Unknown, To: mark.Unknown}, Certain: true,
+		From: mark.Unknown, To: mark.Unknown, Certain: true,
 		Why: "the broker found two conflicting copies of the partition in different log directories",
 	}
 	if last, err := commitlog.EndAtRest(fsys, s.path()); err == nil && last.End > 0 {

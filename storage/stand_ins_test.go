@@ -27,7 +27,7 @@ func TestDiskThatReturnsDisprovesTheLossOfAnEmptyStandIn(t *testing.T) {
 		}
 		d = r.start()
 		l := r.log(d, orders, 1)
-		r.must(d.TellLoss(l, mark.Loss{Range: mark.Range{To: mark.Unknown}, Why: mark.NewDisk.String()}, ""))
+		r.must(d.TellLoss(l, mark.Loss{To: mark.Unknown, Why: mark.NewDisk.String()}, ""))
 		r.fill(l, c.written)
 		if c.crash {
 			r.must(r.disk.SyncDir("/e"))

@@ -17,7 +17,7 @@ import (
 func (r *rig) manyOf(d *Dirs, n int32) ([]*commitlog.Log, error) {
 	var rs []OpenRequest
 	for i := range n {
-		rs = append(rs, OpenRequest{TopicPartition: files.TopicPartition{Topic: "many", Partition: i}, TopicID: r.id(1), Config: small()})
+		rs = append(rs, OpenRequest{Topic: "many", Partition: i, TopicID: r.id(1), Config: small()})
 	}
 	logs, err := make([]*commitlog.Log, n), error(nil)
 	oerr := d.OpenAll(context.Background(), rs, func(tp files.TopicPartition, l *commitlog.Log, e error) {

@@ -57,7 +57,7 @@ func (l Log) UsedEpoch(lastSequence int32) int16 {
 // InquiryInto begins the inquiry into a transaction that is ongoing in the metadata, and has ended
 // in a log.
 func InquiryInto(t *metadata.Txn) Inquiry {
-	q := Inquiry{Question: Question{Producer: Producer{t.ProducerID, t.Epoch}}}
+	q := Inquiry{Producer: Producer{t.ProducerID, t.Epoch}}
 	if t.Version != 2 {
 		q.After, q.Known, q.shared = t.Revision, t.Revision, t.Partitions
 	}

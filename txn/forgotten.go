@@ -114,9 +114,8 @@ type Inquiry struct {
 // NewInquiry begins the inquiry into the transaction that is open in l. The ledger is that of
 // recovered metadata, or empty.
 func NewInquiry(l Log, ledger metadata.Ledger, writtenMillis int64) Inquiry {
-	q := Inquiry{Question: Question{
-		Producer: Producer{l.ProducerID, l.Guard.Epoch}, After: lastRevision(l.Guard), WrittenMillis: writtenMillis,
-	}}
+	q := Inquiry{
+		Producer: Producer{l.ProducerID, l.Guard.Epoch}, After: lastRevision(l.Guard), WrittenMillis: writtenMillis}
 	for k := range ledger.All() {
 		for _, d := range ledger.Decisions(k.ID, l.At) {
 			if d.Covers(l.ProducerID, l.Guard.Epoch) && (d.Bumped || d.Revision > l.Guard.Ended) {

@@ -33,7 +33,7 @@ const (
 )
 
 func newStory(t *testing.T) *story {
-	s := &story{machine: machine{t: t, im: metadata.Empty()}, log: producer.NewState(10)}
+	s := &story{t: t, im: metadata.Empty(), log: producer.NewState(10)}
 	s.at.Topic = uuid.UUID{1}
 	s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: 1, Incarnation: uuid.UUID{2}}})
 	s.apply(metadata.CreateTopic{ID: s.at.Topic, Name: "t", Partitions: [][]metadata.BrokerID{{1}}})

@@ -73,7 +73,7 @@ func newCut(t *term, im *metadata.Image) *cut {
 func (c *cut) takeBackup(ctx context.Context, from *metadata.Image) (*archive.Point, []private.Note, error) {
 	c.runStep(ctx, stepBegin, from.Index())
 	im, disturbed := c.chooseOffsets(ctx)
-	point := &archive.Point{Image: im, PointHead: archive.PointHead{TimeMillis: c.t.o.Wall().UnixMilli()}}
+	point := &archive.Point{Image: im, TimeMillis: c.t.o.Wall().UnixMilli()}
 	var notes []private.Note
 	if disturbed != nil {
 		notes = append(notes, private.Note{Text: "the backup's end offsets may be inconsistent: " + disturbed.Error()})

@@ -17,9 +17,9 @@ func controller() private.Archive {
 	return private.Archive{
 		Store: "s3://b/p",
 		Topics: []private.ArchivedTopic{
-			{Name: "a", ArchivedBytes: 9, Led: 1, Upload: private.Upload{LocalBytes: 5, LagBytes: 2, LagMs: 1500}},
+			{Name: "a", ArchivedBytes: 9, Led: 1, LocalBytes: 5, LagBytes: 2, LagMs: 1500},
 			{Name: "elsewhere", ArchivedBytes: 8},
-			{Name: "unknown", Led: 1, Upload: private.Upload{LocalBytes: -1, LagBytes: -1, LagMs: -1, Error: "403"}},
+			{Name: "unknown", Led: 1, LocalBytes: -1, LagBytes: -1, LagMs: -1, Error: "403"},
 		},
 		Backups: &private.BackupStatus{CheckedMs: 1, LostPartitions: 4, Enabled: true, IntervalMs: 2000, LastGoodMs: 7000},
 		Restore: &private.Restore{State: private.RestoreRunning, LeftBytes: 3},

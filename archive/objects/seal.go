@@ -60,7 +60,7 @@ func (k Key) String() string { return hex.EncodeToString(k.id[:]) }
 func ParseKeys(text string) (keys Keys, err error) {
 	for _, line := range strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }) {
 		line, _, _ = strings.Cut(line, "#")
-		for _, word := range strings.Fields(strings.ReplaceAll(line, ",", " ")) {
+		for word := range strings.FieldsSeq(strings.ReplaceAll(line, ",", " ")) {
 			secret, err := hex.DecodeString(word)
 			if err != nil {
 				word = strings.NewReplacer("-", "+", "_", "/").Replace(strings.TrimSuffix(word, "="))

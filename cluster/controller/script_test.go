@@ -23,7 +23,7 @@ func TestScripts(t *testing.T) {
 		s := &script{t: t, im: metadata.Empty(), static: map[string]string{}}
 		datadriven.RunTest(t, path, func(_ *testing.T, d *datadriven.TestData) string {
 			var out strings.Builder
-			for _, line := range strings.Split(strings.TrimSpace(d.Input), "\n") {
+			for line := range strings.SplitSeq(strings.TrimSpace(d.Input), "\n") {
 				fmt.Fprintln(&out, s.line(d.Cmd, strings.Fields(line)))
 			}
 			return out.String()
@@ -242,14 +242,14 @@ func (s *script) assignment(text string) []Assignment {
 	if text == "" {
 		return nil
 	}
-	for _, part := range strings.Split(text, "/") {
+	for part := range strings.SplitSeq(text, "/") {
 		p, list, _ := strings.Cut(part, ":")
 		n, err := strconv.Atoi(p)
 		if err != nil {
 			s.t.Fatal(err)
 		}
 		a := Assignment{Partition: int32(n)}
-		for _, b := range strings.Split(list, ",") {
+		for b := range strings.SplitSeq(list, ",") {
 			if b == "" {
 				continue
 			}
@@ -270,7 +270,7 @@ func configValues(text string) []ConfigValue {
 	if text == "" {
 		return nil
 	}
-	for _, kv := range strings.Split(text, ";") {
+	for kv := range strings.SplitSeq(text, ";") {
 		k, v, _ := strings.Cut(kv, ":")
 		c := ConfigValue{Name: k, Value: &v}
 		if v == "null" {

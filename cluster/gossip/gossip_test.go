@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -54,12 +55,7 @@ func (r *recorder) add(m Member, s State) {
 func (r *recorder) has(want string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, s := range r.seen {
-		if s == want {
-			return true
-		}
-	}
-	return false
+	return slices.Contains(r.seen, want)
 }
 
 func start(t *testing.T, o Options) *running {

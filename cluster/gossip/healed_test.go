@@ -125,7 +125,7 @@ func TestHealedCutHealsGossip(t *testing.T) {
 	for i := range int32(3) {
 		n := &network{}
 		o := Options{Meta: Meta{Broker: i}, Missing: func(known []Member) []string {
-			return all.missing(append(known, Member{Meta: Meta{Broker: i}}))
+			return all.missing(append(known, Member{Broker: i}))
 		}}
 		m := startWith(t, o, n.through(t))
 		all.add(i, m.Addr())

@@ -41,7 +41,7 @@ func (s *script) run(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
 	case "apply":
 		var out strings.Builder
-		for _, line := range strings.Split(strings.TrimSpace(d.Input), "\n") {
+		for line := range strings.SplitSeq(strings.TrimSpace(d.Input), "\n") {
 			fmt.Fprintln(&out, s.apply(t, line))
 		}
 		return out.String()
@@ -271,7 +271,7 @@ func parseChange(t *testing.T, topic uuid.UUID, fields map[string]string, bare [
 		Adding: list("adding"), Removing: list("removing"), MinInsync: num("bar"),
 		Kind: map[string]ChangeKind{"": ChangeClean, "recovered": ChangeRecovered, "unclean": ChangeUnclean}[fields["kind"]],
 	}
-	for _, m := range strings.Split(fields["isr"], ",") {
+	for m := range strings.SplitSeq(fields["isr"], ",") {
 		id, life, named := strings.Cut(m, ":")
 		n, err := strconv.Atoi("0" + id)
 		l, lerr := strconv.Atoi("0" + life)
@@ -313,9 +313,9 @@ func parseReplicas(t *testing.T, s string) [][]BrokerID {
 	if s == "" {
 		return nil
 	}
-	for _, p := range strings.Split(s, "/") {
+	for p := range strings.SplitSeq(s, "/") {
 		var ids []BrokerID
-		for _, b := range strings.Split(p, ",") {
+		for b := range strings.SplitSeq(p, ",") {
 			if b == "" {
 				continue
 			}
@@ -336,7 +336,7 @@ func parseConfigs(s string) map[string]string {
 		return nil
 	}
 	out := map[string]string{}
-	for _, kv := range strings.Split(s, ",") {
+	for kv := range strings.SplitSeq(s, ",") {
 		k, v, _ := strings.Cut(kv, ":")
 		out[k] = v
 	}

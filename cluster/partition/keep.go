@@ -74,7 +74,7 @@ func (a FetchResponse) mustKeep(end logEnd, log LogState, recoveredAt int64) Kee
 		affected = true
 		lacked = lacked.Span(mark.Range{From: max(first, holes.From), To: min(log.End, holes.To)})
 	}
-	keep := Keep{Range: mark.Range{From: lacked.From, To: log.End}}
+	keep := Keep{From: lacked.From, To: log.End}
 	committed := lacked.From < log.HighWatermark
 	switch {
 	case lacked.Empty():

@@ -40,7 +40,7 @@ func TestLeader(t *testing.T) {
 func runScripts(t *testing.T, path string) {
 	datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
 		s := &leaderScript{now: time.Unix(1000, 0)}
-		for _, line := range strings.Split(d.Input, "\n") {
+		for line := range strings.SplitSeq(d.Input, "\n") {
 			if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
 				s.step(t, d, line)
 			}
@@ -64,7 +64,7 @@ func incarnation(broker, n int) uuid.UUID { return uuid.UUID{byte(broker), byte(
 func (s *leaderScript) step(t *testing.T, d *datadriven.TestData, line string) {
 	verb, rest, _ := strings.Cut(line, " ")
 	a := args{t: t, d: d, line: line, of: map[string]string{}}
-	for _, f := range strings.Fields(rest) {
+	for f := range strings.FieldsSeq(rest) {
 		k, v, _ := strings.Cut(f, "=")
 		a.of[k] = v
 	}
@@ -166,8 +166,8 @@ func (s *leaderScript) fetch(a args) Fetch {
 		session = s
 	}
 	return Fetch{
-		Member: Member{Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1))},
-		End:    int64(end), Counted: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
+		Broker: metadata.BrokerID(id), Incarnation: incarnation(id, a.int("incarnation", 1)),
+		End: int64(end), Counted: int64(a.int("synced", end)), LogStart: int64(a.int("start", 0)),
 		HighWatermark: int64(a.int("hw", 0)), Session: session,
 	}
 }
@@ -260,7 +260,7 @@ func (a args) ids(key string, fallback []metadata.BrokerID) []metadata.BrokerID 
 		return fallback
 	}
 	var ids []metadata.BrokerID
-	for _, f := range strings.Split(v, ",") {
+	for f := range strings.SplitSeq(v, ",") {
 		n, err := strconv.Atoi(f)
 		if err != nil {
 			a.d.Fatalf(a.t, "%s: %v", a.line, err)

@@ -96,8 +96,8 @@ func (s *state) dropReplica(p *part) {
 func (s *state) spreadRacks() {
 	for i := range s.parts {
 		p := &s.parts[i]
-		for at := len(p.on) - 1; at >= 0; at-- { // try the leader's replica last
-			from := p.on[at]
+		for _, from := range slices.Backward(p.on) { // try the leader's replica last
+
 			if from >= s.open || s.replicasInRack(p, from, from) == 0 {
 				continue
 			}

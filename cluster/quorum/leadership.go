@@ -38,7 +38,7 @@ func (l *leadership) consumeRaftEvents(notify <-chan bool, observed <-chan raft.
 	}
 }
 
-func (l *leadership) observe(data interface{}) {
+func (l *leadership) observe(data any) {
 	switch o := data.(type) {
 	case raft.FailedHeartbeatObservation:
 		l.setSilent(o.PeerID, true)

@@ -20,6 +20,6 @@ func raftLogger(l *slog.Logger) hclog.Logger {
 type raftLogSink struct{ log *slog.Logger }
 
 // Accept implements hclog.SinkAdapter.
-func (s raftLogSink) Accept(_ string, level hclog.Level, msg string, args ...interface{}) {
+func (s raftLogSink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 	s.log.Debug("raft: "+msg, append(args, "raft_level", level.String())...)
 }

@@ -74,11 +74,11 @@ func newMachine(im *metadata.Image, fail func(error)) *machine {
 }
 
 // Apply implements raft.FSM; Raft calls ApplyBatch instead.
-func (m *machine) Apply(l *raft.Log) interface{} { return m.ApplyBatch([]*raft.Log{l})[0] }
+func (m *machine) Apply(l *raft.Log) any { return m.ApplyBatch([]*raft.Log{l})[0] }
 
 // ApplyBatch applies entries and publishes one image and one delta for all of them.
-func (m *machine) ApplyBatch(logs []*raft.Log) []interface{} {
-	out := make([]interface{}, len(logs))
+func (m *machine) ApplyBatch(logs []*raft.Log) []any {
+	out := make([]any, len(logs))
 	im := m.image.Load()
 	var changes deltaMerger
 	var outcomes []appliedProposal

@@ -170,9 +170,7 @@ func (p *Partition) readArchived(q *ReadRequest, before int64, res *ReadResult) 
 		return false, &RemoteError{errNoStore}
 	}
 	got, err := p.env.remote.Read(p.remoteLog(), RemoteRead{
-		ReadOptions: commitlog.ReadOptions{
-			From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
-		},
+		From: q.From, Before: before, MaxBytes: q.MaxBytes, WholeFirst: q.WholeFirst, Reader: q.Reader,
 		LocalStart: localStart, Committed: q.Committed,
 	})
 	if got.Lost || got.Slice.Len() > 0 {

@@ -217,8 +217,7 @@ func TestDeposedLeaderCannotAppend(t *testing.T) {
 	if err == nil {
 		t.Fatal("an append of an older epoch went through")
 	}
-	var not *NotLeaderError
-	if !errors.As(err, &not) {
+	if _, ok := errors.AsType[*NotLeaderError](err); !ok {
 		t.Errorf("%T: %v", err, err)
 	}
 	if b.log.End() != 0 {

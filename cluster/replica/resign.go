@@ -186,8 +186,8 @@ func (s *Set) replaceDamagedLog(ctx context.Context, p *Partition) error {
 	if dispute != nil && dispute.Damage == nil {
 		what = "replica has a newer leader epoch than the cluster metadata"
 		lost := mark.Loss{
-			Range: mark.Range{From: mark.Unknown, To: p.log.End()},
-			Why:   "a replica had records from leader epochs that the metadata has forgotten",
+			From: mark.Unknown, To: p.log.End(),
+			Why: "a replica had records from leader epochs that the metadata has forgotten",
 		}
 		if err := s.tellLoss(p, lost, ""); err != nil {
 			return err

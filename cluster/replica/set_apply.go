@@ -33,7 +33,7 @@ func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
 				// compaction wait until Apply brings the current settings.
 				config.Hold = config.Hold || s.env.remote != nil
 				requests = append(requests, storage.OpenRequest{
-					TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
+					Topic: t.Name, Partition: int32(i), TopicID: t.ID,
 					Config: config, IfMissing: ifMissing,
 				})
 			}
@@ -212,7 +212,7 @@ func (s *Set) applyTopicChange(im *metadata.Image, c metadata.TopicChange, first
 			continue
 		}
 		opens = append(opens, storage.OpenRequest{
-			TopicPartition: files.TopicPartition{Topic: t.Name, Partition: int32(i)}, TopicID: t.ID,
+			Topic: t.Name, Partition: int32(i), TopicID: t.ID,
 			Config: s.logConfigFromImage(im, here.settings.Load(), partitionID(t.ID, int32(i)), m.Copying),
 			New:    !first && (i >= old || !slices.Contains(c.Before.Partitions[i].Replicas, s.self)),
 		})

@@ -44,7 +44,7 @@ func peers(im *metadata.Image, replicas []metadata.BrokerID) []partition.Peer {
 	for _, id := range replicas {
 		if b, ok := im.Broker(id); ok {
 			list = append(list, partition.Peer{
-				Member:  partition.Member{Broker: id, Incarnation: b.Incarnation},
+				Broker: id, Incarnation: b.Incarnation,
 				Rack:    b.Rack,
 				MayJoin: !b.Fenced && !b.Draining,
 			})

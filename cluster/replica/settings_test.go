@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"math"
 	"reflect"
 	"testing"
@@ -54,9 +55,7 @@ func TestTopicSettingsReachTheLog(t *testing.T) {
 			t.Errorf("%s: it is %v without the setting, too", tt.name, got)
 		}
 		set := map[string]string{tt.name: tt.value}
-		for k, v := range tt.more {
-			set[k] = v
-		}
+		maps.Copy(set, tt.more)
 		if got := tt.see(settingsOf(t, set)); !reflect.DeepEqual(got, tt.want) {
 			t.Errorf("%s=%s: %v, want %v", tt.name, tt.value, got, tt.want)
 		}

@@ -282,8 +282,8 @@ func (j *strayCleaner) tellLoss(stray storage.Stray, end int64) error {
 		return nil
 	}
 	return j.set.dirs.TellLossIn(stray, mark.Loss{
-		Range: mark.Range{From: mark.Unknown, To: end},
-		Why:   "the leader was missing records that a former replica had",
+		From: mark.Unknown, To: end,
+		Why: "the leader was missing records that a former replica had",
 	})
 }
 

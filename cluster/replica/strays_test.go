@@ -156,7 +156,7 @@ func TestMoveThatLeavesOneUncheckedReplicaKeepsTheOthers(t *testing.T) {
 			s.apply(metadata.RegisterBroker{Broker: metadata.Broker{ID: id, Incarnation: newID()}})
 		}
 		s.apply(metadata.CreateTopic{ID: newID(), Name: "t", Partitions: []ids{c.before}})
-		move := controller.Reassignment{Partition: controller.Partition{Topic: "t"}, Replicas: c.after}
+		move := controller.Reassignment{Topic: "t", Replicas: c.after}
 		change, err := controller.View{Image: s.im}.Reassign(move)
 		if err != nil {
 			t.Fatal(err)

@@ -460,7 +460,7 @@ func TestCommandsAreAlike(t *testing.T) {
 	for _, scene := range scenes {
 		t.Run(scene.name, func(t *testing.T) {
 			t.Parallel()
-			s := &stage{witness: witness{T: t}, dir: t.TempDir(), vars: map[string]func() string{}}
+			s := &stage{T: t, dir: t.TempDir(), vars: map[string]func() string{}}
 			s.set("DIR", s.dir)
 			archive, err := txtar.ParseFile("testdata/examples.txtar")
 			s.check(err)

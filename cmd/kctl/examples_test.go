@@ -93,7 +93,7 @@ type examples struct {
 }
 
 func newExamples(t *testing.T) *examples {
-	e := &examples{witness: witness{T: t}, dir: t.TempDir()}
+	e := &examples{T: t, dir: t.TempDir()}
 	archive, err := txtar.ParseFile("testdata/examples.txtar")
 	e.check(err)
 	e.check(txtar.Write(archive, e.dir))

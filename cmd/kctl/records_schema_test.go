@@ -27,7 +27,7 @@ func TestRecordsAreEncodedAndDecodedByTheirSchemas(t *testing.T) {
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"), karsttest.Setting("num.partitions", "1"))...)
 	w, url := newWitness(t, b.Bootstrap()[0]), "http://"+b.Broker().HTTPAddr()+"/registry"
 	register := func(subject, schemaType, text string) {
-		v := state.Version{Subject: subject, Schema: state.Schema{Type: schema.Type(schemaType), Text: text}}
+		v := state.Version{Subject: subject, Type: schema.Type(schemaType), Text: text}
 		w.until("the registry takes "+subject, func() bool {
 			_, err := schemaops.AtURL(url, http.DefaultClient).Register(t.Context(), v, false)
 			return err == nil

@@ -57,7 +57,7 @@ type collector struct {
 func (t Topic) chunkOf(f *logread.Fetched, r Range) (Chunk, error) {
 	t.MaxBatchBytes = min(cmp.Or(t.MaxBatchBytes, maxBatchBytes), maxBatchBytes)
 	c := collector{
-		Topic: t, Chunk: Chunk{Next: r.From}, to: r.To, lastStable: f.LastStableOffset,
+		Topic: t, Next: r.From, to: r.To, lastStable: f.LastStableOffset,
 		decoder: logread.NewDecoder(ops.TopicPartition{Topic: t.Name, Partition: f.Partition}, t.MaxBatchBytes),
 	}
 	failure := batch.ErrShort // if the response has no whole batch that moves the offset

@@ -6,7 +6,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kgo"
 	"pgregory.net/rapid"
 )
 
@@ -17,7 +16,7 @@ func TestPagesHaveEveryMatchOnce(t *testing.T) {
 		for i := range rapid.Int64Range(1, 200).Draw(t, "records") {
 			p := rapid.Int32Range(0, 3).Draw(t, "partition")
 			gap := rapid.SampledFrom([]int64{0, 0, 0, 1, 500}).Draw(t, "gap")
-			r := &Record{Record: kgo.Record{Offset: c[p].To + gap, Timestamp: time.Unix(i, 0)}}
+			r := &Record{Offset: c[p].To + gap, Timestamp: time.Unix(i, 0)}
 			if rapid.Bool().Draw(t, "match") {
 				r.Value, want = []byte("x"), append(want, i)
 			}

@@ -35,7 +35,7 @@ func (b readOnlyRegistry) addEnum(subject, symbols string) {
 	text := `{"type":"enum","name":"E","symbols":` + symbols + `}`
 	b.state.Apply(state.Record{
 		Key:   fmt.Appendf(nil, `{"keytype":"SCHEMA","subject":%q,"version":1,"magic":1}`, subject),
-		Value: state.JSON(state.Version{Subject: subject, Version: 1, ID: 1, Schema: state.Schema{Text: text}}),
+		Value: state.JSON(state.Version{Subject: subject, Version: 1, ID: 1, Text: text}),
 	})
 }
 

@@ -196,7 +196,7 @@ func (q *requestV2) encoder(w *write) (e *recordops.Encoder, err error) {
 }
 
 func (c *call) register(registry *schemaops.Client, subject string, kind schema.Type, text string) (int32, error) {
-	v := state.Version{Subject: subject, Schema: state.Schema{Type: kind, Text: text}}
+	v := state.Version{Subject: subject, Type: kind, Text: text}
 	v, err := registry.Register(c.ctx, v, false)
 	return v.ID, fault.About("subject "+subject, err)
 }

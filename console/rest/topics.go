@@ -113,7 +113,7 @@ func (c *call) logsOf(t *metadata.Topic, partitions []int32, committed bool) (lo
 	})
 	for _, p := range partitions {
 		logs = append(logs, ops.PartitionLog{
-			TopicPartition: ops.TopicPartition{Topic: t.Name, Partition: p}, Start: starts[p], End: ends[p],
+			Topic: t.Name, Partition: p, Start: starts[p], End: ends[p],
 		})
 	}
 	return logs, err

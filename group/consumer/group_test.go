@@ -40,7 +40,7 @@ func (r *rig) ask(q group.Request, want error) (answer group.Answer) {
 }
 
 func joining(id string, topics ...string) *Heartbeat {
-	return &Heartbeat{Caller: roster.Caller{MemberID: id}, RebalanceTimeout: time.Minute, Topics: topics, Owned: roster.Partitions{}}
+	return &Heartbeat{MemberID: id, RebalanceTimeout: time.Minute, Topics: topics, Owned: roster.Partitions{}}
 }
 
 // beat sends h, and updates it as a member would that follows its assignment at once.
@@ -99,7 +99,7 @@ func TestFencing(t *testing.T) {
 	r.ask(r.request(twin), group.ErrUnreleasedInstance)
 	m.Epoch++
 	r.ask(r.request(m), group.ErrFencedEpoch)
-	r.beat(&Heartbeat{Caller: roster.Caller{MemberID: "m", Epoch: roster.AwayEpoch}})
+	r.beat(&Heartbeat{MemberID: "m", Epoch: roster.AwayEpoch})
 	r.failOver()
 	r.equal(r.beat(twin).Assignment, "[{a [0 1 2 3]}]")
 	r.equal(twin.Epoch, "2")
@@ -157,7 +157,7 @@ func TestAssignmentInterval(t *testing.T) {
 func TestAssignmentIsRepeatedOnANewConnection(t *testing.T) {
 	r, _ := start(t)
 	r.beat(joining("m", "a"))
-	h := &Heartbeat{Caller: roster.Caller{MemberID: "m", Epoch: 2}, RebalanceTimeout: -1}
+	h := &Heartbeat{MemberID: "m", Epoch: 2, RebalanceTimeout: -1}
 	r.equal(r.beat(h).Assignment == nil, "true")
 	h.Connection = "new"
 	r.equal(r.beat(h).Assignment, "[{a [0 1 2 3]}]")

@@ -42,7 +42,7 @@ func TestHeapOfAGroupWithOneMemberAndTenOffsets(t *testing.T) {
 			return a.MemberID, a.Generation
 		},
 		"consumer": func(member string) (string, int32) {
-			h := &Heartbeat{Caller: roster.Caller{MemberID: member}, Topics: []string{"orders"}, Owned: roster.Partitions{}}
+			h := &Heartbeat{MemberID: member, Topics: []string{"orders"}, Owned: roster.Partitions{}}
 			return member, ask(r.request(h)).(*HeartbeatAnswer).Epoch
 		},
 	} {

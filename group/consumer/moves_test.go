@@ -67,7 +67,7 @@ func (a *app) join() {
 		return
 	}
 	h := &Heartbeat{
-		Caller: roster.Caller{MemberID: "m", InstanceID: "i"}, ClientID: "app", Topics: []string{"t"},
+		MemberID: "m", InstanceID: "i", ClientID: "app", Topics: []string{"t"},
 		Owned: roster.Partitions{},
 	}
 	if a.way == "regex" {

@@ -78,9 +78,9 @@ func (c *client) stop(graceful bool) {
 	switch {
 	case !graceful:
 	case c.protocol == incremental && c.instance != "":
-		c.call(c.w.request(&Heartbeat{Caller: roster.Caller{MemberID: c.id, InstanceID: c.instance, Epoch: roster.AwayEpoch}}), nil)
+		c.call(c.w.request(&Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: roster.AwayEpoch}), nil)
 	case c.protocol == incremental:
-		c.call(c.w.request(&Heartbeat{Caller: roster.Caller{MemberID: c.id, Epoch: roster.LeaveEpoch}}), nil)
+		c.call(c.w.request(&Heartbeat{MemberID: c.id, Epoch: roster.LeaveEpoch}), nil)
 	case c.instance == "":
 		c.call(&group.Leave{Members: []group.Leaver{{MemberID: c.id}}}, nil)
 	}
@@ -170,7 +170,7 @@ func (c *client) tell(assigned roster.Partitions) {
 }
 
 func (c *client) heartbeat() {
-	h := &Heartbeat{Caller: roster.Caller{MemberID: c.id, InstanceID: c.instance, Epoch: c.epoch}, RebalanceTimeout: -1}
+	h := &Heartbeat{MemberID: c.id, InstanceID: c.instance, Epoch: c.epoch, RebalanceTimeout: -1}
 	if c.dirty {
 		h.RebalanceTimeout, h.Topics, h.Owned = simRebalance, slices.Clone(c.topics), c.owned.Union(c.told)
 		if c.byRegex {

@@ -56,7 +56,7 @@ func (t *subscribedTopics) subscribe(m *member) bool {
 	key := listKey(names)
 	list := t.lists.Get(key)
 	if list == nil {
-		list = &sharedSubscription{Subscription: assignor.Subscription{Topics: names}}
+		list = &sharedSubscription{Topics: names}
 		t.lists.Set(key, list)
 		t.countSubscribers(names, 1)
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/consumer"
-	"github.com/karstlog/karst/group/roster"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -113,7 +112,7 @@ func TestGroupsWithMembersKeepTheirOffsets(t *testing.T) {
 			a := r.ask("g", consumerJoin("m", "t")).Answer.(*consumer.HeartbeatAnswer)
 			return group.Commit{MemberID: "m", Generation: a.Epoch, KnowsEpochs: true},
 				&group.KindRequest{Type: group.Consumer, Body: &consumer.Heartbeat{
-					Caller: roster.Caller{MemberID: "m", Epoch: -1},
+					MemberID: "m", Epoch: -1,
 				}}
 		},
 	} {

@@ -51,7 +51,7 @@ func (c *Coordinator) LogStarts(ctx context.Context, offsets map[group.TopicPart
 	for tp, o := range offsets {
 		starts[tp], _ = replica.LogStart(c.set, o.TopicID, tp.Partition)
 		// For an offset beyond the end, the leader reads no record.
-		lags = append(lags, Lag{Place: Place{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64}})
+		lags = append(lags, Lag{Topic: tp.Topic, Partition: tp.Partition, Offset: math.MaxInt64})
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
 	defer cancel()

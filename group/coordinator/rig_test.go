@@ -3,6 +3,7 @@ package coordinator
 import (
 	"crypto/rand"
 	"log/slog"
+	"maps"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -62,9 +63,7 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	if o.durable {
 		configs["karst.durability"] = "fsync"
 	}
-	for k, v := range o.configs {
-		configs[k] = v
-	}
+	maps.Copy(configs, o.configs)
 	r.topic(Topic, 1, configs)
 	r.topic("t", 4, nil)
 	c := config.Groups{

@@ -78,9 +78,7 @@ func (c *Coordinator) storedShareLags(ctx context.Context, id string, partitions
 		}
 		if s, p := r.State, partitions[i]; s != nil && s.Start > share.NoStart {
 			lags = append(lags, Lag{
-				Place: Place{
-					Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created, Kept: s.Kept(),
-				},
+				Topic: p.Name, Partition: p.Partition, Offset: s.Start, ShareGroup: id, ResetMs: s.Created, Kept: s.Kept(),
 				Committed: time.UnixMilli(s.Written),
 				Complete:  int64(max(s.Complete, 0)), LeaderEpoch: s.LeaderEpoch, GivenUp: s.GivenUp,
 			})
@@ -137,10 +135,9 @@ func (c *Coordinator) ChooseShareStarts(ctx context.Context, ops []share.Op) (er
 		if op.Awaited && p.Copying == nil { // a mirror or a restore brings older records
 			op.Start = 0
 		} else if p.Leader != metadata.NoBroker {
-			asked, lags = append(asked, op), append(lags, Lag{Place: Place{
+			asked, lags = append(asked, op), append(lags, Lag{
 				Topic: t.Name, Partition: op.Key.Partition, Offset: math.MaxInt64, Unseen: op.UnseenEpoch,
-				NewGroup: op.Key.Group,
-			}})
+				NewGroup: op.Key.Group})
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
@@ -166,7 +163,7 @@ func (c *Coordinator) skipRetries(p Place, at *lag.Position) *private.Waits {
 	if !ok || p.ShareGroup == "" || c.queues == nil {
 		return nil
 	}
-	key := share.Key{Group: p.ShareGroup, TopicPartition: share.TopicPartition{Topic: t.ID, Partition: p.Partition}}
+	key := share.Key{Group: p.ShareGroup, Topic: t.ID, Partition: p.Partition}
 	b := c.queues.Backlog(key, private.Place(p), at.End)
 	if b.Retries > 0 { // otherwise only the stored state counts
 		at.Next.Offset = max(at.Next.Offset, b.Next)

@@ -62,7 +62,7 @@ func TestOnlyAnOffsetOfTheFirstMomentBecomesTheStart(t *testing.T) {
 		unseen int32
 		want   int64
 	}{{NoStart, 3, NoStart}, {90, 4, NoStart}, {50, 3, 50}, {60, 3, 50}} {
-		state, _ = (&Op{Kind: OpEnsure, State: State{Start: c.start, UnseenEpoch: c.unseen}}).Apply(state, 0)
+		state, _ = (&Op{Kind: OpEnsure, Start: c.start, UnseenEpoch: c.unseen}).Apply(state, 0)
 		same(t, state.Start, c.want)
 	}
 }

@@ -122,7 +122,7 @@ func (g *Group) needsSync(now group.Now) bool {
 }
 
 func (g *Group) newOp(kind OpKind, tp TopicPartition, start int64) Op {
-	return Op{Kind: kind, Key: Key{g.id, tp}, State: State{StateEpoch: g.Epoch, Start: start}}
+	return Op{Kind: kind, Key: Key{g.id, tp}, StateEpoch: g.Epoch, Start: start}
 }
 
 func (g *Group) pendingOps(s *group.Step) (ops []Op) {

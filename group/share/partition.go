@@ -268,7 +268,7 @@ func (p *Partition) Unread() int64 { return p.end }
 // extendInFlight extends the range of offsets in flight up to end.
 func (p *Partition) extendInFlight(end int64) {
 	if end > p.end {
-		p.runs, p.end = append(p.runs, offsetRun{Batch: Batch{First: p.end, Last: end - 1}}), end
+		p.runs, p.end = append(p.runs, offsetRun{First: p.end, Last: end - 1}), end
 	}
 }
 

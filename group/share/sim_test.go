@@ -125,7 +125,7 @@ func (w *world) requireDue(l *simLeader, offset int64, delivery int16) {
 
 func (w *world) elect() {
 	w.epoch += w.Int32N(2) // a leader also reloads within its epoch
-	w.require(w.store(Op{Kind: OpClaim, State: State{LeaderEpoch: w.epoch}}) == nil, "the claim failed", 0)
+	w.require(w.store(Op{Kind: OpClaim, LeaderEpoch: w.epoch}) == nil, "the claim failed", 0)
 	w.leaders = append(w.leaders, &simLeader{
 		Partition: NewPartition(w.clocks(), *w.state, 0, &w.conf), fates: w.fates, locks: map[int64]offsetRun{},
 		loaded: w.now, returned: map[int64]time.Duration{}, lowest: w.conf,
@@ -149,7 +149,7 @@ func (w *world) reset() {
 	if w.IntN(2) == 0 {
 		w.require(w.store(Op{Kind: OpDelete}) == nil, "the deletion failed", 0)
 	}
-	w.require(w.store(Op{Kind: OpInitialize, State: State{Start: NoStart}}) == nil, "the reset failed", 0)
+	w.require(w.store(Op{Kind: OpInitialize, Start: NoStart}) == nil, "the reset failed", 0)
 	w.fates = new(fates)
 }
 
@@ -283,7 +283,7 @@ func (w *world) acknowledge(l *simLeader, choices ...int8) {
 		case Renew:
 			f.renewed = true
 			l.locks[o] = offsetRun{member: h.member, until: w.now + w.conf.LockDuration}
-			l.held = append(l.held, offsetRun{Batch: Batch{First: o, Last: o}, member: h.member})
+			l.held = append(l.held, offsetRun{First: o, Last: o, member: h.member})
 		case Accept, Reject:
 			f.accepted, f.rejected = f.accepted || kind == Accept, f.rejected || kind == Reject
 			l.next = append(l.next, func(ok bool) { f.confirmed = f.confirmed || ok })

@@ -101,13 +101,13 @@ func TestEpochsFenceOperations(t *testing.T) {
 		want error
 	}{
 		{Op{Kind: OpRead}, nil, ErrNoState},
-		{Op{Kind: OpRead, State: State{LeaderEpoch: -1}}, stored, ErrInvalidState},
-		{Op{Kind: OpClaim, State: State{LeaderEpoch: 4}}, stored, ErrLeaderEpoch},
-		{Op{Kind: OpClaim, State: State{LeaderEpoch: 4}, Current: true}, stored, nil},
-		{Op{Kind: OpWrite, State: State{StateEpoch: 2, LeaderEpoch: 5}}, stored, ErrStateEpoch},
-		{Op{Kind: OpWrite, State: State{StateEpoch: 4, LeaderEpoch: 6}}, stored, nil},
-		{Op{Kind: OpInitialize, State: State{StateEpoch: 2}}, stored, ErrStateEpoch},
-		{Op{Kind: OpDelete, State: State{StateEpoch: 2}}, stored, ErrStateEpoch},
+		{Op{Kind: OpRead, LeaderEpoch: -1}, stored, ErrInvalidState},
+		{Op{Kind: OpClaim, LeaderEpoch: 4}, stored, ErrLeaderEpoch},
+		{Op{Kind: OpClaim, LeaderEpoch: 4, Current: true}, stored, nil},
+		{Op{Kind: OpWrite, StateEpoch: 2, LeaderEpoch: 5}, stored, ErrStateEpoch},
+		{Op{Kind: OpWrite, StateEpoch: 4, LeaderEpoch: 6}, stored, nil},
+		{Op{Kind: OpInitialize, StateEpoch: 2}, stored, ErrStateEpoch},
+		{Op{Kind: OpDelete, StateEpoch: 2}, stored, ErrStateEpoch},
 	} {
 		next, err := c.op.Apply(c.old, 0)
 		is(t, err, c.want)

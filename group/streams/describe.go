@@ -95,7 +95,7 @@ func (g *Group) Describe() Description {
 	}
 	for _, m := range g.Members() {
 		d.Members = append(d.Members, MemberDescription{
-			Caller: roster.Caller{MemberID: m.ID, InstanceID: m.InstanceID, Epoch: m.Epoch}, Client: m.Data,
+			MemberID: m.ID, InstanceID: m.InstanceID, Epoch: m.Epoch, Client: m.Data,
 			RackID: m.RackID, ClientID: m.ClientID, ClientHost: m.ClientHost,
 			Assignment: assignmentOf(m.Assigned), Target: assignmentOf(m.Target),
 		})

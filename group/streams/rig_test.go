@@ -9,7 +9,6 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
-	"github.com/karstlog/karst/group/roster"
 )
 
 // rig is the shell around one group. Writes and jobs wait until the test completes them.
@@ -161,11 +160,11 @@ func wordCount() *Topology {
 
 func join(id, process string) *Heartbeat {
 	return &Heartbeat{
-		Caller: roster.Caller{MemberID: id}, Client: Client{ProcessID: process, Endpoint: &Endpoint{process, 80}},
+		MemberID: id, ProcessID: process, Endpoint: &Endpoint{process, 80},
 		RebalanceTimeout: time.Minute, Topology: wordCount(), Owned: &Assignment{},
 	}
 }
 
 func beat(id string, epoch int32, owned *Assignment) *Heartbeat {
-	return &Heartbeat{Caller: roster.Caller{MemberID: id, Epoch: epoch}, RebalanceTimeout: -1, Owned: owned}
+	return &Heartbeat{MemberID: id, Epoch: epoch, RebalanceTimeout: -1, Owned: owned}
 }

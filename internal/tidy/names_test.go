@@ -25,7 +25,7 @@ func TestCommentsNameWhatExists(t *testing.T) {
 		t.Fatal(err)
 	}
 	known := map[string]bool{}
-	for _, name := range strings.Fields(string(foreign)) {
+	for name := range strings.FieldsSeq(string(foreign)) {
 		known[name] = true
 	}
 	for key := range int16(kmsg.MaxKey) {

@@ -84,8 +84,7 @@ func TestMemBehavesLikeTheSystem(t *testing.T) {
 func doStep(fsys FS, root string, step int, p, q string, off int64, n int) string {
 	path, to := filepath.Join(root, p), filepath.Join(root, q)
 	errno := func(err error) string {
-		var e syscall.Errno
-		if errors.As(err, &e) {
+		if e, ok := errors.AsType[syscall.Errno](err); ok {
 			return e.Error()
 		}
 		return fmt.Sprint(err)

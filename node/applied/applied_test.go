@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
@@ -20,7 +19,7 @@ import (
 )
 
 func noteAt(generation, index uint64) Note {
-	return Note{Run: uuid.UUID{1}, Position: quorum.Position{Generation: generation, Index: index, Term: 2, Sum: 7}}
+	return Note{Run: uuid.UUID{1}, Generation: generation, Index: index, Term: 2, Sum: 7}
 }
 
 func TestDamagedNoteProvesNothing(t *testing.T) {

@@ -250,7 +250,7 @@ func TestFloodPushesOutOnlyItsOwnKind(t *testing.T) {
 // Whatever precedes a line in the file, that line is read.
 func FuzzDecode(f *testing.F) {
 	now := time.Unix(1e9, 0).UTC()
-	last := appendLine(nil, line{entry: entry{Event: private.Event{ID: "last", Time: now}}})
+	last := appendLine(nil, line{Event: private.Event{ID: "last", Time: now}})
 	f.Add(appendLine(last, line{State: &state{Begins: now}}), []byte(`{"event":{"id":"x"}}`))
 	f.Add([]byte("\x00\x00\n \n"), []byte("null"))
 	f.Fuzz(func(t *testing.T, raw, body []byte) {

@@ -14,8 +14,8 @@ func TestStatusOfTheStoreHidesNamesAndKeepsFailures(t *testing.T) {
 	kept.Notes = kept.Errors
 	a := private.Archive{
 		Topics: []private.ArchivedTopic{{Name: "public"}, {
-			Name: "salaries", Upload: private.Upload{Error: "salaries-0"},
-			Partitions: []private.ArchivedPartition{{Upload: private.Upload{Error: "salaries-0"}}},
+			Name: "salaries", Error: "salaries-0",
+			Partitions: []private.ArchivedPartition{{Error: "salaries-0"}},
 		}},
 		Backups: &private.BackupStatus{Failed: kept.Errors, Lost: []private.Loss{{Note: kept.Errors[0]}}},
 		Restore: kept,

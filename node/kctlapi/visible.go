@@ -113,7 +113,7 @@ func hideArchive(a *private.Archive, who caller) {
 		a.Backups.Failed = hideNotes(a.Backups.Failed, who)
 		for i, l := range a.Backups.Lost {
 			if l.Topic != "" && !who.Sees(acl.Topic, l.Topic) {
-				a.Backups.Lost[i] = private.Loss{Note: private.Note{Topic: private.Hidden, Text: hiddenNote}, Point: l.Point}
+				a.Backups.Lost[i] = private.Loss{Topic: private.Hidden, Text: hiddenNote, Point: l.Point}
 			}
 		}
 	}

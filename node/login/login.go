@@ -188,7 +188,7 @@ func (ls *Listeners) configure(l *listener, settings config.Login) error {
 	if err != nil {
 		return err
 	}
-	s := &listenerSecurity{settings: settings, Security: protocol.Security{Report: ls.reportLogin}}
+	s := &listenerSecurity{settings: settings, Report: ls.reportLogin}
 	if settings.SASL != nil {
 		err = ls.configureSASL(l, s)
 	}

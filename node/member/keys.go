@@ -112,7 +112,7 @@ func gossipKeys(name string) ([][]byte, error) {
 		return nil, err
 	}
 	var keys [][]byte
-	for _, line := range strings.Fields(string(b)) {
+	for line := range strings.FieldsSeq(string(b)) {
 		key, err := base64.StdEncoding.DecodeString(line)
 		if err != nil {
 			return nil, fmt.Errorf("line %d is not valid base64", len(keys)+1)

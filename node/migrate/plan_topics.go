@@ -109,7 +109,7 @@ func (p *Plan) planPartitions(t topic) (count int32, epoch metadata.LeaderEpoch)
 	here := map[int32]bool{}
 	var behind, missing []string
 	for _, part := range t.Partitions {
-		l := partitionLog{TopicPartition: files.TopicPartition{Topic: t.Name, Partition: part.Partition}, end: part.End}
+		l := partitionLog{Topic: t.Name, Partition: part.Partition, end: part.End}
 		l.path, _ = findInDirs(p.o.FS, p.o.Config.LogDirs, l.String())
 		l.inSync = true
 		if t.listed {

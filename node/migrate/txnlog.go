@@ -111,10 +111,9 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	if version == 1 {
 		length, text, tags = r.CompactArrayLen, r.CompactString, kraft.ReadTags
 	}
-	t := kafkaTxn{Txn: metadata.Txn{
+	t := kafkaTxn{
 		ProducerID: r.Int64(), Epoch: r.Int16(), TimeoutMillis: r.Int32(), State: metadata.TxnState(r.Int8()),
-		LastEpoch: -1, NextProducerID: -1,
-	}}
+		LastEpoch: -1, NextProducerID: -1}
 	for topics := length(); topics > 0 && r.Ok(); topics-- {
 		topic := text()
 		for n := length(); n > 0 && r.Ok(); n-- {

@@ -11,9 +11,8 @@ import (
 // Whatever prefix of the commands a crash leaves, the rest leads to Kafka's state.
 func TestEveryTransactionStateIsReachedStepByStep(t *testing.T) {
 	for state := metadata.TxnEmpty; state <= metadata.TxnCompleteAbort; state++ {
-		want := kafkaTxn{Txn: metadata.Txn{
-			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state,
-		}, recordEpoch: 3}
+		want := kafkaTxn{
+			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state, recordEpoch: 3}
 		im := metadata.Empty()
 		for c := want.nextCommand(im, 0); c != nil; c = want.nextCommand(im, 0) {
 			var err error

@@ -22,9 +22,7 @@ func (c Client) Table(ctx context.Context, leader metadata.BrokerID, q replica.T
 	})
 	return replica.TableAnswer{
 		Outcome: replica.TableOutcome(a.GetOutcome()), From: a.GetFrom(),
-		Progress: commitlog.Progress{
-			Stable: a.GetStable(), HighWatermark: a.GetHighWatermark(), Undecided: a.GetUndecided(),
-		},
+		Stable: a.GetStable(), HighWatermark: a.GetHighWatermark(), Undecided: a.GetUndecided(),
 		Sum: commitlog.TableSum{Hash: a.GetHash(), Keys: max(0, a.GetKeys()), TooLarge: a.GetKeys() < 0},
 	}, err
 }
@@ -70,7 +68,7 @@ func serveStrayCheck(set *replica.Set, c *protocol.Call, q *wire.PbTable) {
 func serveTableChecksum(tables *replica.Tables, c *protocol.Call, q *wire.PbTable) {
 	a := tables.Answer(replica.TableRequest{
 		TopicID: uuid.UUID(q.GetTopic()), Partition: q.GetPartition(), Epoch: metadata.LeaderEpoch(q.GetLeaderEpoch()),
-		TablePart: commitlog.TablePart{From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts()},
+		From: q.GetFrom(), To: q.GetTo(), Part: q.GetPart(), Parts: q.GetParts(),
 	})
 	if a.Sum.TooLarge { // sent as a negative number of keys
 		a.Sum.Keys = -1

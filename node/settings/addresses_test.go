@@ -32,7 +32,7 @@ type placeCase struct {
 func keyStore(t *testing.T, hosts string) string {
 	p := certstest.NewCA("ca").Issue("broker", func(c *x509.Certificate) {
 		c.IPAddresses = nil
-		for _, host := range strings.Fields(hosts) {
+		for host := range strings.FieldsSeq(hosts) {
 			if ip := net.ParseIP(host); ip != nil {
 				c.IPAddresses = append(c.IPAddresses, ip)
 			} else {

@@ -16,7 +16,7 @@ import (
 
 func addrs(list string) []netip.Addr {
 	var out []netip.Addr
-	for _, a := range strings.Fields(list) {
+	for a := range strings.FieldsSeq(list) {
 		out = append(out, netip.MustParseAddr(a))
 	}
 	return out
@@ -53,7 +53,7 @@ type loadCase struct {
 
 func (c loadCase) options(t *testing.T) Options {
 	var table strings.Builder
-	for _, m := range strings.Fields("/ /data " + c.mounts) {
+	for m := range strings.FieldsSeq("/ /data " + c.mounts) {
 		table.WriteString("36 35 98:0 /volume " + m + " rw - ext4 /dev/vda rw\n")
 	}
 	o := Options{
@@ -62,7 +62,7 @@ func (c loadCase) options(t *testing.T) Options {
 			"f": c.file, "/proc/self/mountinfo": table.String(), "/run/id": "4L6g3nShT-eMCtK--X86sw\n", "/run/empty": "\n",
 		}),
 	}
-	for _, dir := range strings.Fields(c.dirs) {
+	for dir := range strings.FieldsSeq(c.dirs) {
 		if err := o.host.files.MkdirAll(dir, 0o755); err != nil {
 			t.Fatal(err)
 		}
@@ -85,7 +85,7 @@ func (c loadCase) check(t *testing.T, o Options) {
 		return
 	}
 	out, _, _ := strings.Cut(printed(t, l), "# Defaults")
-	for _, line := range strings.Fields(c.want) {
+	for line := range strings.FieldsSeq(c.want) {
 		if name, absent := strings.CutPrefix(line, "!"); !absent {
 			contains(t, out, "\n"+line+"\n")
 		} else if strings.Contains(out, "\n"+name+"=") {

@@ -8,7 +8,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -53,7 +52,7 @@ func TestVerifyTakesEveryStep(t *testing.T) {
 
 func TestThrottledRequestIsRetried(t *testing.T) {
 	for cause, want := range map[private.Cause]bool{private.CauseStoreThrottles: true, "": false} {
-		c := Client{Client: ops.Client{Timeout: time.Hour}}
+		c := Client{Timeout: time.Hour}
 		err := refusalError(private.Failure{Code: -1, Reason: "why", Cause: cause})
 		if got := c.retriable(err); got != want || !errors.As(err, new(*fault.Error)) {
 			t.Errorf("cause %q: retriable is %v for %v", cause, got, err)

@@ -14,7 +14,7 @@ func archived(change func(a Archive, b *private.BackupStatus)) fault {
 		b := &private.BackupStatus{Enabled: true, IntervalMs: 900_000, LastGoodMs: s.Taken.UnixMilli() - 60_000}
 		for id := int32(1); id <= 2; id++ {
 			s.Archive = append(s.Archive, private.Archive{Broker: id, Store: "s3://b/p", Topics: []private.ArchivedTopic{{
-				Name: "t", PartitionCount: 2, ArchivedBytes: 900, Led: 1, Upload: private.Upload{LocalBytes: 100, LagBytes: 7},
+				Name: "t", PartitionCount: 2, ArchivedBytes: 900, Led: 1, LocalBytes: 100, LagBytes: 7,
 			}}})
 		}
 		s.Archive[0].Backups = b
@@ -70,7 +70,7 @@ var archiveFaults = []example{
 	})},
 	{"backup-unencrypted", "karst.store.key", false, backedUp(func(b *private.BackupStatus) { b.Unsealed = true })},
 	{"archive-lost", "critical topic t: t-1 lacks offsets 5 to 9", false, backedUp(func(b *private.BackupStatus) {
-		b.Lost = []private.Loss{{Note: private.Note{Topic: "t", Text: "t-1 lacks offsets 5 to 9"}, Partition: 1, End: 10}}
+		b.Lost = []private.Loss{{Topic: "t", Text: "t-1 lacks offsets 5 to 9", Partition: 1, End: 10}}
 	})},
 	{"archive-unchecked", "missing objects: 503", false, backedUp(func(b *private.BackupStatus) { b.CheckError = "503" })},
 	{"backup-damaged", "warning backups: backup p (and 1 more backup)", false, backedUp(func(b *private.BackupStatus) {

@@ -76,7 +76,7 @@ func TestDenialIsHiddenFromReadersWhoMayNotSeeItsResource(t *testing.T) {
 }
 
 func TestGrantCommandTakesTheResourceTypeFromTheErrorIfNeeded(t *testing.T) {
-	k := refused{Refused: private.Refused{Request: "DeleteGroups", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g"}}
+	k := refused{Request: "DeleteGroups", Error: "GROUP_AUTHORIZATION_FAILED", Group: "g"}
 	if got := k.grantCommand(); !strings.HasSuffix(got, "--op OPERATION --group g`") {
 		t.Error(got)
 	}

@@ -61,7 +61,7 @@ func isAboutRoom(id string) bool { return id == "dir-full" || id == "disk-fillin
 func withRoomAdvice(s *Snapshot, f Finding, broker int32, path string) Finding {
 	otherFiles := otherFilesFix(s.Nodes[broker].Dirs, path)
 	f.Fix = cmp.Or(otherFiles, freeSpaceFix)
-	disk := Crowded{Broker: broker, Disk: private.Disk{Paths: []string{path}}} // of unknown content unless it is found
+	disk := Crowded{Broker: broker, Paths: []string{path}} // of unknown content unless it is found
 	for _, d := range s.Crowded {
 		if d.Broker == broker && slices.Contains(d.Paths, path) {
 			disk = d

@@ -23,7 +23,7 @@ func TestEventsAreFoldedUnderTheCauseThatTheyName(t *testing.T) {
 	add(0, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 12"})
 	add(1, private.EventBegan, Finding{ID: brokerDown, Subject: "broker 1"})
 	add(2, private.EventBegan, Finding{ID: "disk-full", Subject: "broker 12"})
-	for _, topic := range strings.Fields("a b c d e") {
+	for topic := range strings.FieldsSeq("a b c d e") {
 		add(3, private.EventBegan, late(topic))
 	}
 	add(9, private.EventEnded, late("a"))

@@ -26,7 +26,7 @@ func TestLongestFixesFitInAnAlert(t *testing.T) {
 		}},
 	}
 	disk := Crowded{
-		Broker: 1, Disk: private.Disk{Paths: []string{"/var/lib/karst"}, Total: 500 << 30}, Lacks: 5 << 30,
+		Broker: 1, Paths: []string{"/var/lib/karst"}, Total: 500 << 30, Lacks: 5 << 30,
 		Largest: []private.LogSegments{{
 			Topic: "orders", Ends: []int64{1, 2, 3}, Sizes: []int64{150 << 30, 150 << 30, 100 << 30}, RetentionBytes: -1,
 		}},

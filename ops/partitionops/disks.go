@@ -134,7 +134,7 @@ func ReplicaDirs(ctx context.Context, c ops.Client) map[ReplicaPlace]ReplicaDir 
 	all.Each(func(d kadm.DescribedLogDir) {
 		d.Topics.Each(func(p kadm.DescribedLogDirPartition) {
 			place := ReplicaPlace{
-				TopicPartition: ops.TopicPartition{Topic: p.Topic, Partition: p.Partition}, Broker: d.Broker,
+				Topic: p.Topic, Partition: p.Partition, Broker: d.Broker,
 			}
 			dir := out[place]
 			if p.IsFuture {

@@ -30,7 +30,7 @@ func TestMoveThatWasCancelledElsewhereIsNotDone(t *testing.T) {
 }
 
 func TestEstimateUsesTheThrottleThatWillApply(t *testing.T) {
-	running := []ReplicaMove{{TopicPartition: ops.TopicPartition{Topic: "a"}}}
+	running := []ReplicaMove{{Topic: "a"}}
 	plan := private.Plan{Partitions: 1, Replicas: 1, Bytes: 10 << 20, Brokers: []private.Share{{In: 10 << 20}}}
 	for _, c := range []struct {
 		throttles []private.Throttle

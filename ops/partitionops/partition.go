@@ -55,7 +55,7 @@ func PartitionsIn(topics []kmsg.MetadataResponseTopic) []PartitionRow {
 	for _, t := range topics {
 		for _, p := range t.Partitions {
 			rows = append(rows, PartitionRow{
-				TopicPartition: ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}, Leader: p.Leader, Epoch: p.LeaderEpoch,
+				Topic: *t.Topic, Partition: p.Partition, Leader: p.Leader, Epoch: p.LeaderEpoch,
 				Replicas: p.Replicas, ISR: p.ISR,
 			})
 		}

@@ -6,13 +6,11 @@ import (
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/karstlog/karst/ops"
 )
 
 func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
 	move := func(partition int32, from, to []int32) ReplicaMove {
-		return ReplicaMove{TopicPartition: ops.TopicPartition{Topic: "t", Partition: partition}, From: from, To: to}
+		return ReplicaMove{Topic: "t", Partition: partition, From: from, To: to}
 	}
 	copies := Copies{}
 	copies.Add(move(0, []int32{1, 2}, []int32{2, 3}), move(1, []int32{2}, []int32{4}))

@@ -37,7 +37,7 @@ type copyPlan struct {
 func planCopy(ctx context.Context, source, here *contents) *copyPlan {
 	trial := newScratch(here.versions)
 	p := &copyPlan{
-		Copied: Copied{Subjects: len(source.subjects), Versions: len(source.versions)},
+		Subjects: len(source.subjects), Versions: len(source.versions),
 		source: source, here: here, trial: Over(trial.send), notes: map[string][]string{},
 	}
 	maps.Copy(p.notes, source.notes)

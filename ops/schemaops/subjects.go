@@ -134,7 +134,7 @@ func (c *Client) ReferencedBy(ctx context.Context, v state.Version, deleted bool
 // Beside returns the full name, including the schema context, of a subject that a version of the
 // subject referrer references.
 func Beside(referrer, subject string) string {
-	v := state.Version{Subject: referrer, Schema: state.Schema{References: []schema.Reference{{Subject: subject}}}}
+	v := state.Version{Subject: referrer, References: []schema.Reference{{Subject: subject}}}
 	return v.QualifiedReferences()[0].Subject
 }
 

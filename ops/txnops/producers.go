@@ -89,11 +89,10 @@ func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer
 		if _, ok := described[t.Topic]; !ok {
 			described[t.Topic], _ = DescribeProducers(ctx, c, []string{t.Topic}, nil)
 		}
-		p := Producer{DescribedProducer: kadm.DescribedProducer{
+		p := Producer{
 			Leader: details[t.Topic].Partitions[t.Partition].Leader, Topic: t.Topic, Partition: t.Partition,
 			ProducerID: t.ProducerID, ProducerEpoch: t.Epoch, CurrentTxnStartOffset: t.Start,
-			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
-		}}
+			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1}
 		for _, d := range described[t.Topic] {
 			if d.Partition == t.Partition && d.CurrentTxnStartOffset == t.Start {
 				p = d

@@ -54,7 +54,7 @@ type converter struct {
 
 func newConverter(r *Rules, source Codec) *converter {
 	return &converter{
-		checker: checker{bounds: r.bounds(), compacted: r.Compacted, content: r.Check},
+		bounds: r.bounds(), compacted: r.Compacted, content: r.Check,
 		w: NewBuilder(BuilderOptions{
 			Codec: r.storedCodec(source), Level: r.Level, MaxBytes: r.MaxBytes, LeaderEpoch: -1,
 			LogAppendTime: r.LogAppendTime, AppendTime: r.Now,

@@ -64,7 +64,7 @@ func TestHugeRecordIsNotGathered(t *testing.T) {
 		r := NewReader(0)
 		defer r.Close()
 		_ = r.Reset(b)
-		for want := int64(0); want < 3; want++ {
+		for want := range int64(3) {
 			if !r.NextPosition() || r.Record().Offset != want || r.Record().Timestamp != 100+want {
 				t.Errorf("record %d: %+v, %v", want, r.Record(), r.Err())
 			}

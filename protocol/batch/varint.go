@@ -18,7 +18,7 @@ func varint32(p []byte) (int32, int) {
 
 func longVarint32(p []byte) (int32, int) {
 	var u uint32
-	for i := 0; i < 5; i++ {
+	for i := range 5 {
 		if i >= len(p) {
 			return 0, 0
 		}
@@ -39,7 +39,7 @@ func varint64(p []byte) (int64, int) {
 
 func longVarint64(p []byte) (int64, int) {
 	var u uint64
-	for i := 0; i < 10; i++ {
+	for i := range 10 {
 		if i >= len(p) {
 			return 0, 0
 		}

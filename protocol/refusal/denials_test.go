@@ -7,7 +7,7 @@ import (
 )
 
 func denial(user, resource string) Denial {
-	return Denial{Caller: Caller{Principal: user}, Permission: Permission{Operation: 3, ResourceType: 2, Resource: resource}}
+	return Denial{Principal: user, Operation: 3, ResourceType: 2, Resource: resource}
 }
 
 func TestDenialIsListedFromTheFirstRequestForAnHour(t *testing.T) {

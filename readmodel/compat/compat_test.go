@@ -48,7 +48,7 @@ func sampleView(t *testing.T) *readmodel.View {
 	return &readmodel.View{
 		Image: im, Controller: 1,
 		Brokers: []readmodel.Broker{{ID: 1, Size: unknown}, {ID: 2, Size: unknown}},
-		Topics:  []readmodel.Topic{{Name: "orders", Health: readmodel.Health{Partitions: 2}, DiskSize: unknown}},
+		Topics:  []readmodel.Topic{{Name: "orders", Partitions: 2, DiskSize: unknown}},
 		Groups:  []readmodel.Group{{ID: "g", Coordinator: 1, Members: 1, Topics: []readmodel.TopicLag{lag}}},
 	}
 }

@@ -35,11 +35,9 @@ type compileTask struct {
 
 func newCompiler() *compiler {
 	return &compiler{
-		catalog: catalog{
-			byURI: map[string]*resource{}, byName: map[string]*resource{}, byRoot: map[*jsontree.Value]*resource{},
-			members: map[*jsontree.Value]map[string]*jsontree.Value{},
-		},
-		nodes: map[*jsontree.Value]*node{}, patterns: map[string]*pattern{}, unenforced: map[string]bool{},
+		byURI: map[string]*resource{}, byName: map[string]*resource{}, byRoot: map[*jsontree.Value]*resource{},
+		members: map[*jsontree.Value]map[string]*jsontree.Value{},
+		nodes:   map[*jsontree.Value]*node{}, patterns: map[string]*pattern{}, unenforced: map[string]bool{},
 	}
 }
 

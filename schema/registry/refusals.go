@@ -19,7 +19,7 @@ import (
 func (u *userCall) countDenial(q acl.Request) {
 	u.o.Refusals.Deny(refusal.Denial{
 		Caller: u.who.Caller(u.clientID), Groups: q.Groups, Request: "Registry",
-		Permission: refusal.Permission{Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name},
+		Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name,
 	})
 }
 

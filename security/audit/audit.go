@@ -340,7 +340,7 @@ func (l *Logger) write() {
 // writeLostEventCounts says in the log how many events of each class could not be written.
 func (l *Logger) writeLostEventCounts(enc *json.Encoder) error {
 	for c, n := range l.unwritten {
-		gap := line{Time: l.now().UTC().Format(timeLayout), Event: Event{Kind: c.kind, Allowed: c.allowed}, Dropped: n}
+		gap := line{Time: l.now().UTC().Format(timeLayout), Kind: c.kind, Allowed: c.allowed, Dropped: n}
 		if err := enc.Encode(&gap); err != nil {
 			return err
 		}

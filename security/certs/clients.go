@@ -109,10 +109,9 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 	case c != nil && now.Sub(c.seen) < stillOpen && (c.Untrusted || !untrusted && c.Expires.Before(chain.end())):
 		return // another instance of the client is worse off
 	default:
-		c = &clientAtRisk{ClientStatus: ClientStatus{
+		c = &clientAtRisk{
 			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.end(), DueCA: chain.dueAuthority(now),
-			Untrusted: untrusted,
-		}}
+			Untrusted: untrusted}
 		cs.bySubject[key] = c
 	}
 	c.seen, c.until = now, now.Add(stillOpen)

@@ -2,6 +2,7 @@ package commitlog
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/protocol/batch"
@@ -84,11 +85,11 @@ func (l *Log) LastAppend() time.Time {
 		return time.Time{}
 	}
 	segs := l.segments.all()
-	for i := len(segs) - 1; i >= 0; i-- {
-		if segs[i].size.Load() == 0 {
+	for _, seg := range slices.Backward(segs) {
+		if seg.size.Load() == 0 {
 			continue
 		}
-		if ms, err := segs[i].modified(); err == nil {
+		if ms, err := seg.modified(); err == nil {
 			return time.UnixMilli(ms)
 		}
 	}

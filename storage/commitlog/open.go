@@ -42,7 +42,7 @@ func newLog(o *Options) *Log {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	l := &Log{state: state{gaps: newGapMarks()}}
+	l := &Log{gaps: newGapMarks()}
 	o.Logger = slog.New(partitionNameHandler{o.Logger.Handler(), &l.o})
 	l.o = retainedOptions{
 		Topic: o.Topic, Partition: o.Partition, Wall: o.Wall, Cutoff: o.Cutoff, Logger: o.Logger, Configs: o.Configs,

@@ -31,7 +31,7 @@ func readWholeBatches(l *Log, o ReadOptions) (all []batch.Batch, err error) {
 func TestReadsReturnEverythingButTheCorruptBatch(t *testing.T) {
 	const batches, epochFrom, epochTo = 24, 12, 16
 	for victim := range batches {
-		for at := 0; at < batch.HeaderSize+20; at++ {
+		for at := range batch.HeaderSize + 20 {
 			if epochFrom <= at && at < epochTo || at > epochTo && (at+victim)%8 != 0 {
 				continue
 			}

@@ -59,7 +59,7 @@ type recovery struct {
 // the result is good only for closing the segments that it may have opened.
 func recoverLog(o *Options, dir *partitionDir, gaps *gapMarks, h *health) (*recovery, error) {
 	r := &recovery{
-		completenessCheck: completenessCheck{o: o, gaps: gaps}, dir: dir, health: h, renamed: !o.Durable,
+		o: o, gaps: gaps, dir: dir, health: h, renamed: !o.Durable,
 		removedBelow: -1,
 	}
 	if err := r.listSegments(); err != nil {
@@ -272,10 +272,7 @@ func (r *recovery) loadProducers() error {
 	}
 	r.renamed = r.renamed || len(snapshots) < len(r.snapshots)
 	r.snapshots = snapshots
-	atMost := end
-	if r.scannedFrom < end {
-		atMost = r.scannedFrom
-	}
+	atMost := min(r.scannedFrom, end)
 	derived := map[int][]files.TxnEntry{}
 	from, err := r.txnRebuildStart()
 	if err != nil {
@@ -358,8 +355,8 @@ func (r *recovery) localEpochs(stored []files.EpochStart, readErr error, start i
 
 // lastEpoch is the leader epoch of the log's last batch, -1 for none.
 func (r *recovery) lastEpoch() (int32, error) {
-	for i := len(r.segs) - 1; i >= 0; i-- {
-		s := r.segs[i]
+	for _, s := range slices.Backward(r.segs) {
+
 		if s.size.Load() == 0 {
 			continue
 		}

@@ -64,7 +64,7 @@ type Finding struct {
 // NewSurvey lists the partition's directory. absent says that it is known to be missing.
 func NewSurvey(o Options, absent bool) (s *Survey, err error) {
 	fsys, dir := o.FS, o.Dir
-	s = &Survey{completenessCheck: completenessCheck{o: &o, gaps: newGapMarks()}, absent: absent, end: tail{epoch: -1}}
+	s = &Survey{o: &o, gaps: newGapMarks(), absent: absent, end: tail{epoch: -1}}
 	if s.Entries, err = fsys.ReadDir(dir); err != nil && !s.absent {
 		return nil, err
 	}

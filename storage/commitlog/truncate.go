@@ -385,9 +385,9 @@ func (t *truncator) removeAllLocked(next int64) error {
 	old := append(slices.Clone(t.retention.unlisted), t.segments.all()...)
 	t.retention.unlisted = nil
 	t.lowerOffsets(min(next, t.end.Load()))
-	for n := len(old) - 1; n >= 0; n-- {
-		old[n].retireFully()
-		if err := errors.Join(removeFiles(t.fs(), t.path(), old[n].base), t.fs().SyncDir(t.path())); err != nil {
+	for _, o := range slices.Backward(old) {
+		o.retireFully()
+		if err := errors.Join(removeFiles(t.fs(), t.path(), o.base), t.fs().SyncDir(t.path())); err != nil {
 			return err
 		}
 	}

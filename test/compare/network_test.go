@@ -58,7 +58,7 @@ type zones struct {
 
 func newZones(t *testing.T) *zones {
 	network.Open(t)
-	z := &zones{lan: lan{clients: network.On(0).Namespace}}
+	z := &zones{clients: network.On(0).Namespace}
 	useReno(t, z.clients)
 	z.host = func(t *testing.T, index int) proc.Options {
 		host := network.Add(t)

@@ -64,7 +64,7 @@ func TestOnlyALossBeyondTheNoiseIsARegression(t *testing.T) {
 		{"unknown noise", "CPU", []float64{20}, []float64{10}, false},
 		{"no earlier binary", "CPU", []float64{12, 13, 12}, nil, false},
 	} {
-		if got := (result{gauge: gauge{name: c.figure}, ours: c.ours, earlier: c.earlier}).regressed(); got != c.want {
+		if got := (result{name: c.figure, ours: c.ours, earlier: c.earlier}).regressed(); got != c.want {
 			t.Errorf("%s: regressed is %v", c.why, got)
 		}
 	}

@@ -125,9 +125,7 @@ func serveVolume(dir string) (status int) {
 	const name = "disk"
 	file, root := &volumeFile{pages: map[int64][]byte{}}, &fs.Inode{}
 	_, err := fs.Mount(dir, root, &fs.Options{
-		MountOptions: fuse.MountOptions{
-			DirectMount: true, MaxWrite: 1 << 20, MaxBackground: 128, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
-		},
+		DirectMount: true, MaxWrite: 1 << 20, MaxBackground: 128, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
 		OnAdd: func(ctx context.Context) {
 			root.AddChild(name, root.NewPersistentInode(ctx, file, fs.StableAttr{}), false)
 		},

@@ -28,7 +28,7 @@ type volumeLoad struct {
 }
 
 func newVolumeLoad(t *testing.T, c target, m volumeModel) *volumeLoad {
-	l := &volumeLoad{zoneLoad: zoneLoad{target: c, topic: newTopicName()}, model: m}
+	l := &volumeLoad{target: c, topic: newTopicName(), model: m}
 	l.create(t, l.topic, writers)
 	for i := range writers {
 		l.transactional = append(l.transactional, fmt.Sprint(l.topic, "-", i))

@@ -23,8 +23,8 @@ func written(p policy, keys ...string) *topic {
 	for i, key := range keys {
 		n := int64(i)
 		t.writes[n+1] = &write{
-			Write: check.Write{Value: n + 1, Offset: n, Outcome: check.OK, Partition: check.Partition{Topic: "t"}},
-			key:   strings.TrimPrefix(key, "-"), tombstone: key[0] == '-', stamp: at(i), sent: at(i), known: at(i),
+			Value: n + 1, Offset: n, Outcome: check.OK, Partition: check.Partition{Topic: "t"},
+			key: strings.TrimPrefix(key, "-"), tombstone: key[0] == '-', stamp: at(i), sent: at(i), known: at(i),
 		}
 	}
 	return t

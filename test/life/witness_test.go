@@ -198,7 +198,7 @@ func (w *world) readPermissions(ctx context.Context, s *site, facts map[string]s
 	defer cl.Close()
 	request := kmsg.NewPtrMetadataRequest()
 	for i := range secrets {
-		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: kmsg.StringPtr(secretTopic(i))})
+		request.Topics = append(request.Topics, kmsg.MetadataRequestTopic{Topic: new(secretTopic(i))})
 	}
 	response, err := request.RequestWith(ctx, cl)
 	if err != nil {

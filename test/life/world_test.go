@@ -148,7 +148,7 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 	w := &world{
 		life: l, ledger: &ledger{topics: map[string]*topic{}, facts: map[string]*fact{}, queue: newQueue()},
 		t: t, seed: seed, dice: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), dir: t.TempDir(),
-		nemesis: nemesis{faultDice: rand.New(rand.NewPCG(seed, 1))}, binary: l.subject, roots: x509.NewCertPool(),
+		faultDice: rand.New(rand.NewPCG(seed, 1)), binary: l.subject, roots: x509.NewCertPool(),
 	}
 	w.counters = map[string]float64{}
 	w.web = &http.Client{Timeout: requestTime, Transport: &http.Transport{TLSClientConfig: w.tls()}}

@@ -8,17 +8,15 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 func (s *site) mirrors() mirrorops.Client {
 	cl := s.NewClient()
-	return mirrorops.Client{Client: ops.Client{
+	return mirrorops.Client{
 		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now, Warn: s.Logf,
-		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.NewClient(opts...), nil },
-	}}
+		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.NewClient(opts...), nil }}
 }
 
 // awaitEnd waits until a topic's high watermark is at an offset.

@@ -316,7 +316,7 @@ func TestDecisionsAreReleasedOnceSynced(t *testing.T) {
 		kept.loseFromHere()
 		kept.end(commit)
 		_, err := s.admin().AlterTopicConfigs(s.Ctx(), []kadm.AlterConfig{
-			{Name: "karst.durability", Value: kadm.StringPtr(unsynced)}, {Name: "flush.ms", Value: kadm.StringPtr("100")},
+			{Name: "karst.durability", Value: new(unsynced)}, {Name: "flush.ms", Value: new("100")},
 		}, "released")
 		s.Must(err)
 		released.write("a")

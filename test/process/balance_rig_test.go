@@ -33,7 +33,7 @@ func newGrowing(t *testing.T, brokers int, settings ...string) *growing {
 	t.Helper()
 	settings = append(settings, "offsets.topic.num.partitions=7", "group.initial.rebalance.delay.ms=0",
 		"leader.imbalance.check.interval.seconds=1")
-	g := &growing{mirrorSite: mirrorSite{t: t, Cluster: proc.NewCluster(t, brokers, settings...)}, settings: settings}
+	g := &growing{t: t, Cluster: proc.NewCluster(t, brokers, settings...), settings: settings}
 	g.Start()
 	g.AwaitHealth()
 	g.cl = g.client()

@@ -121,7 +121,7 @@ func otherRequests(t *testing.T, addr, name string) {
 	sr := kmsg.NewIncrementalAlterConfigsRequestResource()
 	sr.ResourceType, sr.ResourceName = kmsg.ConfigResourceTypeTopic, name
 	sc := kmsg.NewIncrementalAlterConfigsRequestResourceConfig()
-	sc.Name, sc.Value = "retention.ms", kmsg.StringPtr("1")
+	sc.Name, sc.Value = "retention.ms", new("1")
 	sr.Configs = append(sr.Configs, sc)
 	set.Resources = append(set.Resources, sr)
 	demandRefused(t, "IncrementalAlterConfigs", name, 0, w.ask(set).(*kmsg.IncrementalAlterConfigsResponse).Resources[0].ErrorCode)

@@ -81,7 +81,7 @@ func TestOSFullDiskRefusesAndResumes(t *testing.T) {
 	w.Progress(101)
 
 	testkit.Eventually(t, "KAFKA_STORAGE_ERROR again", refused)
-	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: kadm.StringPtr("1000000")}}
+	set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: "retention.bytes", Value: new("1000000")}}
 	if _, err := kadm.NewClient(cl).AlterTopicConfigs(within(t), set, "filler"); err != nil {
 		t.Fatal(err)
 	}

@@ -82,7 +82,7 @@ func openReleasedData(t *testing.T, released string, level int, stop func(*proc.
 		settings = append(settings, "karst.store=file://"+t.TempDir(), "karst.backup=true", "karst.backup.interval.ms=0")
 	}
 	aged := newAgedCluster(t, released, settings...)
-	r := &releasedCluster{mirrorSite: mirrorSite{t: t, Cluster: aged.c}, released: released}
+	r := &releasedCluster{t: t, Cluster: aged.c, released: released}
 	for _, f := range features {
 		f.use(r)
 	}

@@ -39,9 +39,7 @@ func (p part) policy(w *World) archive.Policy {
 		return archive.Policy{}
 	}
 	policy := archive.Policy{
-		TopicArchive: config.TopicArchive{
-			Tiered: o.Tiered && !compact, Backup: o.Backup || compact, LocalAge: -1, LocalBytes: o.LocalBytes,
-		},
+		Tiered: o.Tiered && !compact, Backup: o.Backup || compact, LocalAge: -1, LocalBytes: o.LocalBytes,
 		Retention:  config.Retention{Delete: !compact, Compact: compact, Bytes: o.RetentionBytes, Age: -1},
 		PieceBytes: o.PieceBytes, MaxWait: o.MaxWait,
 	}

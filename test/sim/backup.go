@@ -65,7 +65,7 @@ func (b *backups) gather(im *metadata.Image, limit time.Duration,
 		if !ok || !p.policy(b.n.w).Backup {
 			continue
 		}
-		reports[p] = archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "no answer"}
+		reports[p] = archive.Report{PartitionID: p.id(), Failure: "no answer"}
 		if leader := b.n.w.nodeByID(t.Partitions[p.index].Leader); leader != nil {
 			missing++
 			b.n.txns().call(leader, func(reply func(func())) {
@@ -120,7 +120,7 @@ func (n *node) await(limit time.Duration, ok func() bool, then func()) {
 
 // position is a leader's part in the window. Its uploads pause until it has archived the cut.
 func (n txnShell) position(p part) archive.Report {
-	report := archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "it does not lead"}
+	report := archive.Report{PartitionID: p.id(), Failure: "it does not lead"}
 	r := n.leading(p.inTxn())
 	if r == nil || r.leader.Verifying(n.mono()) {
 		return report
@@ -170,7 +170,7 @@ func (b *backups) archiveCut(im *metadata.Image, positions map[part]archive.Repo
 		if at, ok := positions[p]; ok && at.Failure == "" {
 			n.txns().uploadTo(p, at, reply)
 		} else {
-			reply(archive.Report{Target: archive.Target{PartitionID: p.id()}, Failure: "it was not cut"})
+			reply(archive.Report{PartitionID: p.id(), Failure: "it was not cut"})
 		}
 	}
 	b.gather(im, cutUpload, upload, func(reports map[part]archive.Report) {
@@ -192,10 +192,9 @@ func (b *backups) archiveCut(im *metadata.Image, positions map[part]archive.Repo
 
 func (b *backups) newPoint(im *metadata.Image) *archive.Point {
 	now := b.nowMillis()
-	return &archive.Point{Image: im, PointHead: archive.PointHead{
+	return &archive.Point{Image: im,
 		Name: archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
-		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds(),
-	}}
+		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds()}
 }
 
 func (b *backups) write(p *archive.Point, done func(error)) {

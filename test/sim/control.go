@@ -396,7 +396,7 @@ func (n *node) viewOf(p part, m *metadata.Partition) partition.View {
 	for _, id := range m.Replicas {
 		if b, ok := n.image.Broker(id); ok {
 			v.Peers = append(v.Peers, partition.Peer{
-				Member: metadata.Member{Broker: id, Incarnation: b.Incarnation}, MayJoin: !b.Fenced && !b.Draining,
+				Broker: id, Incarnation: b.Incarnation, MayJoin: !b.Fenced && !b.Draining,
 				Rack: b.Rack,
 			})
 		}

@@ -108,7 +108,7 @@ func (r *replica) keepAside(k partition.Keep) {
 // replaceRepaired copies a log with holes again, as soon as it has a leader.
 func (r *replica) replaceRepaired() {
 	if n := r.n; r.follower != nil && !r.view.Eligible(n.id) && r.log.Mark().HasHoles() {
-		r.keepAside(partition.Keep{Range: mark.Range{From: r.base, To: r.log.End()}})
+		r.keepAside(partition.Keep{From: r.base, To: r.log.End()})
 		n.drop(r)
 		n.markAtRest(r.part, mark.Mark{Causes: mark.Recopied})
 		n.imageChanged()

@@ -38,8 +38,8 @@ type instance struct {
 // newApp returns an application without instances, which is owed all records of a topic.
 func (s *story) newApp(name, topic string, options ...kgo.Opt) *app {
 	a := &app{
-		Reader: check.Reader{Name: name, Process: s.load.NewProcess(), Topic: topic, Within: readersPatience},
-		story:  s, options: append(options, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
+		Name: name, Process: s.load.NewProcess(), Topic: topic, Within: readersPatience,
+		story: s, options: append(options, kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())),
 	}
 	s.apps = append(s.apps, a)
 	s.T.Cleanup(a.stop)

@@ -47,7 +47,7 @@ func (c *Coordinator) EndEarlier(ctx context.Context, id string, p txn.Producer,
 	if c.isUsedEpoch(id, p) {
 		return txn.ErrFenced
 	}
-	for tries := 0; tries < markTries; tries++ {
+	for tries := range markTries {
 		l, part, err := c.marker.producerState(id, at, p.ID)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrNotAvailable, err)

@@ -132,9 +132,8 @@ func (r *rig) upload(n int) {
 
 func (r *rig) point() *archive.Point {
 	now := time.Now().UnixMilli()
-	return &archive.Point{Image: r.im.Load(), PointHead: archive.PointHead{
-		Name: r.name(), Cluster: r.im.Load().ClusterID(), TimeMillis: now, ExpiresMillis: now + 1<<30,
-	}}
+	return &archive.Point{Image: r.im.Load(),
+		Name: r.name(), Cluster: r.im.Load().ClusterID(), TimeMillis: now, ExpiresMillis: now + 1<<30}
 }
 
 func (r *rig) backUp() string {
@@ -270,7 +269,7 @@ func TestCatalogThatIsLostWithAPieceGetsAStandIn(t *testing.T) {
 }
 
 func TestOwnerIsWrittenAgainOnlyIfTheStoreIsProvablyOurs(t *testing.T) {
-	later := archive.CatalogKey(id, metadata.ObjectName{Stamp: metadata.Stamp{Generation: 2}})
+	later := archive.CatalogKey(id, metadata.ObjectName{Generation: 2})
 	for name, c := range map[string]struct {
 		change func(*rig)
 		says   string

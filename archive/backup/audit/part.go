@@ -165,7 +165,7 @@ func (p *part) check(ctx context.Context) error {
 
 func (p *part) loss(u use, object archive.Key, start, end int64) Loss {
 	return Loss{
-		Object: object, Topic: p.topic, Range: archive.Range{Start: max(start, u.Start), End: end}, Backup: u.backup,
+		Object: object, Topic: p.topic, Start: max(start, u.Start), End: end, Backup: u.backup,
 		Failure: p.failure, Keyless: p.keyless[object.Name],
 	}
 }

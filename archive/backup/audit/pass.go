@@ -151,7 +151,7 @@ func (p *pass) need(im *metadata.Image, id metadata.PartitionID, u use) {
 	}
 	if p.parts[id] == nil {
 		p.parts[id] = &part{
-			pass: p, Partition: stored.Partition{Store: p.o.Store, ID: id}, topic: t.Name, topicIn: im,
+			pass: p, Store: p.o.Store, ID: id, topic: t.Name, topicIn: im,
 			suspects: map[metadata.ObjectName]int64{}, keyless: map[metadata.ObjectName]bool{},
 		}
 		maps.Copy(p.parts[id].suspects, p.damaged[id])

@@ -66,7 +66,7 @@ func (s *manyBackups) Get(_ context.Context, key string) ([]byte, error) {
 }
 
 func stamped(generation, index int, random uint64) metadata.ObjectName {
-	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: uint32(generation), Index: uint64(index)}, Random: random}
+	return metadata.ObjectName{Generation: uint32(generation), Index: uint64(index), Random: random}
 }
 
 // The requests of a restore's start do not grow with the number of backups.

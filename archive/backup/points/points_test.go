@@ -98,7 +98,7 @@ func (r *rig) upload(partition int32) string {
 }
 
 func (r *rig) backUp(partial bool) *archive.Point {
-	p := &archive.Point{Image: r.im, PointHead: archive.PointHead{Name: r.name(), Cluster: ours, Partial: partial}}
+	p := &archive.Point{Image: r.im, Name: r.name(), Cluster: ours, Partial: partial}
 	object, err := p.Encode()
 	r.must(err)
 	r.store.SetRaw(archive.PointKey(p.Name), object)
@@ -456,7 +456,7 @@ func TestOwnerTakesItsStoreBackWithoutTheOtherClustersRecords(t *testing.T) {
 	piece := r.upload(0)
 	own, before := r.pointer(0).Catalog, r.im
 	r.upload(0)
-	other := metadata.ObjectName{Stamp: metadata.Stamp{Generation: 2, Index: 1}}
+	other := metadata.ObjectName{Generation: 2, Index: 1}
 	object, _, err := (&archive.Catalog{End: 6, Pieces: r.pieces[0]}).Encode(inT(0), other)
 	r.must(err)
 	r.store.SetRaw(archive.CatalogKey(inT(0), r.pointer(0).Catalog), nil)

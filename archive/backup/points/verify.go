@@ -43,7 +43,7 @@ func Verify(ctx context.Context, store objects.Store, q private.VerifyRequest) (
 	for id, pointer := range point.Pointers() {
 		t, _ := point.Image.TopicByID(id.Topic)
 		parts = append(parts, &verifiedPartition{
-			Partition: stored.Partition{Store: store, ID: id}, topic: t.Name,
+			Store: store, ID: id, topic: t.Name,
 			pointer: pointer,
 		})
 	}

@@ -117,7 +117,7 @@ func (c *oldCluster) backUp() metadata.ObjectName {
 
 // writeInterim writes a point as garbage collection does if there are no backups.
 func (c *oldCluster) writeInterim() metadata.ObjectName {
-	return c.writePoint(archive.Point{PointHead: archive.PointHead{Partial: true, Interim: true}})
+	return c.writePoint(archive.Point{Partial: true, Interim: true})
 }
 
 func (c *oldCluster) writePoint(point archive.Point) metadata.ObjectName {

@@ -54,7 +54,7 @@ func TestGroupsGetTheOffsetsThatTheyHadCommitted(t *testing.T) {
 		offsets.commit(3, "undecided", "t", &group.Offset{Offset: 5})
 		states := old.topic(metadata.ShareStateTopic, 1)[0]
 		for id, topic := range map[string]uuid.UUID{"queue": p.id.Topic, "other queue": {9}} {
-			key := share.Key{Group: id, TopicPartition: share.TopicPartition{Topic: topic}}
+			key := share.Key{Group: id, Topic: topic}
 			record := share.StateRecord{Key: key, State: &share.State{Start: 3}}
 			states.append(0, record.EncodeKey(), record.EncodeValue())
 		}

@@ -263,7 +263,7 @@ func TestCredentialsComeFromWhereTheSettingAllows(t *testing.T) {
 		{"the instance", role, "AWS_EC2_METADATA_DISABLED=", "=ROLE/", 4},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			for _, variable := range strings.Fields(c.env) {
+			for variable := range strings.FieldsSeq(c.env) {
 				name, value, _ := strings.Cut(variable, "=")
 				t.Setenv(name, value)
 			}

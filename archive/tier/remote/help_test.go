@@ -15,7 +15,6 @@ import (
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/protocol/batch"
-	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/files"
 )
 
@@ -62,7 +61,7 @@ func (r *rig) name() metadata.ObjectName {
 	r.guard.Lock()
 	defer r.guard.Unlock()
 	r.names++
-	return metadata.ObjectName{Stamp: metadata.Stamp{Generation: 1}, Random: r.names}
+	return metadata.ObjectName{Generation: 1, Random: r.names}
 }
 
 func (r *rig) must(err error) {
@@ -142,8 +141,8 @@ func (p *part) commit(stable int64) {
 // request returns a consumer's read of a partition whose records are all in the object store.
 func (p *part) request(from int64, maxBytes int) replica.RemoteRead {
 	return replica.RemoteRead{
-		ReadOptions: commitlog.ReadOptions{From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true},
-		LocalStart:  p.catalog.End,
+		From: from, Before: math.MaxInt64, MaxBytes: maxBytes, WholeFirst: true,
+		LocalStart: p.catalog.End,
 	}
 }
 

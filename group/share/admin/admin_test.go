@@ -83,7 +83,7 @@ func (r *rig) gone() bool {
 
 // reset moves the start of partition 0.
 func (r *rig) reset(topic string, offset int64) error {
-	at := share.Position{Name: topic, TopicPartition: share.TopicPartition{Topic: topics[topic]}, Offset: offset}
+	at := share.Position{Name: topic, Topic: topics[topic], Offset: offset}
 	return r.Reset(r.t.Context(), "g", []share.Position{at})
 }
 
@@ -91,7 +91,7 @@ func (r *rig) reset(topic string, offset int64) error {
 func (r *rig) starts(topic string) string {
 	var starts []int64
 	for p := range int32(2) {
-		key := share.Key{Group: "g", TopicPartition: share.TopicPartition{Topic: topics[topic], Partition: p}}
+		key := share.Key{Group: "g", Topic: topics[topic], Partition: p}
 		result := r.store.Do(r.t.Context(), share.Op{Kind: share.OpSummary, Key: key})[0]
 		r.is(result.Err, nil)
 		if result.State != nil {

@@ -253,7 +253,7 @@ func (q *queue) load(ctx context.Context) (*share.Partition, error) {
 	if err = errors.Join(err, ends.Behind); err != nil {
 		return nil, err
 	}
-	r := q.s.o.Store.Do(ctx, share.Op{Kind: share.OpClaim, Key: q.key, State: share.State{LeaderEpoch: int32(q.epoch)}})[0]
+	r := q.s.o.Store.Do(ctx, share.Op{Kind: share.OpClaim, Key: q.key, LeaderEpoch: int32(q.epoch)})[0]
 	if r.Err != nil {
 		return nil, r.Err
 	}

@@ -37,9 +37,9 @@ func withSessions(t *testing.T, test func(*testing.T, *sessions)) {
 // send enters a request that names partitions. Without a fetch it is an acknowledgement.
 func (s *sessions) send(member string, epoch int32, fetch *Fetch, want error, partitions ...int32) *shareCall {
 	s.t.Helper()
-	x := &shareCall{Request: Request{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}}
+	x := &shareCall{Conn: s.conn, Group: "g", Member: member, Epoch: epoch, Fetch: fetch}
 	for _, p := range partitions {
-		x.Partitions = append(x.Partitions, PartitionAcks{TopicPartition: share.TopicPartition{Partition: p}})
+		x.Partitions = append(x.Partitions, PartitionAcks{Partition: p})
 	}
 	if err := s.advanceSession(x); !errors.Is(err, want) {
 		s.t.Fatalf("%s at epoch %d: got %v, want %v", member, epoch, err, want)

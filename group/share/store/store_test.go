@@ -83,8 +83,8 @@ func (r *rig) do(op share.Op, want error) *share.State {
 }
 
 func op(kind share.OpKind, group string, start int64, batches ...share.Batch) share.Op {
-	key := share.Key{Group: group, TopicPartition: share.TopicPartition{Topic: jobs}}
-	return share.Op{Kind: kind, Key: key, State: share.State{Start: start, Batches: batches}}
+	key := share.Key{Group: group, Topic: jobs}
+	return share.Op{Kind: kind, Key: key, Start: start, Batches: batches}
 }
 
 func TestNextLeaderLoadsWhatWasWritten(t *testing.T) {

@@ -101,7 +101,7 @@ func (s *Service) surveyAccess(ctx context.Context, source *kgo.Client, values m
 	if err != nil {
 		r.err = cmp.Or(r.err, fmt.Errorf("failed to read the source cluster ID: %w", err))
 	}
-	m := &metadata.Mirror{MirrorHead: metadata.MirrorHead{SourceID: id, Settings: values}}
+	m := &metadata.Mirror{SourceID: id, Settings: values}
 	im := s.o.Image()
 	scope := mirror.PlannedScope(im, m.SourceID, topics)
 	plan := s.planAccess(r, scope, m, im)

@@ -53,7 +53,7 @@ func (s *session) checkDivergence(ctx context.Context) error {
 	}
 	as := make(checkResults, len(due))
 	for _, e := range due {
-		as[e.key] = &checkResult{CheckResponse: mirror.CheckResponse{To: e.request, Epoch: -1, EpochEnd: -1}}
+		as[e.key] = &checkResult{To: e.request, Epoch: -1, EpochEnd: -1}
 	}
 	if err := s.askEpochs(ctx, due, as); err != nil {
 		return fmt.Errorf("failed to fetch leader epochs from source broker %d: %w", s.sessionKey.broker, err)

@@ -19,7 +19,7 @@ var unknownLag = private.MirrorLag{LagRecords: -1, LagMs: -1, LeftMs: -1}
 var mirrors = []private.Mirror{
 	{
 		Name: "down", State: private.Failed, SourceError: "refused", MirrorLag: unknownLag,
-		MirrorExtras: private.MirrorExtras{Skipped: []private.MirrorNote{{Kind: private.NoteUncopied}, {}}},
+		Skipped: []private.MirrorNote{{Kind: private.NoteUncopied}, {}},
 		Topics: []private.MirrorTopic{{
 			Name: "a", State: private.Failed, MirrorLag: unknownLag,
 			Partitions: []private.MirrorPartition{{State: private.Failed}, {State: private.Mirroring, Missed: 4}},
@@ -28,10 +28,10 @@ var mirrors = []private.Mirror{
 	},
 	{
 		Name: "live", State: private.Mirroring,
-		MirrorLag:    private.MirrorLag{LagRecords: 9, BytesPerSecond: 100, LeftMs: 500},
-		MirrorExtras: private.MirrorExtras{MissingRights: make([]private.MirrorNote, 2)},
+		LagRecords: 9, BytesPerSecond: 100, LeftMs: 500,
+		MissingRights: make([]private.MirrorNote, 2),
 		Topics: []private.MirrorTopic{
-			{Name: "b", State: private.Mirroring, MirrorLag: private.MirrorLag{LagRecords: 9, LagMs: 1500}},
+			{Name: "b", State: private.Mirroring, LagRecords: 9, LagMs: 1500},
 		},
 	},
 	{Name: "moved", State: private.Stopped, SourceError: "switched off", Topics: []private.MirrorTopic{

@@ -8,7 +8,6 @@ import (
 
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/mirrorops/rawlog"
-	"github.com/karstlog/karst/protocol/batch"
 )
 
 // Compaction removes a tombstone after delete.retention.ms, and a key that was deleted here would
@@ -114,7 +113,7 @@ func (o *outgoing) nextRecord(ctx context.Context) (r *rawlog.Record, err error)
 	}
 	switch {
 	case len(o.deleted) > 0 && o.next < taken:
-		r = &rawlog.Record{Record: batch.Record{Offset: o.next, Timestamp: o.timestamp, Key: []byte(o.deleted[0])}}
+		r = &rawlog.Record{Offset: o.next, Timestamp: o.timestamp, Key: []byte(o.deleted[0])}
 		o.deleted, o.filled = o.deleted[1:], append(o.filled, o.next)
 	case o.ahead != nil:
 		r, o.ahead = o.ahead, nil

@@ -148,8 +148,8 @@ func (c *Cursor) decodeBatch(raw []byte) error {
 			break
 		}
 		r := Record{
-			Record: batch.Record{Offset: k.Offset, Timestamp: timestamp(raw, k), Key: k.Key, Value: k.Value},
-			Codec:  batch.Codec(k.Attrs.CompressionType()), Control: k.Attrs.IsControl(),
+			Offset: k.Offset, Timestamp: timestamp(raw, k), Key: k.Key, Value: k.Value,
+			Codec: batch.Codec(k.Attrs.CompressionType()), Control: k.Attrs.IsControl(),
 			ProducerID: k.ProducerID, ProducerEpoch: k.ProducerEpoch, Transactional: k.Attrs.IsTransactional(), Aborted: aborted,
 		}
 		for _, h := range k.Headers {

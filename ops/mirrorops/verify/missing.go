@@ -3,7 +3,6 @@ package verify
 import (
 	"context"
 
-	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -17,8 +16,8 @@ func (j Job) missingRows(ctx context.Context) (rows []Row) {
 	}
 	for _, m := range answer.Missing {
 		rows = append(rows, Row{
-			TopicPartition: ops.TopicPartition{Topic: m.Note("").Topic, Partition: -1}, Subject: LeftBehind,
-			Result: Result{Verdict: Missing, Notes: []string{m.String()}}, Missing: []private.Missing{m},
+			Topic: m.Note("").Topic, Partition: -1, Subject: LeftBehind,
+			Verdict: Missing, Notes: []string{m.String()}, Missing: []private.Missing{m},
 		})
 	}
 	return rows

@@ -189,7 +189,7 @@ func localOffset(lag private.GroupLag, topic private.MirrorTopic) mirror.LocalOf
 // judge returns the finding about the pair, or the zero value if there is none.
 func (o offsetPair) judge() private.MirrorFinding {
 	here := o.local.Offset
-	source := mirror.SourceOffset{Position: mirror.Position{Offset: o.source}}
+	source := mirror.SourceOffset{Offset: o.source}
 	switch {
 	case !o.local.Exists && o.topic.Ended():
 		return o.finding(private.FindingChanged, "")

@@ -51,9 +51,9 @@ func compareTopics(ctx context.Context, sides rawlog.Sides, topics []private.Mir
 // notCompared is the row of a topic or partition that cannot be compared.
 func notCompared(topic string, partition int32, why error) Row {
 	return Row{
-		TopicPartition: ops.TopicPartition{Topic: topic, Partition: partition},
-		Subject:        Records,
-		Result:         Result{Verdict: Incomplete, Notes: []string{"not compared: " + fault.Text(why)}},
+		Topic: topic, Partition: partition,
+		Subject: Records,
+		Verdict: Incomplete, Notes: []string{"not compared: " + fault.Text(why)},
 	}
 }
 

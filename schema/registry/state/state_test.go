@@ -12,7 +12,7 @@ import (
 
 func version(subject string, n, id int32) Record {
 	text := fmt.Sprintf(`{"type":"record","name":"R","doc":"%d","fields":[]}`, id)
-	return Version{Subject: subject, Version: n, ID: id, Schema: Schema{Text: text}}.record("")
+	return Version{Subject: subject, Version: n, ID: id, Text: text}.record("")
 }
 
 func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
@@ -28,7 +28,7 @@ func TestTheCacheKeepsItsLimitAndFollowsTheLog(t *testing.T) {
 	if len(kept) > 10 || len(kept) < 2 {
 		t.Errorf("%d schemas are cached", len(kept))
 	}
-	s.Apply(Version{Subject: "s", Version: 50, ID: 51, Schema: Schema{Text: `"int"`}}.record(""))
+	s.Apply(Version{Subject: "s", Version: 50, ID: 51, Text: `"int"`}.record(""))
 	if p, _, err := s.Parse("s", 50); err != nil || p.Text(schema.Stored) != `"int"` {
 		t.Errorf("a replaced version is still cached: %v", err)
 	}
@@ -38,7 +38,7 @@ func TestFindFollowsAliasesAndDoesNotAllocate(t *testing.T) {
 	s, alias := New(0), "s"
 	s.Apply(version("s", 1, 7), version("s", 2, 8), version("other", 1, 9),
 		subjectRecord(keyDeleteSubject, subjectValue{Subject: "s", Version: 1}, ""),
-		subjectRecord(keyConfig, subjectValue{Subject: "t-value", Config: Config{Alias: &alias}}, ""))
+		subjectRecord(keyConfig, subjectValue{Subject: "t-value", Alias: &alias}, ""))
 	for _, c := range []struct {
 		frame   schema.Frame
 		version int32
@@ -87,8 +87,8 @@ func TestReadersNeverMissAnIDThatMoves(t *testing.T) {
 func FuzzSchemaValueReadsAsEncodingJSONDoes(f *testing.F) {
 	for _, text := range []string{"", "a\"\\\né", "\t\u2028", `\`} {
 		metadata := &Metadata{Properties: map[string]string{"a": "", "schema": text}}
-		f.Add(Version{ID: 1, Schema: Schema{Text: text}}.record("").Value)
-		f.Add(Version{ID: 1, Schema: Schema{Text: text, Metadata: metadata}}.record("").Value)
+		f.Add(Version{ID: 1, Text: text}.record("").Value)
+		f.Add(Version{ID: 1, Text: text, Metadata: metadata}.record("").Value)
 	}
 	f.Add([]byte(`{,"schema":"","deleted":false}`))
 	f.Add([]byte(`{"deleted":true,"schema":"\","deleted":false}`))

@@ -45,7 +45,7 @@ const ResourceUsage = "topic NAME | broker ID | broker default | group NAME | cl
 // stands for all partitions.
 func ParsePartitions(s string) ([]int32, error) {
 	var out []int32
-	for _, part := range strings.Split(s, ",") {
+	for part := range strings.SplitSeq(s, ",") {
 		if part = strings.TrimSpace(part); part == "" {
 			continue
 		}
@@ -125,7 +125,7 @@ func NewTopic(c *cli.Context) (kmsg.CreateTopicsRequestTopic, error) {
 // and its brokers after it.
 func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment, error) {
 	var out []kmsg.CreateTopicsRequestTopicReplicaAssignment
-	for _, part := range strings.Split(strings.Join(given, ";"), ";") {
+	for part := range strings.SplitSeq(strings.Join(given, ";"), ";") {
 		if part = strings.TrimSpace(part); part == "" {
 			continue
 		}
@@ -136,7 +136,7 @@ func parseAssignments(given []string) ([]kmsg.CreateTopicsRequestTopicReplicaAss
 		}
 		a := kmsg.NewCreateTopicsRequestTopicReplicaAssignment()
 		a.Partition = int32(p)
-		for _, b := range strings.Split(brokers, ",") {
+		for b := range strings.SplitSeq(brokers, ",") {
 			id, err := strconv.ParseInt(strings.TrimSpace(b), 10, 32)
 			if err != nil || id < 0 {
 				return nil, exit.Usagef("--assignments %s: %q is not a broker id", part, b)

@@ -264,7 +264,7 @@ func quotaEntry(of ops.Quota) (manifestQuota, bool) {
 	for key, limit := range of.Values {
 		q.Set[key] = nodeOf(formatLimit(limit))
 	}
-	back := reader{wanted: wanted{quotas: map[string]ops.Quota{}}, claims: map[string]claim{}}
+	back := reader{quotas: map[string]ops.Quota{}, claims: map[string]claim{}}
 	return q, back.addQuota(q) == nil && maps.Equal(back.quotas[entityKey(of.Entity)].Values, of.Values)
 }
 

@@ -110,7 +110,7 @@ func (s secret) fileForBrokers() (file []byte, ring private.KeyRing, err error) 
 			file = append(file, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: pair.Leaf.Raw})...)
 			continue
 		}
-		for _, line := range strings.Fields(string(content)) {
+		for line := range strings.FieldsSeq(string(content)) {
 			key, err := base64.StdEncoding.DecodeString(line)
 			if err != nil {
 				return nil, ring, exit.About(s.path, err)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 
@@ -211,9 +212,7 @@ func mergeCheckpoint(from, to string) error {
 		return err
 	}
 	if have, err := files.ReadCheckpoint(vfs.OS(), to); err == nil {
-		for tp, offset := range have {
-			m[tp] = offset
-		}
+		maps.Copy(m, have)
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
-	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/journal"
 )
@@ -44,9 +43,8 @@ func pendingJournals(c *cli.Context, partitions []string) (roots []string, damag
 		}
 		roots = append(roots, root)
 		for _, d := range pending.Damage {
-			damage = append(damage, repairedRange{dir: root, DamagedRange: commitlog.DamagedRange{
-				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason,
-			}})
+			damage = append(damage, repairedRange{dir: root,
+				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason})
 		}
 	}
 	return roots, damage, nil

@@ -176,8 +176,7 @@ func kafkaText(err error) string {
 		return exit.Text(err)
 	}
 	text := err.Error()
-	var a *fault.BrokerError
-	if errors.As(err, &a) {
+	if a, ok := errors.AsType[*fault.BrokerError](err); ok {
 		text = a.Message
 	}
 	return exceptionName(k) + ": " + text
@@ -197,7 +196,7 @@ func exceptionName(k *kerr.Error) string {
 		return name
 	}
 	var b strings.Builder
-	for _, word := range strings.Split(strings.ToLower(k.Message), "_") {
+	for word := range strings.SplitSeq(strings.ToLower(k.Message), "_") {
 		if word != "" {
 			b.WriteString(strings.ToUpper(word[:1]) + word[1:])
 		}

@@ -220,7 +220,7 @@ func (c *consoleReader) splitHeaders(text string, n int) ([]kgo.RecordHeader, er
 		return nil, nil
 	}
 	var out []kgo.RecordHeader
-	for _, h := range strings.Split(text, c.headerSep) {
+	for h := range strings.SplitSeq(text, c.headerSep) {
 		key, value, ok := strings.Cut(h, c.hkv)
 		if !ok && !c.ignore {
 			return nil, toolError("No header key separator found in pair '%s' on line number %d", h, n)

@@ -149,7 +149,7 @@ func (a *aliasCall) partitionFilter() (func(string, int32) bool, error) {
 			return nil, exit.Usagef("--topic-partitions cannot be used with --topic or --partitions")
 		}
 		var filters []func(string, int32) bool
-		for _, part := range strings.Split(v, ",") {
+		for part := range strings.SplitSeq(v, ",") {
 			f, err := topicPartitionFilter(part)
 			if err != nil {
 				return nil, err

@@ -134,7 +134,7 @@ func kafkaAssignment(s string) ([]kmsg.CreateTopicsRequestTopicReplicaAssignment
 	for i, part := range strings.Split(s, ",") {
 		r := kmsg.NewCreateTopicsRequestTopicReplicaAssignment()
 		r.Partition = int32(i)
-		for _, b := range strings.Split(part, ":") {
+		for b := range strings.SplitSeq(part, ":") {
 			id, err := strconv.ParseInt(strings.TrimSpace(b), 10, 32)
 			if err != nil {
 				return nil, exit.Usagef("--replica-assignment %s: %q is not a broker id", s, b)

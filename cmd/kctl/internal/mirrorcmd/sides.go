@@ -35,7 +35,7 @@ func withTargetCluster[T any](do func(*ui.Session, *cli.Context, *bothSides) ([]
 			return nil, err
 		}
 		defer closeClient()
-		b, tell := &bothSides{Sides: rawlog.Sides{Local: local.Client}}, s.Progress()
+		b, tell := &bothSides{Local: local.Client}, s.Progress()
 		b.Progress = func(done, all int) {
 			if done < all {
 				tell(fmt.Sprintf("%d of %d partitions are done", done, all))

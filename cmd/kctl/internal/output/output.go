@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strconv"
 	"strings"
 	"text/template"
@@ -92,10 +93,8 @@ func NewPrinter(s *ui.Session, c *cli.Context) (*Printer, error) {
 		p.tmpl, p.Format = tmpl, "go"
 		return p, nil
 	}
-	for _, f := range append(Formats, "schema") {
-		if p.Format == f {
-			return p, nil
-		}
+	if slices.Contains(append(Formats, "schema"), p.Format) {
+		return p, nil
 	}
 	return nil, exit.Usagef("unknown output format %q; valid formats are %s and go=TEMPLATE%s",
 		p.Format, strings.Join(Formats, ", "), exit.DidYouMean(p.Format, Formats))

@@ -25,7 +25,7 @@ func archiveOf(ctx context.Context, l *admin.Client, topic string, configs []ops
 	}
 	t := private.ArchivedTopic{
 		Tiered: on("remote.storage.enable"), Backup: on("karst.backup"),
-		ArchivedBytes: -1, Upload: private.Upload{LocalBytes: -1, LagBytes: -1, LagMs: -1},
+		ArchivedBytes: -1, LocalBytes: -1, LagBytes: -1, LagMs: -1,
 	}
 	if !t.Tiered && !t.Backup {
 		return nil
