@@ -194,8 +194,8 @@ func checkSelectors(v string) string {
 // common to both, such as unbalanced brackets.
 func plausibleRegexp(pattern string) bool {
 	_, err := syntax.Parse(pattern, syntax.Perl)
-	var e *syntax.Error
-	if !errors.As(err, &e) {
+	e, ok := errors.AsType[*syntax.Error](err)
+	if !ok {
 		return true
 	}
 	switch e.Code {
@@ -258,8 +258,8 @@ func checkAddress(v string) string {
 	if strings.Contains(v, "://") {
 		return "Expected HOST:PORT"
 	}
-	var bad *ValueError
-	if _, err := ParseListener(v); errors.As(err, &bad) {
+	_, err := ParseListener(v)
+	if bad, ok := errors.AsType[*ValueError](err); ok {
 		return bad.Reason
 	}
 	return ""

@@ -56,8 +56,8 @@ func (w *diskWatch) wakeIfHurried() {
 
 // fail makes all later operations fail with err. Only the first call counts.
 func (w *diskWatch) fail(err error) {
-	var already *files.OfflineError
-	if !errors.As(err, &already) {
+	already, ok := errors.AsType[*files.OfflineError](err)
+	if !ok {
 		already = &files.OfflineError{Dir: w.path, Err: err}
 	}
 	if w.failed.CompareAndSwap(nil, already) {

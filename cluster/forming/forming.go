@@ -448,8 +448,8 @@ func (f *Forming) collectPromises(ctx context.Context, p Promise) ([]Candidate, 
 // member has agreed to form another cluster, the initiator with the larger cluster id abandons its
 // own cluster. Its members find out when they poll that initiator.
 func (f *Forming) yieldToOtherInitiator(p Promise, reason error) error {
-	var other *PromisedError
-	if !errors.As(reason, &other) || other.ClusterID.Compare(p.ClusterID) > 0 {
+	other, ok := errors.AsType[*PromisedError](reason)
+	if !ok || other.ClusterID.Compare(p.ClusterID) > 0 {
 		return nil
 	}
 	return f.updateRecord(func(r *Record) error {

@@ -22,7 +22,7 @@ func (e *DamageError) Error() string {
 	if errors.As(e.Err, new(*DamageError)) { // it already says which file is corrupt
 		return cause
 	}
-	if corrupt := new(metadata.CorruptError); errors.As(e.Err, &corrupt) {
+	if corrupt, ok := errors.AsType[*metadata.CorruptError](e.Err); ok {
 		cause = strings.Replace(cause, corrupt.Error(), corrupt.Reason, 1)
 	}
 	return fmt.Sprintf("metadata log %s is corrupt: %s", e.Path, cause)

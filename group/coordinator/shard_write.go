@@ -234,8 +234,7 @@ type commitWait struct {
 // Committed implements replica.Committer. A shrunken ISR is not an error here, because the high watermark has passed the
 // records.
 func (w *commitWait) Committed(_ *replica.CommitWait, err error) {
-	var shrunk *replica.ShrunkAfterAppendError
-	if err == nil || errors.As(err, &shrunk) {
+	if _, shrunk := errors.AsType[*replica.ShrunkAfterAppendError](err); err == nil || shrunk {
 		w.shard.applyCommitted(w.End)
 		w.shard.flush()
 		return

@@ -43,8 +43,8 @@ func (h *health) refuseAllCalls(err error) { h.failed.CompareAndSwap(nil, &failu
 // fail takes the log offline after an I/O error that leaves the state of the disk unknown. The
 // caller must call reportOffline as soon as it holds no lock.
 func (h *health) fail(err error) error {
-	var already *files.OfflineError // err may be that of a log directory that is offline already
-	if !errors.As(err, &already) {
+	already, ok := errors.AsType[*files.OfflineError](err) // the log directory may be offline already
+	if !ok {
 		if errors.Is(err, fs.ErrNotExist) { // no fault of the disk, so its other logs go on
 			h.failVanished(errVanished(h.dir().path, "completely or partly removed"))
 		}

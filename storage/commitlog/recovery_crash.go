@@ -325,8 +325,7 @@ func (r *recovery) truncateTornTail(i int, f vfs.File, t tail, bad error) error 
 // be removed. Otherwise it returns the error that describes the damage, which is usually its
 // parameter bad.
 func (r *recovery) mayTruncate(rest *badTail, later []*segment, bad error) error {
-	var c *files.CorruptError
-	if rest.next < r.scannedFrom || errors.As(bad, &c) && c.Intact {
+	if c, ok := errors.AsType[*files.CorruptError](bad); rest.next < r.scannedFrom || ok && c.Intact {
 		return bad
 	}
 	if !r.o.SameBoot {

@@ -96,8 +96,7 @@ func parseStartRecord(b []byte) (StartRecord, error) {
 // missing or damaged.
 func ReadStart(fsys vfs.FS, dir string) (*StartRecord, error) {
 	b, err := files.Read(fsys, filepath.Join(dir, StartFile), files.MaxMetaBytes)
-	var damaged *files.CorruptError
-	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
+	if errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err) {
 		return nil, nil
 	}
 	if err != nil {

@@ -39,11 +39,8 @@ func (e *CorruptError) Detail() string {
 
 // IsCorrupt reports whether err wraps a *CorruptError.
 func IsCorrupt(err error) bool {
-	if err == nil { // spares every successful read the allocation in errors.As
-		return false
-	}
-	var c *CorruptError
-	return errors.As(err, &c)
+	_, ok := errors.AsType[*CorruptError](err)
+	return ok
 }
 
 // MissingDirectory is the error for a recorded partition whose directory is gone.

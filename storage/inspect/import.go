@@ -115,8 +115,7 @@ func (c *importScan) scanLogDir(path string) error {
 // empty.
 func readOptionalCheckpoint(fsys vfs.FS, dir, name string) (map[files.TopicPartition]int64, error) {
 	m, err := files.ReadCheckpoint(fsys, filepath.Join(dir, name))
-	var damaged *files.CorruptError
-	if errors.Is(err, fs.ErrNotExist) || errors.As(err, &damaged) {
+	if errors.Is(err, fs.ErrNotExist) || files.IsCorrupt(err) {
 		return map[files.TopicPartition]int64{}, nil
 	}
 	return m, err
@@ -157,8 +156,7 @@ func (c *importScan) addPartition(path, topic string, p ImportedPartition) error
 		return fmt.Errorf("partition %s-%d is in two log directories", topic, p.Partition)
 	}
 	epochs, err := files.ReadEpochFile(c.fs, filepath.Join(path, files.EpochFile))
-	var damaged *files.CorruptError
-	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.As(err, &damaged) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !files.IsCorrupt(err) {
 		return err
 	}
 	if n := len(epochs); n > 0 {

@@ -235,8 +235,8 @@ func (m *markerWriter) write(p *replica.Partition, d metadata.Decision, g *produ
 	now := m.wall()
 	o := replica.MarkerOptions{Epoch: -1, Guard: g, Now: now}
 	m.append(p, txn.Marker(d, epoch, now.UnixMilli()), o, func(err error) {
-		var fenced *producer.CoordinatorEpochError
-		if errors.As(err, &fenced) && uint64(fenced.Newest) > m.quorum.Term() {
+		fenced, ok := errors.AsType[*producer.CoordinatorEpochError](err)
+		if ok && uint64(fenced.Newest) > m.quorum.Term() {
 			m.write(p, d, g, fenced.Newest, done)
 			return
 		}

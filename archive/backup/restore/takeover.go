@@ -23,7 +23,7 @@ func (s *backupReader) readOwner(ctx context.Context, partial bool) (_ archive.O
 	case partial:
 		return archive.Owner{}, true, nil
 	}
-	if damage := (*archive.DamageError)(nil); errors.As(err, &damage) {
+	if damage, ok := errors.AsType[*archive.DamageError](err); ok {
 		err = fmt.Errorf("the object %q, which records the cluster that owns the object store, cannot be used: %s",
 			damage.Key, damage.Reason)
 	}

@@ -171,8 +171,8 @@ func toolError(format string, args ...any) error {
 
 // kafkaText is an error in the words of Kafka's clients, with the name of their exception.
 func kafkaText(err error) string {
-	var k *kerr.Error
-	if !errors.As(err, &k) {
+	k, ok := errors.AsType[*kerr.Error](err)
+	if !ok {
 		return exit.Text(err)
 	}
 	text := err.Error()
