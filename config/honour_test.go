@@ -278,7 +278,7 @@ var changedBy = map[string]string{
 	AcceptedFindings:               "TestAcceptedRefusalsAreShownAndRaiseNothing",
 	"karst.impaired.avoid.enable":  "TestSlowControllerIsOnlyNamedUntilTheStepsAreTurnedOn",
 	"karst.balance":                "TestThreeBrokersGrowToFiveByThemselves",
-	"karst.json.confluent":         "TestAnotherRegistryOutlivesTheUpgradeAndGetsItsTopicBack",
+	"karst.json.confluent":         "TestTopicOfAnotherRegistryIsAdoptedAfterAnUpgrade",
 	"karst.balance.dead.ms":        "TestBalancingOutlastsKillsAndReplacesADeadBroker",
 	"karst.balance.interval.ms":    "TestThreeBrokersGrowToFiveByThemselves",
 	"karst.balance.throttle.bytes": "TestBalancingOutlastsKillsAndReplacesADeadBroker",
