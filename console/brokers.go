@@ -32,8 +32,10 @@ func (v *visit) addressesOf(id int32) (all []string) {
 // brokerState returns the cell for a broker's state. The page shows the word that kctl uses,
 // and exports have the state as the metadata records it.
 func brokerState(v *visit, id int32, state string) page.Shown {
-	c := health.Cluster{Nodes: map[int32]private.Node{},
-		Brokers: []private.Broker{{ID: id, State: state}}}
+	c := health.Cluster{
+		Nodes:   map[int32]private.Node{},
+		Brokers: []private.Broker{{ID: id, State: state}},
+	}
 	if !slices.Contains(v.view.Silent, id) {
 		c.Nodes[id] = private.Node{}
 	}

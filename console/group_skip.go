@@ -124,8 +124,10 @@ func newSkipReader(v *visit) (r skipReader, err error) {
 		return r, refuse(http.StatusNotFound, "Topic %q does not exist.", name)
 	}
 	// Not newBrowser: a filter in the address must not choose a later record.
-	r = skipReader{found: map[int64]*records.Record{},
-		v: v, codec: newCodec(v), filter: &recordops.Filter{}, Topic: records.Topic{Topic: t, Client: v.client}}
+	r = skipReader{
+		found: map[int64]*records.Record{},
+		v:     v, codec: newCodec(v), filter: &recordops.Filter{}, Topic: records.Topic{Topic: t, Client: v.client},
+	}
 	if r.Only, err = partitionOf(t, v.param("partition")); err == nil && r.Only < 0 {
 		err = invalid("Partition: a number is required.")
 	}

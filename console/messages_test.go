@@ -239,9 +239,11 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
 	u := newUser(t, b)
 	registerSchema(t, u, "money", recordtest.Example{Type: "PROTOBUF", Schema: recordtest.MoneyProto})
-	orders := state.Version{Subject: "my orders",
-		Type: schema.Protobuf, Text: recordtest.OrderProto,
-		References: []schema.Reference{{Name: "shop/money.proto", Subject: "money", Version: 1}}}
+	orders := state.Version{
+		Subject: "my orders",
+		Type:    schema.Protobuf, Text: recordtest.OrderProto,
+		References: []schema.Reference{{Name: "shop/money.proto", Subject: "money", Version: 1}},
+	}
 	if _, err := schemaops.AtURL(u.base+"/registry", http.DefaultClient).Register(t.Context(), orders, false); err != nil {
 		t.Fatal(err)
 	}

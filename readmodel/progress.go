@@ -185,8 +185,10 @@ func (m *Model) fillProgress(s *lagMeasurement, g *groupState) {
 	topics := make([]observation, 0, len(g.Topics))
 	for i, read := range g.Topics {
 		t := g.metadata[i]
-		o := &observation{id: t.ID, positions: read.Positions,
-			Topic: t.Name, Subscribed: read.Members > 0 || g.subscribes(t.Name)}
+		o := &observation{
+			id: t.ID, positions: read.Positions,
+			Topic: t.Name, Subscribed: read.Members > 0 || g.subscribes(t.Name),
+		}
 		s.observe(o, g, i)
 		if read.Changelog { // it has Positions, but is no part of the group's progress
 			continue

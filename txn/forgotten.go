@@ -115,7 +115,8 @@ type Inquiry struct {
 // recovered metadata, or empty.
 func NewInquiry(l Log, ledger metadata.Ledger, writtenMillis int64) Inquiry {
 	q := Inquiry{
-		Producer: Producer{l.ProducerID, l.Guard.Epoch}, After: lastRevision(l.Guard), WrittenMillis: writtenMillis}
+		Producer: Producer{l.ProducerID, l.Guard.Epoch}, After: lastRevision(l.Guard), WrittenMillis: writtenMillis,
+	}
 	for k := range ledger.All() {
 		for _, d := range ledger.Decisions(k.ID, l.At) {
 			if d.Covers(l.ProducerID, l.Guard.Epoch) && (d.Bumped || d.Revision > l.Guard.Ended) {

@@ -121,8 +121,10 @@ func (l *life) Members() []gossip.Member {
 			continue
 		}
 		r := h.run.forming.Record()
-		m := gossip.Member{Name: h.wish.Addr,
-			Broker: int32(h.wish.Node), Directory: r.Directory, ClusterAddr: h.wish.Addr, Expect: h.wish.Expect, ClusterID: r.ClusterID}
+		m := gossip.Member{
+			Name:   h.wish.Addr,
+			Broker: int32(h.wish.Node), Directory: r.Directory, ClusterAddr: h.wish.Addr, Expect: h.wish.Expect, ClusterID: r.ClusterID,
+		}
 		if h.member != nil {
 			m.ClusterID, m.Broker = h.member.ClusterID, int32(h.member.Node)
 		}

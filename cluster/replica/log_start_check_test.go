@@ -99,8 +99,10 @@ func TestLeaderAdoptsOrRefillsAFollowerThatStartsAboveIt(t *testing.T) {
 		s, p := tenRecords(t, map[string]string{"retention.ms": c.ms, "retention.bytes": c.bytes}, 1, 2)
 		b, _ := s.im.Broker(2)
 		to := &cursor{p: p, session: &FollowerSession{follower: Follower{Broker: 2, Epoch: BrokerEpoch(b.Incarnation)}}}
-		q := fetchPosition{logStart: 6, agreedStart: c.agreed,
-			From: 10}
+		q := fetchPosition{
+			logStart: 6, agreedStart: c.agreed,
+			From: 10,
+		}
 		if err := p.handleFetch(to, q); err != nil || p.log.Start() != c.agreed || to.answer.Refill != c.refill {
 			t.Errorf("%s: the leader starts at %d and answers %+v: %v", name, p.log.Start(), to.answer, err)
 		}

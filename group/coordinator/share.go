@@ -137,7 +137,8 @@ func (c *Coordinator) ChooseShareStarts(ctx context.Context, ops []share.Op) (er
 		} else if p.Leader != metadata.NoBroker {
 			asked, lags = append(asked, op), append(lags, Lag{
 				Topic: t.Name, Partition: op.Key.Partition, Offset: math.MaxInt64, Unseen: op.UnseenEpoch,
-				NewGroup: op.Key.Group})
+				NewGroup: op.Key.Group,
+			})
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)

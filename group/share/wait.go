@@ -142,8 +142,10 @@ type Backlog struct {
 
 // Backlog describes the partition as of the last Observe.
 func (p *Partition) Backlog(logEnd int64) Backlog {
-	b := Backlog{Known: p.isDelayed(), Next: p.end, Unread: p.end, Created: p.owner.Created,
-		Full: p.inFlightRoom() <= 0 && p.end < logEnd}
+	b := Backlog{
+		Known: p.isDelayed(), Next: p.end, Unread: p.end, Created: p.owner.Created,
+		Full: p.inFlightRoom() <= 0 && p.end < logEnd,
+	}
 	if e := p.expiries; e.records > 0 {
 		b.Locks = private.Locks{Expired: e.records, Again: e.again, DurationMs: p.Config.LockDuration.Milliseconds()}
 	}

@@ -113,7 +113,8 @@ func decodeTxn(value []byte) (kafkaTxn, error) {
 	}
 	t := kafkaTxn{
 		ProducerID: r.Int64(), Epoch: r.Int16(), TimeoutMillis: r.Int32(), State: metadata.TxnState(r.Int8()),
-		LastEpoch: -1, NextProducerID: -1}
+		LastEpoch: -1, NextProducerID: -1,
+	}
 	for topics := length(); topics > 0 && r.Ok(); topics-- {
 		topic := text()
 		for n := length(); n > 0 && r.Ok(); n-- {

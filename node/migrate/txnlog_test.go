@@ -12,7 +12,8 @@ import (
 func TestEveryTransactionStateIsReachedStepByStep(t *testing.T) {
 	for state := metadata.TxnEmpty; state <= metadata.TxnCompleteAbort; state++ {
 		want := kafkaTxn{
-			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state, recordEpoch: 3}
+			ID: "a", ProducerID: 7, Epoch: 3, LastEpoch: 2, NextProducerID: -1, TimeoutMillis: 1000, State: state, recordEpoch: 3,
+		}
 		im := metadata.Empty()
 		for c := want.nextCommand(im, 0); c != nil; c = want.nextCommand(im, 0) {
 			var err error

@@ -9,8 +9,10 @@ import (
 )
 
 func TestWaitingEndsAtAFreshPollWithAnUncopiedTopic(t *testing.T) {
-	m := private.Mirror{State: private.Failed, PolledMs: 5000,
-		Skipped: []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteUncopied, Text: "topic u has no copy"}}}
+	m := private.Mirror{
+		State: private.Failed, PolledMs: 5000,
+		Skipped: []private.MirrorNote{{Text: "harmless"}, {Kind: private.NoteUncopied, Text: "topic u has no copy"}},
+	}
 	if _, err := CaughtUp(m, 0, time.Second); err != nil {
 		t.Errorf("a poll from before the wait: %v", err)
 	}

@@ -90,10 +90,12 @@ func (c *Client) Removal(d *Deletion) ops.Change {
 func (c *Client) ConfigChange(subject string, reset bool, set state.Config, now *Settings) ops.Change {
 	ch := ops.Change{
 		Rehearse: func(ctx context.Context) error {
-			*now = Settings{Own: true,
+			*now = Settings{
+				Own:   true,
 				Level: cmp.Or(set.Level, now.Level), Policy: cmp.Or(set.Policy, now.Policy),
 				Normalize: cmp.Or(set.Normalize, now.Normalize), Alias: cmp.Or(set.Alias, now.Alias),
-				Group: cmp.Or(set.Group, now.Group), Validate: cmp.Or(set.Validate, now.Validate)}
+				Group: cmp.Or(set.Group, now.Group), Validate: cmp.Or(set.Validate, now.Validate),
+			}
 			return c.CheckWritable(ctx, subject)
 		},
 		Confirm: func(ctx context.Context) (err error) {

@@ -34,8 +34,10 @@ type move struct {
 }
 
 func fixed(subject string, version, id int32, references ...place) state.Version {
-	v := state.Version{Subject: subject, Version: version, ID: id,
-		Text: fmt.Sprintf(`{"type":"fixed","name":"F%d","size":%[1]d}`, id)}
+	v := state.Version{
+		Subject: subject, Version: version, ID: id,
+		Text: fmt.Sprintf(`{"type":"fixed","name":"F%d","size":%[1]d}`, id),
+	}
 	for _, r := range references {
 		v.References = append(v.References, schema.Reference{Name: r.subject, Subject: r.subject, Version: r.version})
 	}

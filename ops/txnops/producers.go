@@ -92,7 +92,8 @@ func FindHanging(ctx context.Context, c ops.Client, topics []string) ([]Producer
 		p := Producer{
 			Leader: details[t.Topic].Partitions[t.Partition].Leader, Topic: t.Topic, Partition: t.Partition,
 			ProducerID: t.ProducerID, ProducerEpoch: t.Epoch, CurrentTxnStartOffset: t.Start,
-			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1}
+			LastSequence: -1, LastTimestamp: -1, CoordinatorEpoch: -1,
+		}
 		for _, d := range described[t.Topic] {
 			if d.Partition == t.Partition && d.CurrentTxnStartOffset == t.Start {
 				p = d

@@ -85,7 +85,8 @@ func (c *Chain) search(ctx context.Context) (credentials.Value, error) {
 	cc := &credentials.CredContext{Context: ctx, Client: &http.Client{Transport: guard(c.o), Timeout: requestTimeout}}
 	providers := []credentials.Provider{
 		&credentials.Static{
-			AccessKeyID: c.o.AccessKey, SecretAccessKey: c.o.SecretKey, SignerType: credentials.SignatureV4},
+			AccessKeyID: c.o.AccessKey, SecretAccessKey: c.o.SecretKey, SignerType: credentials.SignatureV4,
+		},
 		&credentials.EnvAWS{},
 		&credentials.FileAWSCredentials{},
 	}

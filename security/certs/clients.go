@@ -111,7 +111,8 @@ func (cs *clientsAtRisk) add(chain Chain, untrusted bool, now time.Time) {
 	default:
 		c = &clientAtRisk{
 			Subject: fmt.Sprintf("%.200s", chain[0].Subject), Expires: chain.end(), DueCA: chain.dueAuthority(now),
-			Untrusted: untrusted}
+			Untrusted: untrusted,
+		}
 		cs.bySubject[key] = c
 	}
 	c.seen, c.until = now, now.Add(stillOpen)

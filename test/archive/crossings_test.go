@@ -34,7 +34,8 @@ import (
 // operator is what kctl uses.
 func (s *site) operator() *archiveops.Client {
 	return &archiveops.Client{
-		Kafka: s.Client, Admin: s.Admin, Timeout: rig.Timeout, Now: time.Now, Warn: s.T.Logf}
+		Kafka: s.Client, Admin: s.Admin, Timeout: rig.Timeout, Now: time.Now, Warn: s.T.Logf,
+	}
 }
 
 // startGuarded starts a broker that asks for logins. The site's client is the super user.

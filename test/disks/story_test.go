@@ -164,8 +164,10 @@ func (s *story) amidWrites() {
 
 func (s *story) snapshot(b *proc.Broker) disk {
 	s.tell("the disk of broker %d is copied", s.id(b))
-	d := disk{at: s.Now(), changes: s.changes,
-		path: b.Snapshot()}
+	d := disk{
+		at: s.Now(), changes: s.changes,
+		path: b.Snapshot(),
+	}
 	d.logs = readLogs(s.t, d.path)
 	s.past = append(s.past, d)
 	return d

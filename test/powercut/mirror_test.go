@@ -16,7 +16,8 @@ func (s *site) mirrors() mirrorops.Client {
 	cl := s.NewClient()
 	return mirrorops.Client{
 		Kafka: cl, Admin: kadm.NewClient(cl), Timeout: time.Minute, Now: time.Now, Warn: s.Logf,
-		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.NewClient(opts...), nil }}
+		Derive: func(opts ...kgo.Opt) (*kgo.Client, error) { return s.NewClient(opts...), nil },
+	}
 }
 
 // awaitEnd waits until a topic's high watermark is at an offset.

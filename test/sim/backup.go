@@ -192,9 +192,11 @@ func (b *backups) archiveCut(im *metadata.Image, positions map[part]archive.Repo
 
 func (b *backups) newPoint(im *metadata.Image) *archive.Point {
 	now := b.nowMillis()
-	return &archive.Point{Image: im,
-		Name: archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
-		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds()}
+	return &archive.Point{
+		Image: im,
+		Name:  archive.NewName(im, b.n.w.rng.Uint64()), TimeMillis: now,
+		ExpiresMillis: now + b.n.w.o.Store.KeepPoints.Milliseconds(),
+	}
 }
 
 func (b *backups) write(p *archive.Point, done func(error)) {

@@ -132,8 +132,10 @@ func (r *rig) upload(n int) {
 
 func (r *rig) point() *archive.Point {
 	now := time.Now().UnixMilli()
-	return &archive.Point{Image: r.im.Load(),
-		Name: r.name(), Cluster: r.im.Load().ClusterID(), TimeMillis: now, ExpiresMillis: now + 1<<30}
+	return &archive.Point{
+		Image: r.im.Load(),
+		Name:  r.name(), Cluster: r.im.Load().ClusterID(), TimeMillis: now, ExpiresMillis: now + 1<<30,
+	}
 }
 
 func (r *rig) backUp() string {

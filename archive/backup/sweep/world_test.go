@@ -357,9 +357,11 @@ func (w *world) continueUpload() {
 }
 
 func (w *world) newPoint() *archive.Point {
-	return &archive.Point{Image: w.im,
-		Name: archive.NewName(w.im, w.rand.Uint64()), Cluster: w.im.ClusterID(), TimeMillis: w.now,
-		ExpiresMillis: w.now + 1 + w.rand.Int64N(retention)}
+	return &archive.Point{
+		Image: w.im,
+		Name:  archive.NewName(w.im, w.rand.Uint64()), Cluster: w.im.ClusterID(), TimeMillis: w.now,
+		ExpiresMillis: w.now + 1 + w.rand.Int64N(retention),
+	}
 }
 
 // beginCut begins a backup, or lets a leader report to the backup that is under way.

@@ -18,8 +18,10 @@ func TestRefusalIsKnownByCode(t *testing.T) {
 }
 
 func TestDrainingBrokersAreNotCalledMissing(t *testing.T) {
-	sn := health.Cluster{Nodes: map[int32]private.Node{1: {}, 2: {}},
-		Brokers: []private.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}}}
+	sn := health.Cluster{
+		Nodes:   map[int32]private.Node{1: {}, 2: {}},
+		Brokers: []private.Broker{{ID: 1, State: "draining"}, {ID: 2, State: "draining"}},
+	}
 	for least, missing := range map[int]bool{1: false, 2: false, 3: true} {
 		reasons := healthReasons(sn, least)
 		f := reasons[len(reasons)-1]

@@ -78,7 +78,8 @@ func list(s *ui.Session, c *cli.Context) ([]row, error) {
 		}
 		s.Warn("%s", n.Text)
 		rows = append(rows, row{
-			ID: string(n.Reason), Kind: "gap", Time: since, Broker: -1, Name: string(n.Reason), Text: n.Text})
+			ID: string(n.Reason), Kind: "gap", Time: since, Broker: -1, Name: string(n.Reason), Text: n.Text,
+		})
 	}
 	if p.Format == "table" {
 		return folded(history.Events), nil

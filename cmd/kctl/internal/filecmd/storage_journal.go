@@ -43,8 +43,10 @@ func pendingJournals(c *cli.Context, partitions []string) (roots []string, damag
 		}
 		roots = append(roots, root)
 		for _, d := range pending.Damage {
-			damage = append(damage, repairedRange{dir: root,
-				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason})
+			damage = append(damage, repairedRange{
+				dir:  root,
+				File: filepath.Base(d.Path), Pos: d.Pos, Reason: d.Reason,
+			})
 		}
 	}
 	return roots, damage, nil
