@@ -68,7 +68,8 @@ type Loaded struct {
 	// FirstStart says that the data directory holds no broker yet.
 	FirstStart bool
 
-	redact func(string) string // hides the secrets of secrets.go in a text
+	redact    func(string) string // hides the secrets of secrets.go in a text
+	ambiguous bool                // see RecordInterpretation
 }
 
 // Warning is a problem that the operator should see but that does not prevent startup.

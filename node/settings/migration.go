@@ -41,10 +41,13 @@ func readInterpretation(fsys vfs.FS, data string) (string, error) {
 	return name, nil
 }
 
-// RecordInterpretation marks the data directory as needing no migration.
+// RecordInterpretation marks the data directory as needing no migration, unless only KARST_
+// variables keep its values the same. Removing those, as the rollback of a deployment does, would
+// then change the values silently.
 func (l *Loaded) RecordInterpretation(fsys vfs.FS) error {
 	data := l.Broker.Data
-	if name, _ := readInterpretation(fsys, data); name == kafkaInterpretation { // a corrupt file is replaced
+	name, err := readInterpretation(fsys, data) // a corrupt file is replaced
+	if name == kafkaInterpretation || err == nil && l.ambiguous {
 		return nil
 	}
 	if err := fsys.MkdirAll(data, 0o755); err != nil {
@@ -56,22 +59,34 @@ func (l *Loaded) RecordInterpretation(fsys vfs.FS) error {
 // checkMigration returns l, unless l changes an effective value of an existing data directory. It
 // then returns a loader with one error for each such value.
 func (l *loader) checkMigration() *loader {
-	old, pins := l.interpretAs(literalInterpretation)
-	owner := old // the interpretations can disagree about the data directory itself
-	if !old.existing {
+	owner, _ := l.interpretAs(literalInterpretation) // the interpretations can disagree about the directory itself
+	if !owner.existing {
 		owner = l
 	}
-	if len(pins) == 0 || !owner.existing {
-		return l
-	}
 	name, unreadable := readInterpretation(l.host.files, owner.dataDir())
-	switch name {
-	case kafkaInterpretation:
+	if !owner.existing || name == kafkaInterpretation {
 		return l
-	case joinerInterpretation:
-		old, pins = l.interpretAs(name)
 	}
-	var changes []error
+	old, changes := l.changesFrom(name, unreadable)
+	if len(changes) == 0 {
+		in := *l.input
+		in.settings = slices.DeleteFunc(slices.Clone(in.settings), func(s setting) bool {
+			return s.layer == inKarstVariable && s.name != "karst.data"
+		})
+		_, changes = in.interpretLeniently().changesFrom(name, unreadable)
+		l.ambiguous = len(changes) > 0
+		return l
+	}
+	old.Broker, old.errs = nil, slices.Concat(old.errs, changes, []error{errors.New("this data directory was " +
+		"last used under different rules for KAFKA_ variables, and has not been modified. A KARST_ variable is " +
+		"read literally and overrides the other sources, so you can also use it to choose a new value")})
+	return old
+}
+
+// changesFrom reproduces another interpretation, and returns an error for each effective value that
+// differs in l.
+func (l *loader) changesFrom(name string, unreadable error) (old *loader, changes []error) {
+	old, pins := l.interpretAs(name)
 	for _, e := range old.Entries {
 		was, now := old.effective(e.Name), l.effective(e.Name)
 		hasEffect := was.name == e.Name && (e.Class == Honoured || l.used[e.Name])
@@ -79,13 +94,7 @@ func (l *loader) checkMigration() *loader {
 			changes = append(changes, describeChange(was, now, unreadable))
 		}
 	}
-	if len(changes) == 0 {
-		return l
-	}
-	old.Broker, old.errs = nil, slices.Concat(old.errs, changes, []error{errors.New("this data directory was " +
-		"last used under different rules for KAFKA_ variables, and has not been modified. A KARST_ variable is " +
-		"read literally and overrides the other sources, so you can also use it to choose a new value")})
-	return old
+	return old, changes
 }
 
 // interpretAs reproduces another interpretation. It also returns the sources that it had to pin,

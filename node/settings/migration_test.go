@@ -114,6 +114,7 @@ func TestMigrationChangesNoValue(t *testing.T) {
 			o := loadCase{file: c.file, env: "KARST_DATA=/d " + c.env, asKafka: true}.options(t)
 			o.Sets = strings.Fields(c.override)
 			createData(t, o.host.files, "/d", interpretation)
+			unchanged := o
 			l, err := Load(o)
 			if (err != nil) != (want[i] != want[0]) || (err != nil) != (l.Broker == nil) {
 				t.Errorf("%v under %q: error %v", c, interpretation, err)
@@ -131,6 +132,15 @@ func TestMigrationChangesNoValue(t *testing.T) {
 					t.Errorf("%v under %q, start %d: %s", c, interpretation, start, got)
 				}
 				if err := l.RecordInterpretation(o.host.files); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if _, again := Load(unchanged); (again != nil) != (err != nil) {
+				t.Errorf("%v under %q, without the advised variables: error %v", c, interpretation, again)
+			}
+			if err != nil { // the migration ends when the ambiguous input is gone
+				o.Environ, o.Sets = []string{"KARST_DATA=/d"}, nil
+				if err := orFail(Load(o))(t).RecordInterpretation(o.host.files); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -126,9 +126,10 @@ func upgradeKafkaVariables(t *testing.T, released string, values []staticValues)
 		}
 	}
 	run(proc.Binary(t))
-	for _, b := range c.Brokers {
-		if got, err := os.ReadFile(filepath.Join(b.Data, "settings.reading")); string(got) != "kafka\n" {
-			t.Errorf("%s was not migrated: %q, %v", b.Data, got, err)
+	for i, b := range c.Brokers { // a rollback may remove the added variables, and then needs the old rules
+		got, err := os.ReadFile(filepath.Join(b.Data, "settings.reading"))
+		if (string(got) == "kafka\n") != (values[i] == kafkaValues) {
+			t.Errorf("%s records the interpretation %q, %v", b.Data, got, err)
 		}
 	}
 	run(proc.PreviousRelease(t))
