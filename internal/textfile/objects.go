@@ -75,7 +75,11 @@ func (o *Objects) Line() int {
 	ahead := o.decoder.UnreadBuffer()
 	if o.last == nil { // the invalid object is still unread
 		const space = " \t\r\n"
-		ahead = bytes.TrimLeft(bytes.TrimPrefix(bytes.TrimLeft(ahead, space), []byte(",")), space)
+		ahead = bytes.TrimLeft(ahead, space)
+		rest, comma := bytes.CutPrefix(ahead, []byte(","))
+		if rest = bytes.TrimLeft(rest, space); comma && o.decoder.StackDepth() > 0 && !bytes.HasPrefix(rest, []byte("]")) {
+			ahead = rest // the comma is valid
+		}
 	}
 	return 1 + o.in.lines - bytes.Count(ahead, []byte("\n")) - bytes.Count(o.last, []byte("\n"))
 }

@@ -129,6 +129,8 @@ var objectStreams = map[string]string{
 	"{\"a\":1}\n{\"a\":\n":                "1:a=1 line 2: unexpected end of JSON input",
 	"{\"a\":1}\n}":                        "1:a=1 line 2: not valid JSON",
 	"[{\"a\":1},\n{a}]":                   "1:a=1 line 2: not valid JSON: invalid character 'a'",
+	"{\"a\":1},\n\n":                      "1:a=1 line 1: not valid JSON",
+	"[{\"a\":1},\n]":                      "1:a=1 line 1: not valid JSON",
 	"null":                                "line 1: expected a JSON object",
 	`{"a":1,"A":2}`:                       "1:a=1 duplicate field a",
 	"{\"a\":\"\xfc\"}":                    "the text is not UTF-8",
