@@ -131,7 +131,7 @@ func (l *Layers) Outdated() (found []Outdated) {
 	if broker.isLegacyZero(perIPOption) {
 		add(broker.storedSetting(perIPOption), "Karst treats this 0 as no limit, but Kafka would accept connections "+
 			"only from the addresses in max.connections.per.ip.overrides",
-			noLimit+", or use `kctl config set` to set it to 0, which applies Kafka's behavior")
+			noLimit+", or set it to 0 again with kctl, which applies Kafka's behavior")
 	}
 	return found
 }
