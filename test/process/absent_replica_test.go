@@ -81,26 +81,13 @@ func (a *absence) lead(brokers ...int32) {
 	a.must(err)
 	for _, id := range brokers { // a former leader takes writes until it has learnt of the election
 		testkit.Eventually(a, fmt.Sprint("broker ", id, " sees all in sync and the leader ", brokers[0]), func() bool {
-			electPreferred(a.T, a.cl, partitions, brokers)
+			_, _ = admin.ElectLeaders(within(a.T), kadm.ElectPreferredReplica, partitions) // fails while out of sync
 			all, err := (&kmsg.MetadataRequest{}).RequestWith(within(a.T), a.cl.Broker(int(id)))
 			return err == nil && !slices.ContainsFunc(all.Topics, func(t kmsg.MetadataResponseTopic) bool {
 				p := t.Partitions[0]
 				return slices.Contains(a.topics, *t.Topic) && (p.Leader != brokers[0] || len(p.ISR) < len(brokers))
 			})
 		})
-	}
-}
-
-// electPreferred requests preferred elections from each of the brokers. A leader of 0.7.0 or
-// earlier cannot confirm a handover, so only a broker of such a release can replace it.
-func electPreferred(t *testing.T, cl *kgo.Client, partitions kadm.TopicsSet, brokers []int32) {
-	request := kmsg.NewPtrElectLeadersRequest()
-	for _, topic := range partitions.Sorted() {
-		request.Topics = append(request.Topics,
-			kmsg.ElectLeadersRequestTopic{Topic: topic.Topic, Partitions: topic.Partitions})
-	}
-	for _, id := range brokers {
-		_, _ = request.RequestWith(within(t), cl.Broker(int(id))) // fails while the replica is out of sync
 	}
 }
 
@@ -311,6 +298,7 @@ func TestDoctorFindsReplicasThatAReleaseLeftDifferent(t *testing.T) {
 	a.missEverything()
 	a.c.Broker(3).Start()
 	a.c.AwaitHealth()
+	a.c.Broker(3).Stop() // as the leader after the upgrade, it would write its missing markers again
 	a.c.Upgrade()
 	a.lead(1, 2, 3)
 	var report string
