@@ -95,9 +95,6 @@ func (r *rig) create(t testing.TB, names ...string) []*metadata.Topic {
 	return out
 }
 
-//go:fix inline
-func value(s string) *string { return new(s) }
-
 func retention(name, ms string) controller.ConfigChange {
 	return controller.ConfigChange{
 		Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: name},
