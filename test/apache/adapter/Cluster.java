@@ -50,8 +50,12 @@ class Cluster {
         return live().stream().findFirst().orElseThrow(trial::needsSeparateController);
     }
 
-    /** Tests start their brokers at once. The others wait here until the founder is ready. */
+    /**
+     * Tests start their brokers at once. The others wait here until the founder is ready. Broker 0 is preferred,
+     * because the founder of two brokers is the only voter, and tests stop broker 1.
+     */
     void start(Node node, Map<String, ?> settings) throws Exception {
+        if (node.id != 0) await(2, () -> founder != null);
         synchronized (this) {
             if (founder == null) {
                 founder = node;
