@@ -9,6 +9,7 @@ import (
 	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/storage/grace"
 )
 
 // In these worlds, records expire within seconds by the brokers' default retention. One broker is
@@ -94,7 +95,8 @@ func (a *ageing) settleDown() {
 	if a.odd != nil {
 		a.odd.skew = max(0, a.odd.skew)
 	}
-	a.w.await(longestRetention+5*time.Second, "empty disks", func() bool {
+	// If a replica's write times are in the future, its grace period begins when it first leads.
+	a.w.await(longestRetention+grace.Period(longestRetention)+5*time.Second, "empty disks", func() bool {
 		return !slices.ContainsFunc(a.w.nodes, func(n *node) bool {
 			return slices.ContainsFunc(n.sorted(), func(r *replica) bool { return r.log.Size() > 0 })
 		})
@@ -119,6 +121,14 @@ func startAgreement(n *node) {
 }
 
 func (g *agreement) read() agree.Reading { return agree.Reading{Wall: g.n.wall(), Uptime: g.n.mono()} }
+
+// stamp is the clock by which a broker dates its logs, like agreement.Service.Stamp.
+func (n *node) stamp() time.Time {
+	if g := n.agreement; g != nil {
+		return g.Stamp(g.read())
+	}
+	return n.wall()
+}
 
 func (g *agreement) track() {
 	n := g.n

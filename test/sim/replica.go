@@ -93,7 +93,7 @@ func (n *node) openLog(p part, sameBoot bool) (*replica, error) {
 		FS: n.disk, Dir: n.dirOf(p), Topic: p.name, Partition: p.index, TopicID: p.topic, Config: n.w.logConfig(p),
 		RecoveryPoint: at.recovery, HighWatermark: at.hw, LogStart: at.start, Cleaned: at.cleaned,
 		SameBoot: sameBoot, Tracked: true,
-		Cache: n.cache, Space: &n.space, Stalled: &n.diskStall, Wall: n.wall, BeforeTruncate: lower,
+		Cache: n.cache, Space: &n.space, Stalled: &n.diskStall, Wall: n.stamp, BeforeTruncate: lower,
 		LeaveJournal: func(*commitlog.Log) error { return n.leaveJournal(p) },
 		Offline:      func(err error) { n.w.fail("broker %d: %s: %v", n.id, p.name, err) },
 	})

@@ -23,7 +23,7 @@ var (
 // regressions are seeds that found something once, in the product or in the simulator.
 var regressions = []uint64{
 	8, 14, 31, 42, 60, 73, 91, 272, 314, 1959, 3000205, 6000327, 7000012, 7000296, 7000372, 7000448, 7002080,
-	8000149, 10000062, 24000465, 25000070, 26000731, 27000300, 64000476,
+	8000149, 10000062, 24000465, 25000070, 26000731, 27000300, 64000476, 128000230, 128000379,
 }
 
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
