@@ -20,6 +20,9 @@ type osFS struct{}
 func (osFS) OpenFile(name string, flag int, perm fs.FileMode) (File, error) {
 	perm &^= others
 	f, err := openWithoutAtime(name, flag, perm)
+	if flag&Direct != 0 && errors.Is(err, syscall.EINVAL) {
+		f, err = openWithoutAtime(name, flag&^Direct, perm)
+	}
 	if err != nil {
 		return nil, err
 	}

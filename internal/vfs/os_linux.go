@@ -78,6 +78,10 @@ func (f *osFile) GainsFromReserve() bool {
 	return t == unix.EXT4_SUPER_MAGIC || t == unix.XFS_SUPER_MAGIC
 }
 
+// Direct is a flag of OpenFile with which reads and writes bypass the page cache, if the file system
+// allows that. Their positions, sizes and buffers must be aligned to 4 KiB. They still need a Sync.
+const Direct = unix.O_DIRECT
+
 // noAccessTime keeps a read from updating the inode, for which it may have to wait for the journal.
 const noAccessTime = unix.O_NOATIME
 

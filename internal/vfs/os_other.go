@@ -44,3 +44,6 @@ func (f *osFile) Reserve(_, _ int64) error {
 func (f *osFile) Writev(bufs [][]byte, off int64) (int, error) {
 	return writevAll(bufs, off, func(b [][]byte, off int64) (int, error) { return f.WriteAt(b[0], off) })
 }
+
+// Direct is a flag of OpenFile that has an effect only on Linux.
+const Direct = 0
