@@ -9,9 +9,12 @@
 //		...
 //	}
 //
-// One default differs from Kafka's: a new group does not wait for more members before its first
-// rebalance. For that wait, give [Setting] group.initial.rebalance.delay.ms or
-// group.streams.initial.rebalance.delay.ms.
+// Two defaults differ from those of `kctl serve`, so that tests run faster. [Setting] overrides
+// them:
+//
+//   - A new group does not wait for more members before its first rebalance
+//     (group.initial.rebalance.delay.ms and group.streams.initial.rebalance.delay.ms are 0).
+//   - Records are acknowledged before they are synced to disk (karst.durability is cache).
 package karsttest
 
 import (
@@ -122,6 +125,7 @@ func newBroker(t testing.TB, opts []Option, logAttributes ...any) *Broker {
 		InMemory: true, Listen: addr, Logger: slog.New(slog.DiscardHandler),
 		Settings: map[string]string{
 			"group.initial.rebalance.delay.ms": "0", "group.streams.initial.rebalance.delay.ms": "0",
+			"karst.durability": "cache",
 		},
 	}}
 	for _, opt := range opts {
