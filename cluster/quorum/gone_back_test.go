@@ -63,7 +63,7 @@ func (r *restorable) up(ids ...metadata.BrokerID) {
 func (r *restorable) copyDisks(ids ...metadata.BrokerID) (restore func()) {
 	dirs, applied := map[metadata.BrokerID]string{}, map[metadata.BrokerID]Position{}
 	for _, id := range ids {
-		dirs[id], applied[id] = copyDir(r.t, r.dirs[id-1]), r.node(id).Applied()
+		dirs[id], applied[id] = r.node(id).copyAsKilled(r.t), r.node(id).Applied()
 	}
 	return func() {
 		for id, dir := range dirs {
@@ -227,7 +227,7 @@ func TestOrdinaryReturnIsNoProof(t *testing.T) {
 func TestLoneServerNoticesItsOlderLog(t *testing.T) {
 	r := start(t, Options{Dir: t.TempDir()})
 	r.create(t, 0, 1)
-	older := copyDir(t, r.o.Dir)
+	older := r.copyAsKilled(t)
 	for n := range 3 {
 		r.create(t, 1+n, 2+n)
 	}

@@ -22,7 +22,6 @@ import (
 const (
 	boltName      = "raft.db"
 	compactSuffix = ".compact"
-	serverIDName  = "server-id"
 	snapshotsDir  = "snapshots" // as raft names it
 	// lockTimeout is how long Open waits for another process to release the log's lock.
 	lockTimeout = 250 * time.Millisecond
@@ -205,7 +204,9 @@ func (q *Quorum) openDisk() error {
 	if err != nil {
 		return err
 	}
-	q.log.LogStore, q.stable, q.log.closer = store, store, store.Close
+	if err := q.useBolt(store); err != nil {
+		return err
+	}
 	if q.file, err = os.Stat(q.log.path); err != nil {
 		return err
 	}
@@ -229,9 +230,26 @@ func (q *Quorum) readDisk() error {
 	if err != nil {
 		return err
 	}
-	q.log.LogStore, q.stable, q.log.closer = store, store, store.Close
+	if err := q.useBolt(store); err != nil {
+		return err
+	}
 	newest, err := q.newestSnapshot()
 	q.snaps = snapshotReader{filepath.Join(q.o.Dir, snapshotsDir), newest}
+	return err
+}
+
+// useBolt makes an open raft.db and its journal the stores of the log. Close closes both.
+func (q *Quorum) useBolt(store *raftboltdb.BoltStore) error {
+	q.journal = &journal{db: store, fs: vfs.OS(), dir: q.o.Dir, halfSize: journalHalf, watch: &q.log.watch}
+	q.log.LogStore, q.stable = q.journal, store
+	q.log.closer = func() error {
+		q.journal.close(q.writable && q.vanishedFile() == "")
+		return store.Close()
+	}
+	var err error
+	if panicked := catchPanic(func() error { err = q.journal.load(q.o.readOnly); return nil }); panicked != nil {
+		return &DamageError{Path: q.log.path, Err: panicked}
+	}
 	return err
 }
 
@@ -255,14 +273,14 @@ func (q *Quorum) removeUnfinished() {
 // A directory with that file must have a log too.
 func (q *Quorum) knownServerID() (bool, error) {
 	path := filepath.Join(q.o.Dir, serverIDName)
-	b, err := os.ReadFile(path)
+	f, err := readServerID(vfs.OS(), q.o.Dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return false, nil
 	}
 	if err != nil {
 		return false, err
 	}
-	id := raft.ServerID(strings.TrimSpace(string(b)))
+	id := raft.ServerID(f.id)
 	_, dir, _ := strings.Cut(string(id), "-")
 	node, ok := nodeOf(id)
 	if _, err := uuid.Parse(dir); !ok || err != nil {
@@ -292,10 +310,7 @@ func (q *Quorum) newServerID() error {
 		return err
 	}
 	q.serverID = serverID(q.o.LocalID, dir)
-	if err := vfs.Replace(vfs.OS(), filepath.Join(q.o.Dir, serverIDName), []byte(q.serverID+"\n")); err != nil {
-		return err
-	}
-	if err := vfs.SyncDirIfPossible(vfs.OS(), q.o.Dir); err != nil {
+	if err := (serverIDFile{id: string(q.serverID)}).write(vfs.OS(), q.o.Dir); err != nil {
 		return err
 	}
 	return vfs.SyncDirIfPossible(vfs.OS(), filepath.Dir(q.o.Dir)) // Dir itself may be new

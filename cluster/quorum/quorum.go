@@ -58,7 +58,8 @@ const (
 
 // Options configures a Quorum.
 type Options struct {
-	// Dir holds raft.db, snapshots/ and server-id. Empty: everything is in memory and gone with the process.
+	// Dir holds raft.db, raft.journal, snapshots/ and server-id. If it is empty, everything is in
+	// memory and ends with the process.
 	Dir string
 	// LocalID is this node's id. A directory that belongs to another id is refused.
 	LocalID metadata.BrokerID
@@ -104,6 +105,8 @@ type Quorum struct {
 	o           Options
 	serverID    raft.ServerID
 	log         *logStore
+	journal     *journal    // nil in memory
+	writable    bool        // Open has succeeded, and Dir may be changed
 	file        fs.FileInfo // of the log as Open found it; nil in memory
 	stable      raft.StableStore
 	snaps       raft.SnapshotStore
@@ -156,6 +159,7 @@ func Open(o Options) (*Quorum, error) {
 	if err := q.metrics.register(o.Registry, q); err != nil {
 		return nil, errors.Join(err, q.Close())
 	}
+	q.writable = !o.readOnly
 	return q, nil
 }
 
@@ -355,7 +359,7 @@ func (q *Quorum) stopNode(node *raft.Raft) error {
 	}
 }
 
-// Close releases the log. Call it after Run has returned, or instead of Run.
+// Close empties the journal and releases the log. Call it after Run has returned, or instead of Run.
 func (q *Quorum) Close() error {
 	q.closeOnce.Do(func() {
 		if q.log != nil {

@@ -100,7 +100,15 @@ func same(t testing.TB, dir string, want *metadata.Image) {
 	r.mustStop(t)
 }
 
-// copyDir is what a kill at this moment leaves behind.
+// copyAsKilled returns a copy of what a kill would leave behind.
+func (r *running) copyAsKilled(t testing.TB) string {
+	t.Helper()
+	r.journal.writing.Lock()
+	defer r.journal.writing.Unlock()
+	r.journal.awaitTask()
+	return copyDir(t, r.o.Dir)
+}
+
 func copyDir(t testing.TB, dir string) string {
 	t.Helper()
 	to := t.TempDir()
@@ -119,7 +127,7 @@ func TestRestartKeepsTheImage(t *testing.T) {
 	}
 	term := r.Term()
 	want := r.Image()
-	crashed := copyDir(t, dir)
+	crashed := r.copyAsKilled(t)
 	r.mustStop(t)
 	same(t, dir, want)
 	same(t, crashed, want)
@@ -212,7 +220,7 @@ func TestSnapshotUnderLoad(t *testing.T) {
 	}
 	<-done
 	want := r.Image()
-	crashed := copyDir(t, dir)
+	crashed := r.copyAsKilled(t)
 	r.mustStop(t)
 	q, err := Open(Options{Dir: dir, LocalID: 1})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
 )
 
 // Generation returns a number that rises with each recovery of the cluster from a lost quorum.
@@ -39,14 +40,14 @@ func (q *Quorum) CheckGeneration(peer uint64) error {
 // Existing returns the server that a directory belongs to; false when it belongs to none yet.
 func Existing(dir string) (Server, bool, error) {
 	path := filepath.Join(dir, serverIDName)
-	b, err := os.ReadFile(path)
+	f, err := readServerID(vfs.OS(), dir)
 	if errors.Is(err, os.ErrNotExist) {
 		return Server{}, false, nil
 	}
 	if err != nil {
 		return Server{}, false, err
 	}
-	id := strings.TrimSpace(string(b))
+	id := f.id
 	broker, ok := parseServerID(id)
 	if !ok {
 		return Server{}, false, &DamageError{Path: path, Err: fmt.Errorf("invalid Raft server id %q", id)}

@@ -120,6 +120,7 @@ func (s *logStore) close() error {
 	if s.closer == nil || s.stuck.Load() || s.watch.stalled() {
 		return nil
 	}
+	defer s.watch.startWriteTimer(nil)()
 	return s.closer()
 }
 

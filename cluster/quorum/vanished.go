@@ -16,15 +16,27 @@ const fileCheck = 4 * time.Second
 // would still succeed, so it would go on to vote and to acknowledge entries that no start finds.
 func (q *Quorum) watchFiles(stop <-chan struct{}) {
 	for q.o.Dir != "" && tick.Sleep(stop, tick.Until(time.Now(), fileCheck)) {
-		for _, name := range []string{boltName, serverIDName, snapshotsDir} {
-			path := filepath.Join(q.o.Dir, name)
-			now, err := os.Stat(path)
-			if errors.Is(err, os.ErrNotExist) || err == nil && name == boltName && !os.SameFile(q.file, now) {
-				q.fail(&DamageError{Path: path, Err: errors.New("it was removed or replaced while the broker was running")})
-				return
-			}
+		name := q.vanishedFile()
+		if name == "" && q.journal.vanished() {
+			name = journalName // Close can still move its entries from memory to the database
+		}
+		if name != "" {
+			err := errors.New("it was removed or replaced while the broker was running")
+			q.fail(&DamageError{Path: filepath.Join(q.o.Dir, name), Err: err})
+			return
 		}
 	}
+}
+
+// vanishedFile returns the name of a permanent file that was removed or replaced, or "".
+func (q *Quorum) vanishedFile() string {
+	for _, name := range []string{boltName, serverIDName, snapshotsDir} {
+		now, err := os.Stat(filepath.Join(q.o.Dir, name))
+		if errors.Is(err, os.ErrNotExist) || err == nil && name == boltName && !os.SameFile(q.file, now) {
+			return name
+		}
+	}
+	return ""
 }
 
 // Gone reports whether a directory lacks the log of a server, or that server's id.

@@ -177,6 +177,10 @@ func TestRollbackToThePreviousReleaseReportsNoCorruption(t *testing.T) {
 			b.Stop()
 		}
 		kctl(t, 0, "", "storage", "verify", "--data", b.Data)
+		if turn == 1 { // a rollback needs a clean shutdown
+			b.Start()
+			b.Stop()
+		}
 	}
 	if log := b.Log(); strings.Contains(log, "damaged") || strings.Contains(log, "corrupt") {
 		t.Error("a broker reports damage")

@@ -21,7 +21,8 @@ func TestOSStalledMetadataLog(t *testing.T) {
 	id := lead%3 + 1
 	b := c.Broker(id)
 	hang := func(topic string) *strace {
-		s := attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=120000000")
+		s := attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-P", filepath.Join(b.Data, "raft", "raft.journal"),
+			"-e", "trace=fdatasync", "-e", "inject=fdatasync:delay_enter=120000000")
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}}
 		dial(t, c.Broker(lead).Addr).ask(req)

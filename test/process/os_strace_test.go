@@ -229,7 +229,8 @@ func TestOSFailedSyncOfTheMetadataLogEndsTheProcess(t *testing.T) {
 	}
 	produce(t, cl, "before-0", 0, 10, 10)
 	cl.Close()
-	attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO")
+	attach(t, b, "-P", filepath.Join(b.Data, "raft", "raft.db"), "-P", filepath.Join(b.Data, "raft", "raft.journal"),
+		"-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO")
 	w := dial(t, b.Addr)
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version, req.TimeoutMillis = 5, 10_000

@@ -107,7 +107,7 @@ func (u *upgrade) end() {
 	u.aged.end()
 }
 
-// The rollback begins with a broker that was killed.
+// The rollback begins with a broker that was killed, and must first shut down cleanly.
 func TestRollingUpgradeAndBack(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, current := proc.PreviousRelease(t), proc.Binary(t)
@@ -119,6 +119,7 @@ func TestRollingUpgradeAndBack(t *testing.T) {
 	u.ledger.check()
 	u.removeTombstones()
 	u.c.Broker(2).Kill()
+	u.c.Broker(2).Start()
 	for _, id := range []int{2, 3, 1} {
 		u.restart(id, old)
 		u.ledger.check()
@@ -158,6 +159,10 @@ func TestDataMovesBetweenThePreviousReleaseAndThisBuild(t *testing.T) {
 			b.Stop()
 		} else {
 			b.Kill()
+		}
+		if i >= 2 && binary == current { // a rollback needs a clean shutdown
+			b.Start()
+			b.Stop()
 		}
 	}
 	if log := b.Log(); strings.Contains(log, "ERROR") || strings.Contains(log, "karst.cluster.level") {

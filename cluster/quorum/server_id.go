@@ -1,0 +1,56 @@
+package quorum
+
+import (
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"github.com/karstlog/karst/internal/vfs"
+)
+
+const serverIDName = "server-id"
+
+// journalNotice is the first line of the server-id file while the log has a journal. Releases that
+// do not know the journal reject the file before they change anything, and print this line.
+const journalNotice = "# Nothing is corrupt; do not move or delete any file. Karst 0.9.0 or later was not shut down " +
+	"cleanly, and this release cannot read its journal. Start the newer release once and stop it cleanly.\n"
+
+// serverIDFile is the content of the server-id file.
+type serverIDFile struct {
+	id        string
+	journaled bool
+}
+
+func readServerID(fsys vfs.FS, dir string) (serverIDFile, error) {
+	b, found, err := vfs.ReadFile(fsys, filepath.Join(dir, serverIDName))
+	if err == nil && !found {
+		err = fs.ErrNotExist
+	}
+	id, journaled := strings.CutPrefix(string(b), journalNotice)
+	return serverIDFile{strings.TrimSpace(id), journaled}, err
+}
+
+func (f serverIDFile) write(fsys vfs.FS, dir string) error {
+	text := f.id + "\n"
+	if f.journaled {
+		text = journalNotice + text
+	}
+	if err := vfs.Replace(fsys, filepath.Join(dir, serverIDName), []byte(text)); err != nil {
+		return err
+	}
+	return vfs.SyncDirIfPossible(fsys, dir)
+}
+
+// setJournalNotice adds or removes the journalNotice.
+func setJournalNotice(fsys vfs.FS, dir string, journaled bool) error {
+	f, err := readServerID(fsys, dir)
+	if !journaled && (errors.Is(err, fs.ErrNotExist) || err == nil && !f.journaled) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	f.journaled = journaled
+	return f.write(fsys, dir)
+}

@@ -1,0 +1,103 @@
+package process
+
+import (
+	"crypto/sha256"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/proc"
+)
+
+const journalAdvice = "Start the newer release once and stop it cleanly"
+
+func awaitMetadataJournal(b *proc.Broker) {
+	b.Await("use the journal of the metadata log", func() bool {
+		id, _ := os.ReadFile(filepath.Join(b.Data, "raft", "server-id"))
+		return strings.Contains(string(id), journalAdvice)
+	})
+}
+
+// hashFiles returns a hash of each file below dir. It leaves out lock files, which name their last
+// holder.
+func hashFiles(t *testing.T, dir string) map[string][sha256.Size]byte {
+	t.Helper()
+	hashes := map[string][sha256.Size]byte{}
+	noErrors(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+		if err != nil || e.IsDir() || strings.HasSuffix(path, ".lock") {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		hashes[path] = sha256.Sum256(content)
+		return err
+	}))
+	return hashes
+}
+
+// demandRefusalOfTheJournal checks that a release neither starts nor recovers a killed broker.
+func demandRefusalOfTheJournal(t *testing.T, b *proc.Broker, released string) {
+	t.Helper()
+	before := hashFiles(t, b.Data)
+	b.SetBinary(released)
+	demandText(t, b.Refuse(), journalAdvice)
+	for _, mode := range []string{"--yes", "--dry-run", "--forget-cluster --yes"} {
+		args := append(strings.Fields("cluster recover "+mode), "--data", b.Data)
+		out, err := exec.Command(released, args...).CombinedOutput()
+		if err == nil {
+			t.Errorf("cluster recover %s has succeeded", mode)
+		}
+		demandText(t, string(out), journalAdvice)
+	}
+	if d := cmp.Diff(before, hashFiles(t, b.Data)); d != "" {
+		t.Errorf("the release has changed the data directory:\n%s", d)
+	}
+	b.SetBinary(proc.Binary(t))
+}
+
+func TestPreviousReleaseRefusesTheMetadataJournalUntilACleanShutdown(t *testing.T) {
+	testkit.SlowParallel(t)
+	released := proc.PreviousRelease(t)
+	b := proc.New(t, proc.Options{})
+	b.Start()
+	awaitMetadataJournal(b)
+	cl := client(t, b.Addr)
+	create(t, cl, "t", 1)
+	produce(t, cl, "t", 0, 10, 10)
+	b.Kill()
+	demandRefusalOfTheJournal(t, b, released)
+
+	b.Start()
+	b.Stop()
+	b.SetBinary(released)
+	b.Start()
+	demandNumbers(t, read(t, b.Addr, "t"), 10)
+}
+
+func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
+	testkit.SlowParallel(t)
+	released := proc.PreviousRelease(t)
+	c := proc.NewCluster(t, 3)
+	c.Start()
+	for _, b := range c.Brokers {
+		awaitMetadataJournal(b)
+	}
+	c.MustKctl("topic", "create", "newest")
+	c.Kill()
+	for _, b := range c.Brokers {
+		demandRefusalOfTheJournal(t, b, released)
+	}
+
+	c.Start()
+	for _, b := range c.Brokers {
+		b.Stop()
+	}
+	c.SetBinary(released)
+	c.Start()
+	demandText(t, c.MustKctl("topic", "list"), "newest")
+}
