@@ -20,14 +20,13 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/blockdev"
 	"github.com/karstlog/karst/test/internal/jvm"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
 func TestMain(m *testing.M) {
-	if dir := os.Getenv(volumeVariable); dir != "" {
-		os.Exit(serveVolume(dir))
-	}
+	blockdev.ServeIfChild()
 	os.Exit(proc.Main(m))
 }
 
