@@ -55,7 +55,7 @@ type journal struct {
 	pos     int64 // in the half of the round
 	writer  wal.Writer
 	task    chan taskResult // nil unless a background task has yet to be awaited
-	// mustRetire is set while the files of a journal that takes no appends may exist.
+	// mustRetire is set if a journal that takes no more appends may still be linked.
 	mustRetire bool
 	failedAt   time.Time
 
@@ -78,11 +78,11 @@ func (j *journal) path() string { return filepath.Join(j.dir, journalName) }
 // load reads the entries that an earlier run has left in the journal. It changes nothing, so that
 // it also works on a full disk. They move to the database before the next write.
 func (j *journal) load(readOnly bool) error {
-	j.mustRetire = true
 	link, err := j.readLink()
 	if err != nil || link == (journalLink{}) {
 		return err
 	}
+	j.mustRetire = true
 	j.linked.Store(true)
 	f, err := j.fs.OpenFile(j.path(), os.O_RDONLY, 0)
 	if err != nil {

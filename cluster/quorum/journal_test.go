@@ -82,6 +82,26 @@ type unsynced struct{ vfs.File }
 
 func (unsynced) Sync() error { return nil }
 
+// A notice that could not be removed makes the next link take effect as soon as it is stored.
+func TestJournalIsCreatedSafelyBesideAnOldNotice(t *testing.T) {
+	for at, crashed := 1, true; crashed; at++ {
+		m := readyJournal(t)
+		m.disk.FailNth(1, syscall.ENOSPC, vfs.Create)
+		m.close(true)
+		m.must(m.mem.SyncDir(m.dir))
+		if !m.hasNotice() {
+			t.Fatal("the notice was removed")
+		}
+		m.must(m.open())
+		m.disk.CrashAt(at, vfs.Changes()...)
+		_ = m.append(1) // the model has recorded a failure
+		m.awaitTask()
+		crashed = m.disk.Crashed()
+		m.restart(m.mem.LoseUnsynced)
+		m.finish()
+	}
+}
+
 func TestJournalKeepsNoDeletedEntry(t *testing.T) {
 	m := readyJournal(t)
 	m.appendSmall(9)

@@ -1,7 +1,6 @@
 package quorum
 
 import (
-	"errors"
 	"io/fs"
 	"path/filepath"
 	"strings"
@@ -42,14 +41,14 @@ func (f serverIDFile) write(fsys vfs.FS, dir string) error {
 	return vfs.SyncDirIfPossible(fsys, dir)
 }
 
-// setJournalNotice adds or removes the journalNotice.
+// setJournalNotice adds or removes the journalNotice, and syncs the directory.
 func setJournalNotice(fsys vfs.FS, dir string, journaled bool) error {
 	f, err := readServerID(fsys, dir)
-	if !journaled && (errors.Is(err, fs.ErrNotExist) || err == nil && !f.journaled) {
-		return nil
-	}
 	if err != nil {
 		return err
+	}
+	if f.journaled == journaled {
+		return vfs.SyncDirIfPossible(fsys, dir)
 	}
 	f.journaled = journaled
 	return f.write(fsys, dir)
