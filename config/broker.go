@@ -131,7 +131,6 @@ type Storage struct {
 	Cordoned               []string      // cordoned.log.dirs
 	MoveBytesPerSecond     int64         // replica.alter.log.dirs.io.max.bytes.per.second
 	Cleaner                Cleaner
-	JournalLogs            int           // karst.journal.min.partitions
 	ScrubInterval          time.Duration // karst.scrub.interval.ms
 	ScrubBytesPerSecond    int64         // karst.scrub.bytes.per.second; 0: no scrubbing
 }

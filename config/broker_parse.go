@@ -207,7 +207,6 @@ func (p *brokerParser) storage() Storage {
 		FlushInterval:          p.duration("karst.flush.interval.ms"),
 		RecoveryPointInterval:  p.duration("log.flush.offset.checkpoint.interval.ms"),
 		HighWatermarkInterval:  p.duration("replica.high.watermark.checkpoint.interval.ms"),
-		JournalLogs:            int(p.int32("karst.journal.min.partitions")),
 		RecoveryThreads:        int(p.int32("num.recovery.threads.per.data.dir")),
 		DiskStall:              p.duration("karst.disk.stall.ms"),
 		MetadataStall:          p.duration("karst.metadata.stall.ms"),

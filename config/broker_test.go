@@ -35,7 +35,6 @@ func TestParseBrokerDefaults(t *testing.T) {
 			PageWindow:         -1,
 			MoveBytesPerSecond: math.MaxInt64,
 			Cleaner:            Cleaner{Enable: true, Threads: 1, DedupeBytes: 128 << 20, LoadFactor: 0.9, BytesPerSecond: math.MaxFloat64, Backoff: 15 * time.Second},
-			JournalLogs:        50,
 			ScrubInterval:      7 * 24 * time.Hour, ScrubBytesPerSecond: 10 << 20,
 		},
 		Follow: Follow{

@@ -96,8 +96,8 @@ func newDirectory(d *Dirs, path string) *directory {
 		offline: func(err error) { d.takeOffline(dir, err) }, trimmed: dir.trims.add, damaged: d.reportDamage,
 		leave: func(l *commitlog.Log) error { return dir.journal.release(l.TopicPartition()) },
 	}
-	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1), used: make(chan struct{}, 1)}
-	dir.journal.bypass.wake = make(chan struct{}, 1)
+	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
+	dir.journal.wakePreparer, dir.journal.wakeRetirer = make(chan struct{}, 1), make(chan struct{}, 1)
 	dir.watch.hurried, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
 	dir.total.Store(-1)
 	dir.free.Store(-1)

@@ -144,6 +144,8 @@ type watchedFS struct {
 	inner vfs.FS
 	w     *diskWatch
 	slot  *slot
+	// overwrites says that writes seldom take new space, so the next measurement finds what they took.
+	overwrites bool
 }
 
 func (f watchedFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, error) {
@@ -155,7 +157,7 @@ func (f watchedFS) OpenFile(name string, flag int, perm fs.FileMode) (vfs.File, 
 	if err != nil {
 		return nil, err
 	}
-	out := &watchedFile{File: file, w: f.w}
+	out := &watchedFile{File: file, w: f.w, overwrites: f.overwrites}
 	if strings.HasSuffix(name, ".log") {
 		out.slot = f.slot
 	}
@@ -277,6 +279,8 @@ type watchedFile struct {
 	vfs.File
 	w    *diskWatch
 	slot *slot // set for a .log file; a write marks this partition as unsynced
+
+	overwrites bool // see watchedFS
 }
 
 func (f *watchedFile) ReadAt(p []byte, off int64) (int, error) {
@@ -310,7 +314,9 @@ func (f *watchedFile) Writev(bufs [][]byte, off int64) (int, error) {
 }
 
 func (f *watchedFile) recordWrite(n int, err error) error {
-	f.w.space.Wrote(n)
+	if !f.overwrites {
+		f.w.space.Wrote(n)
+	}
 	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.space.SetExhausted(true)

@@ -8,8 +8,7 @@
 //
 // With 200 logs or more, one sync of the file system (syncfs) replaces the syncs of single logs,
 // and one such sync covers the creation of that many logs. Two syncs for each would be most of the
-// cost of a new partition. Package journal serves many slow logs. A few logs use no journal, so
-// that other programs can open their directory after a crash.
+// cost of a new partition. syncScheduler decides which syncs use the journal instead.
 //
 // A log that grows by 128 KiB/s gets disk blocks for its next 4 s, on ext4 and XFS only. It gives
 // them back after 3 s below that rate, at a clean stop, and when the free space is within 512 MiB

@@ -55,10 +55,7 @@ type DirsOptions struct {
 	RecoveryThreads int // num.recovery.threads.per.data.dir; 0 is 2. All directories together leave one processor free
 	// ManyLogs is the number of logs at which one sync of the whole file system replaces their own syncs; 0 is 200. Such a
 	// sync also waits for the data of other programs.
-	ManyLogs int
-	// JournalLogs is the number of logs that must be synced within a second, for their small
-	// appends to go to a journal (karst.journal.min.partitions); 0 is never.
-	JournalLogs           int
+	ManyLogs              int
 	SyncWorkers           int           // most small, and most large syncs at a time in one directory; 0 is 8
 	RetentionInterval     time.Duration // log.retention.check.interval.ms; 0 is 5 minutes
 	HighWatermarkInterval time.Duration // replica.high.watermark.checkpoint.interval.ms; 0 is 5 s. Log starts are written with it

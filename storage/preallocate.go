@@ -51,24 +51,27 @@ type writeRate struct {
 	bytes      int64 // the bytes written to the log in this run, as of the last update
 	at, busyAt time.Time
 	perSecond  float64
-	hasSpace   bool // the log may have preallocated space
+	syncs      int32   // the syncs of the log's segments in this run, as of the last update
+	syncRate   float64 // of those syncs, per second
+	hasSpace   bool    // the log may have preallocated space
 }
 
-func (r *writeRate) update(bytes int64, now time.Time) {
+func (r *writeRate) update(bytes int64, syncs int32, now time.Time) {
 	elapsed, window := now.Sub(r.at).Seconds(), rateWindow.Seconds()
 	r.perSecond = (r.perSecond*window + float64(bytes-r.bytes)) / (window + elapsed)
-	r.bytes, r.at = bytes, now
+	r.syncRate = (r.syncRate*window + float64(syncs-r.syncs)) / (window + elapsed)
+	r.bytes, r.syncs, r.at = bytes, syncs, now
 	if r.perSecond >= busyRate {
 		r.busyAt = now
 	}
 }
 
 // paddingBlock returns the block size to which the log's writes should be padded, or 0 for no
-// padding. Slow logs get none: each sync would write some of the zeros, and one request for many
-// slow partitions could start a new block in all of them at once.
+// padding. Logs with few bytes between two syncs of their segments get none: each sync would write
+// some of the zeros, and one request for many slow partitions could start a new block in all of them.
 func (r *writeRate) paddingBlock(syncEvery time.Duration) int64 {
 	switch {
-	case r.perSecond*syncEvery.Seconds() < 512<<10:
+	case r.perSecond*min(syncEvery.Seconds(), 1/r.syncRate) < 512<<10:
 		return 0
 	case r.perSecond >= 16<<20:
 		return 128 << 10
@@ -89,7 +92,7 @@ func (p *preallocator) noteGrowth(s *slot, n int64) {
 	defer p.mu.Unlock()
 	if p.mu.watched[s] == nil {
 		now := p.o.Mono()
-		p.mu.watched[s] = &writeRate{bytes: total, at: now, busyAt: now}
+		p.mu.watched[s] = &writeRate{bytes: total, syncs: s.syncing.segmentSyncs.Load(), at: now, busyAt: now}
 		if len(p.mu.watched) == 1 {
 			tick.Wake(p.wake)
 		}
@@ -129,7 +132,7 @@ func (p *preallocator) adjustAll() bool {
 	watched := maps.Clone(p.mu.watched)
 	p.mu.Unlock()
 	for s, rate := range watched {
-		rate.update(s.grown.Load(), p.o.Mono())
+		rate.update(s.grown.Load(), s.syncing.segmentSyncs.Load(), p.o.Mono())
 		if l := p.table.logOf(s); l == nil || !p.adjustSpace(l, rate, p.dir.syncs.flushAfter(s)) {
 			p.mu.Lock()
 			delete(p.mu.watched, s)

@@ -20,9 +20,12 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 		wg.Go(func() { dir.syncs.runWorker(ctx, &dir.syncs.queue) })
 		wg.Go(func() { dir.syncs.runWorker(ctx, &dir.syncs.backlogs) })
 	}
+	for range commitsInFlight {
+		wg.Go(func() { dir.journal.runCommits(ctx) })
+	}
 	for _, work := range []func(context.Context){
-		dir.syncs.runFlusher, dir.journal.runCommits, dir.journal.runRetirements, dir.preallocator.run,
-		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks, dir.journal.runBypass,
+		dir.syncs.runFlusher, dir.journal.runPreparer, dir.journal.runRetirer, dir.preallocator.run,
+		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks,
 	} {
 		wg.Go(func() { work(ctx) })
 	}

@@ -192,7 +192,7 @@ func TestFailedSyncTakesTheDirectoryOfflineAndNoOther(t *testing.T) {
 		r.log(d, files.TopicPartition{Topic: "more", Partition: 0}, 3) // goes to the other one: what the failed one holds is known
 		stop()
 		r.close(d)
-		if r.exists("/a/" + dirstate.ShutdownFile) {
+		if state, err := dirstate.Read(r.disk, "/a"); err != nil || state.Shutdown.Clean {
 			t.Error("the failed directory has a marker of a clean stop")
 		}
 		d = r.start() // a restart reads it again

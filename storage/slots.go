@@ -38,9 +38,8 @@ type slot struct {
 	unlisted atomic.Bool // the log is about to be set aside, so the manifest leaves it out
 
 	syncing syncState
-	counted uint32 // the window in which syncDemand has last counted the log; guarded by journalScheduler.mu
 	dirty   dirtyMark
-	wrote   atomic.Int64 // bytes written to the log since its last sync began
+	wrote   atomic.Int64 // bytes written to the log since the last sync of its segments began
 	grown   atomic.Int64 // bytes written to the log in this run
 	// The offsets in the checkpoint files, or unknownOffset; guarded by checkpointer.mu.
 	checkpointed dirstate.Offsets

@@ -217,7 +217,7 @@ func (st *startup) startUsingDir(dir *directory, last *dirstate.State) (err erro
 		return err
 	}
 	dir.scanned = true
-	dir.journal.open()
+	dir.journal.open(journalMinFileBytes)
 	dir.queue = dir.o.Devices.Of(dir.fs, dir.path)
 	if info, err := dir.fs.Stat(dir.path); err == nil {
 		dir.root, dir.device = info, vfs.Device(info)

@@ -59,22 +59,26 @@ func (v *journalLife) track(topic string, partition int32, change func(*commitlo
 // newJournalLife opens the logs, in /a. The directory /b is for a move.
 func newJournalLife(t *testing.T, seed uint64) *journalLife {
 	v := &journalLife{r: newRig(t, seed, "/a", "/b"), fsync: seed%2 == 1}
-	v.r.o.JournalLogs, v.r.o.Cordoned, v.r.o.MaxOpenFiles = 1, []string{"/b"}, 10_000
+	v.r.o.Cordoned, v.r.o.MaxOpenFiles = []string{"/b"}, 10_000
 	v.topics = map[string]*tracked{
 		"cut": v.track("cut", 0, nil), "emptied": v.track("emptied", 0, nil), "again": v.track("again", 0, nil),
 		"moved": v.track("moved", 0, nil), "table": v.track("table", 0, compacting), "short": v.track("short", 0, nil),
+		"rolled": v.track("rolled", 0, nil),
 	}
 	for i := range int32(*slowLogs) {
 		v.slow = append(v.slow, v.track("slow", i, nil))
 	}
 	v.d = v.r.start()
+	for _, dir := range v.d.dirs {
+		dir.journal.open(16 << 10) // a few commits fill a file
+	}
 	v.r.must(v.open(v.d, v.all()...))
 	return v
 }
 
 func (v *journalLife) all() []*tracked {
 	all := slices.Clone(v.slow)
-	for _, name := range []string{"cut", "emptied", "again", "moved", "table", "short"} {
+	for _, name := range []string{"cut", "emptied", "again", "moved", "table", "short", "rolled"} {
 		all = append(all, v.topics[name])
 	}
 	return all
@@ -111,7 +115,7 @@ func (v *journalLife) write(n int, all ...*tracked) error {
 
 // commit writes, and syncs as the background work would.
 func (v *journalLife) commit(n int, all ...*tracked) error {
-	if err := v.write(n, all...); err != nil {
+	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, all...)); err != nil {
 		return err
 	}
 	var logs []*commitlog.Log
@@ -134,15 +138,36 @@ func syncNow(d *Dirs, logs ...*commitlog.Log) {
 		d.RequestSync(l)
 	}
 	for _, dir := range d.dirs {
-		js := &dir.journal
-		if waiting := js.mu.waiting; len(waiting) > 0 {
-			js.mu.waiting = nil
-			js.commit(waiting)
-		}
-		for s := dir.syncs.queue.pop(1 << 20); s != nil; s = dir.syncs.queue.pop(1 << 20) {
-			dir.syncs.syncOne(s)
+		dir.journal.commitWaiting(new(journalCommit))
+		for _, q := range []*syncQueue{&dir.syncs.queue, &dir.syncs.backlogs} {
+			for s := q.pop(1 << 20); s != nil; s = q.pop(1 << 20) {
+				dir.syncs.syncOne(s)
+			}
 		}
 	}
+}
+
+// finish completes a retirement of the first directory's journal.
+func finish(d *Dirs, r *journal.Retirement) error {
+	if r == nil {
+		return errors.New("the journal has no file to retire")
+	}
+	for i := range r.Logs() {
+		if err := r.SyncLog(i, d.dirs[0].journal.syncSegments); err != nil {
+			return err
+		}
+	}
+	return r.Finish()
+}
+
+// commitOnly is commit without the syncs of segments that would follow a roll.
+func (v *journalLife) commitOnly(n int, x *tracked) error {
+	if err := cmp.Or(v.d.dirs[0].journal.Prepare(), v.write(n, x)); err != nil {
+		return err
+	}
+	err := v.d.dirs[0].journal.Sync([]journal.Request{{Log: x.log}})
+	x.synced = int(x.log.SyncedEnd())
+	return err
 }
 
 // shorten runs a change after which the log has only its first keep records.
@@ -153,10 +178,11 @@ func (x *tracked) shorten(keep int, change func() error) error {
 
 func (v *journalLife) live() error {
 	cut, emptied, again := v.topics["cut"], v.topics["emptied"], v.topics["again"]
-	moved, table, short := v.topics["moved"], v.topics["table"], v.topics["short"]
+	moved, table, short, rolled := v.topics["moved"], v.topics["table"], v.topics["short"], v.topics["rolled"]
 	ctx, js := v.r.t.Context(), &v.d.dirs[0].journal
 	var retirement *journal.Retirement
 	for _, step := range []func() error{
+		v.d.dirs[1].journal.Prepare,
 		func() error { return v.commit(1, v.all()...) },
 		func() error { return v.commit(2, v.all()...) },
 		func() error { return cut.shorten(1, func() error { return cut.log.TruncateTo(0, 1) }) },
@@ -172,6 +198,8 @@ func (v *journalLife) live() error {
 		func() error { return moved.shorten(1, func() error { return moved.log.TruncateTo(0, 1) }) },
 		func() error { return v.commit(1, moved) },
 		func() error { return v.d.mover.moveOne(ctx, moveJob{moved.tp, v.d.dirs[0]}) },
+		func() error { return v.commitOnly(4, rolled) }, // into a segment whose name is not durable
+		func() error { return v.commitOnly(4, rolled) },
 		func() error { return v.commit(4, table, short) }, // they roll
 		func() error { return v.commit(1, table, short) },
 		func() error {
@@ -182,20 +210,20 @@ func (v *journalLife) live() error {
 			return err
 		},
 		func() error { return errors.Join(short.log.AdvanceStart(6), short.log.ApplyRetention(time.Now())) },
-		func() error { // the next commit goes to a second file
-			retirement = js.Retire()
+		func() error { return finish(v.d, js.Retire(journal.Sealed)) }, // a later file overwrites one of these
+		js.Prepare,
+		func() error { // the next commit goes to another file
+			retirement = js.Retire(journal.Used)
 			return v.commit(1, v.all()...)
 		},
 		func() error { return cut.shorten(2, func() error { return cut.log.TruncateTo(0, 2) }) },
-		func() error {
-			cut.undone = nil
-			if retirement == nil {
-				return nil
-			}
-			return retirement.Finish(js.syncSegments)
-		},
+		func() error { cut.undone = nil; return finish(v.d, retirement) },
 		func() error { return v.commit(1, v.all()...) },
-		func() error { js.Retire(); return v.commit(1, v.slow...) }, // a third file overwrites the first
+		func() error { // the release needs a new file
+			js.Retire(journal.All)
+			return cut.shorten(1, func() error { return cut.log.TruncateTo(0, 1) })
+		},
+		func() error { cut.undone = nil; return v.commit(1, v.slow...) },
 		func() error { return v.write(1, cut, table) },
 		v.d.Close,
 	} {

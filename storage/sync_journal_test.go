@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/internal/fixture"
 	"github.com/karstlog/karst/storage/journal"
+	"github.com/karstlog/karst/storage/wal"
 )
 
 // journalFiles lists the paths of the journal's files in /d.
@@ -44,9 +45,9 @@ func (r *rig) hasJournal() bool {
 // synced.
 func (r *rig) journaled(n int32, records int) (*Dirs, []*commitlog.Log) {
 	r.t.Helper()
-	r.o.JournalLogs = 1
 	d := r.start()
 	logs := r.many(d, n)
+	r.must(d.dirs[0].journal.Prepare())
 	for range records {
 		for _, l := range logs {
 			r.fill(l, 1)
@@ -67,9 +68,11 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n, seconds = 1000, 20
 		r := newRig(t, 1)
-		r.o.JournalLogs, r.o.MaxOpenFiles = 50, 10_000
+		r.o.MaxOpenFiles = 10_000
 		d := r.start()
 		logs := r.many(d, n)
+		r.must(d.dirs[0].journal.Prepare(), d.dirs[0].journal.Prepare())
+		d.dirs[0].journal.wakeRetirer <- struct{}{}
 		stop := r.run(d)
 		defer stop()
 		r.f.Record(vfs.Sync, vfs.SyncDisk)
@@ -90,10 +93,10 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 				t.Fatalf("a record is unsynced for %s", d.dirs[0].unsyncedAge())
 			}
 		}
-		if commits := syncs("karst.journal"); commits > 2*seconds || syncs(".log")+syncs("syncdisk") > 0 {
+		if commits := syncs("karst.journal") - syncs(".retired"); commits > 2*seconds || syncs(".log")+syncs("syncdisk") > 0 {
 			t.Errorf("%d commits, %d syncs of segments, %d of the disk", commits, syncs(".log"), syncs("syncdisk"))
 		}
-		after(journalPeriod - seconds*time.Second + 10*time.Second)
+		after(journalPeriod - seconds*time.Second + 4*time.Second)
 		if got := syncs(".log"); got < n/5 || got > 2*n/3 {
 			t.Errorf("%d segments are synced in the first third of a retirement", got)
 		}
@@ -108,31 +111,38 @@ func TestSlowLogsShareTheJournal(t *testing.T) {
 	})
 }
 
-// The directory stays readable for other programs after a crash, unless the journal is worth it.
-func TestFewOrBusyLogsUseNoJournal(t *testing.T) {
+// A sync uses the journal if it is small, and either a client waits for it or many logs need one.
+func TestWhichSyncsUseTheJournal(t *testing.T) {
 	for name, c := range map[string]struct {
-		threshold, logs, bytes int
-		want                   bool
+		logs, bytes     int
+		requested, want bool
 	}{
-		"few": {10, 9, 100, false}, "many": {10, 10, 100, true}, "off": {0, 300, 100, false},
-		"busy": {10, 10, journalMaxAppend, false},
+		"few":              {journalFlushLogs - 1, 100, false, false},
+		"many":             {journalFlushLogs, 100, false, true},
+		"many, large":      {journalFlushLogs, largeSyncBytes, false, false},
+		"requested":        {1, largeSyncBytes / 2, true, true},
+		"requested, large": {1, 2 * largeSyncBytes, true, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			const rounds = 4
+			fsync := commitlog.DefaultConfig()
+			fsync.Fsync = true
 			r := newRig(t, 1)
-			r.o.JournalLogs = c.threshold
 			d := r.start()
 			logs := r.many(d, int32(c.logs))
 			defer r.run(d)()
-			for range 3 {
-				for _, l := range logs {
-					l.SetConfig(commitlog.DefaultConfig())
-					mustAppend(t, l, fixture.Spec{Size: c.bytes})
+			for range rounds {
+				appendToEach(t, logs, c.bytes)
+				if c.requested {
+					logs[0].SetConfig(fsync)
+					d.RequestSync(logs[0])
 				}
 				after(time.Second)
 			}
-			unsynced := slices.ContainsFunc(logs, func(l *commitlog.Log) bool { return l.SyncedEnd() != 3 })
-			if unsynced || r.hasJournal() != c.want {
-				t.Errorf("%s: unsynced %v, journal %v", name, unsynced, r.hasJournal())
+			for _, l := range logs {
+				if l.SyncedEnd() != rounds || (l.RecoveryPoint() < rounds) != c.want {
+					t.Fatalf("%s: synced up to %d, recovery point %d", name, l.SyncedEnd(), l.RecoveryPoint())
+				}
 			}
 		})
 	}
@@ -173,6 +183,7 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 		t.Errorf("%v is left after the start", r.journalFiles())
 	}
 	logs := r.many(d, 3)
+	r.must(d.dirs[0].journal.Prepare())
 	r.fill(logs[0], 1)
 	syncNow(d, logs...)
 	r.close(d)
@@ -186,7 +197,7 @@ func TestJournalKeepsOtherProgramsOutUntilItIsReplayed(t *testing.T) {
 // After a power cut, a start salvages a damaged journal, and a repair does the same. That keeps
 // what the other commits hold, and gives no lost offset out again.
 func TestDamagedJournalIsReportedAndRepaired(t *testing.T) {
-	const second = 512 // each commit has one sector
+	const second = wal.BlockSize // each commit has one block
 	for _, c := range []struct{ unreadable, repair bool }{{}, {true, false}, {false, true}, {true, true}} {
 		r := newRig(t, 1)
 		r.journaled(2, 5)
@@ -242,12 +253,12 @@ func TestSalvageRecordsItsDoubtFirst(t *testing.T) {
 			if missing {
 				r.must(r.disk.Remove(path), r.disk.SyncDir("/d"))
 			}
-			disk.SetHook(unreadableAt(path, 4*512))
+			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
 			disk.CrashAt(n, vfs.Changes()...)
 			crashed = inspect.ReplayJournal(disk, "/d") != nil
 			r.loseUnsynced()
 			disk = vfs.NewFaulty(r.disk)
-			disk.SetHook(unreadableAt(path, 4*512))
+			disk.SetHook(unreadableAt(path, 4*wal.BlockSize))
 			if doubts := r.startOn(disk).Start().Doubts; !slices.Contains(doubts, journalDoubt) {
 				t.Fatalf("after a power cut at operation %d the doubts are %v", n, doubts)
 			}
@@ -262,7 +273,7 @@ func TestDamagedJournalAfterAKillLosesNothing(t *testing.T) {
 		logged := r.logged()
 		r.journaled(2, 5)
 		r.kill()
-		r.xor(r.journalFiles()[0], 600, 1)
+		r.xor(r.journalFiles()[0], wal.BlockSize+100, 1)
 		var disk vfs.FS = r.disk
 		if !wholeDisk {
 			disk = fileByFile{r.disk}
@@ -337,7 +348,7 @@ func TestSalvageWritesOverNoRecords(t *testing.T) {
 	r.loseUnsynced()
 	segment := files.SegmentPath("/d/many-0", 0, files.SuffixLog)
 	before := fixture.ReadFile(t, r.disk, segment)
-	r.xor(r.journalFiles()[0], 3*512+25, 1)
+	r.xor(r.journalFiles()[0], 3*wal.BlockSize+30, 1)
 	r.must(inspect.ReplayJournal(r.disk, "/d"))
 	if fixture.ReadFile(t, r.disk, segment) != before {
 		t.Error("the segment has changed")
@@ -354,7 +365,7 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 	} {
 		r := newRig(t, 1)
 		d, logs := r.journaled(2, 5)
-		r.must(d.dirs[0].journal.Close())
+		r.must(d.dirs[0].journal.Close(), d.dirs[0].journal.Prepare())
 		r.fill(logs[0], 1)
 		syncNow(d, logs...)
 		r.loseUnsynced()
@@ -439,8 +450,9 @@ func TestJournalTellsNamesApartByCase(t *testing.T) {
 // More journaled logs than the file cache holds would each need a sync before an append.
 func TestJournalHoldsNoMoreLogsThanTheFileCache(t *testing.T) {
 	r := newRig(t, 1)
-	r.o.JournalLogs, r.o.MaxOpenFiles = 1, 20
+	r.o.MaxOpenFiles = 20
 	d := r.start()
+	r.must(d.dirs[0].journal.Prepare())
 	logs := r.many(d, 15)
 	for _, l := range logs {
 		r.fill(l, 1)
@@ -471,32 +483,11 @@ func TestReplayIsDurableBeforeTheJournalGoes(t *testing.T) {
 	}
 }
 
-// A file that is overwritten needs no new blocks, and nothing of its earlier life is replayed.
-func TestJournalOverwritesARetiredFile(t *testing.T) {
-	r := newRig(t, 1)
-	d, logs := r.journaled(2, 5)
-	js := &d.dirs[0].journal
-	commit := func() { r.fill(logs[0], 1); syncNow(d, logs[0]) }
-	first := js.Retire()
-	commit()
-	r.must(first.Finish(js.syncSegments), logs[1].TruncateTo(0, 1))
-	js.Retire()
-	r.f.Record(vfs.Rename)
-	commit()
-	if paths := r.journalFiles(); len(paths) != 2 || len(r.f.Ops()) != 1 || r.f.Ops()[0].To != paths[1] {
-		t.Fatalf("files %v after %v", paths, r.f.Ops())
-	}
-	r.loseUnsynced()
-	logs = r.many(r.start(), 2)
-	r.ends(logs[0], 0, 7)
-	r.ends(logs[1], 0, 1)
-}
-
 // A write that fails in its padding leaves a whole commit, which a truncation must void too.
 func TestFailedCommitOfTheJournalUndoesNoTruncation(t *testing.T) {
 	r := newRig(t, 1)
-	r.o.JournalLogs = 1
 	d := r.start()
+	r.must(d.dirs[0].journal.Prepare())
 	l := r.log(d, orders, 1)
 	r.fill(l, 3)
 	r.f.FailNth(1, syscall.ENOSPC, vfs.Write)

@@ -34,8 +34,7 @@ func (sc *syncScheduler) syncMany(slots []*slot) {
 	var total int64
 	urgent := false
 	for _, s := range slots {
-		_, awaited := s.beginSync()
-		urgent = urgent || awaited
+		urgent = s.beginSync() || urgent
 		var share *commitlog.SharedSync
 		l := sc.table.logOf(s)
 		if l != nil {

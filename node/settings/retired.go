@@ -15,6 +15,7 @@ var retiredNames = []struct{ name, reason string }{
 	{"control.plane.listener.name", "Karst does not use ZooKeeper"},
 	{"broker.id.generation.enable", "broker ids are assigned by the cluster"},
 	{"reserved.broker.max.id", "broker ids are assigned by the cluster"},
+	{"karst.journal.min.partitions", "managed automatically by the broker"},
 	{"confluent.", "specific to Confluent Platform"},
 	{"log4j.", "Java only"},
 	{"log4j2.", "Java only"},

@@ -45,7 +45,10 @@ func (cp *Compactor) swapIn(w *outputWriter, now time.Time) error {
 	if err := cp.finishRolls(segs); err != nil {
 		return err
 	}
-	if err := cp.leaveJournal(); err != nil {
+	cp.journaling.Lock()
+	err := cp.leaveJournal()
+	cp.journaling.Unlock() // later entries lie above the group, which is durable
+	if err != nil {
 		return err
 	}
 	if err := cp.gaps.reach.raise(cp.fs(), cp.path(), w.p.upper); err != nil {

@@ -40,6 +40,7 @@
 //
 // An append waits for a sync only with flush.messages, after a failed write, during a truncation,
 // at the end of a move to another directory, when a follower copies a gap that compaction has left,
-// and when a roll must remove zeros (a roll by age, or with preallocate). Appends and reads also
-// wait when more logs are dirty than files may be open.
+// when a roll must remove zeros (a roll by age, or with preallocate), and at the second roll since
+// the last sync of the segments. Appends and reads also wait when more logs are dirty than files
+// may be open.
 package commitlog

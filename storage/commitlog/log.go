@@ -104,7 +104,7 @@ func (l *Log) StableOffset() int64 { return l.stableOffset() }
 
 // OldestUnsynced returns the time of the oldest unsynced append, or zero if there is none.
 func (l *Log) OldestUnsynced() time.Time {
-	at := l.syncer.syncingSince.Load()
+	at := l.syncer.progress.oldest.Load()
 	if at == 0 {
 		at = l.writer.unsyncedSince.Load()
 	}

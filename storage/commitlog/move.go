@@ -202,6 +202,8 @@ func (m *Move) Complete(ctx context.Context, o Options, change func() error) err
 	if err := errors.Join(l.health.check(), m.copyMissingBytes(ctx), m.copyMetadata(o.TopicID)); err != nil {
 		return err
 	}
+	l.journaling.Lock()
+	defer l.journaling.Unlock()
 	l.writer.mu.Lock()
 	defer l.writer.mu.Unlock()
 	if err := errors.Join(l.health.check(), m.copyMissingBytes(ctx), m.removeStaleCopies()); err != nil {

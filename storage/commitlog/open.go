@@ -190,7 +190,7 @@ func (ld *loader) publishRecovered(r *recovery) error {
 			l.writer.unsyncedSince.Store(max(1, l.o.Wall().UnixNano()))
 		}
 	}
-	active.durableSize = active.size.Load() // recovery has synced what it found
+	active.durableSize.Store(active.size.Load()) // recovery has synced what it found
 	if err := files.IgnoreDiskFull(l.removals.load(r.removedBelow, o.Tracked)); err != nil {
 		return err
 	}

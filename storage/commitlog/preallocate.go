@@ -66,7 +66,7 @@ func (l *Log) Preallocate(ahead int64) (added bool) {
 // file system gains from it. A block of 0 ends the padding. A log that syncs every few batches is
 // not padded, because it would write all the zeros to the disk.
 func (l *Log) SetPadding(block int64) {
-	if l.config.Load().acksAwaitSync() {
+	if l.config.Load().appendsSync() {
 		block = 0
 	}
 	l.withActiveFile(func(s *segment, f vfs.File) {

@@ -17,7 +17,8 @@ import (
 // directory, and then writes the old segment's index files.
 //
 // Between the two halves, the old segment's index stays in memory, and the recovery point does not
-// move into the new segment. A power cut may lose that whole segment, like any unsynced bytes.
+// move into the new segment. A power loss may remove that whole segment. If the journal has some of
+// its records, the replay creates it again.
 
 // rollLocked starts a new segment at base. It leaves syncs and index files to finishRolls. Failure to write the
 // snapshot is only logged, because it can be rebuilt.
@@ -39,6 +40,12 @@ func (w *writer) rollLocked(base int64, now time.Time) error {
 	if base > w.end.Load() {
 		if err := w.recordOffsetGap(old, base); err != nil {
 			return err
+		}
+	}
+	// A replay creates only a log's last segment, because retention may have deleted any other.
+	if old.journaledSize.Load() > 0 && len(unfinishedRolls(w.segments.all())) > 0 {
+		if err := w.dir().sync(); err != nil {
+			return w.health.syncDirFailed(err)
 		}
 	}
 	s, err := w.dir().createSegment(base)

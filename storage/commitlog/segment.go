@@ -49,9 +49,11 @@ type segment struct {
 	// The entries of the transaction index while compaction swaps its file in; otherwise nil.
 	swapAborted atomic.Pointer[[]files.TxnEntry]
 
-	// The bytes below durableSize are synced, here or in the journal. It needs state.syncing, and
-	// is 0 until the first sync after a truncation or a move.
-	durableSize int64
+	// The bytes below durableSize are synced, here or in the journal. It is 0 until the first sync
+	// after a truncation or a move.
+	durableSize atomic.Int64
+	// The bytes below journaledSize are in a commit of the journal, which may still be in flight.
+	journaledSize atomic.Int64
 
 	auxSyncs extraSyncErrors
 	prealloc preallocation

@@ -28,6 +28,9 @@ type state struct {
 	unsavedWriteTime atomic.Int64 // when the last append was made, in ms; 0 after saveWriteTimeLocked
 
 	syncing sync.Mutex // serializes syncs, Close and everything that removes segments
+	// journaling is held for reading by each JournalSync. A truncation, a compaction and a move hold it
+	// for writing, after syncing, to keep the log out of the journal.
+	journaling sync.RWMutex
 }
 
 // offsets holds the offsets that describe a log: its start, its end, and how far it is replicated,

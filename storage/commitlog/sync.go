@@ -2,7 +2,6 @@ package commitlog
 
 import (
 	"cmp"
-	"sync/atomic"
 
 	"github.com/karstlog/karst/storage/files"
 )
@@ -16,8 +15,8 @@ import (
 // decision; see also SharedSync, JournalSync and package diskqueue.
 type syncer struct {
 	*state
-	writer       *writer
-	syncingSince atomic.Int64 // wall clock, ns, of the oldest append that the running sync covers; 0 for none
+	writer   *writer
+	progress progress
 }
 
 // Sync makes all earlier appends durable and moves the recovery point. Appends continue meanwhile. A failed sync takes the
@@ -53,16 +52,16 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 	if err := sy.health.check(); err != nil {
 		return false, err
 	}
+	var run runningSync
 	sy.writer.mu.Lock()
-	end, segs := sy.noteEndLocked(), sy.segments.all()
-	since := sy.writer.unsyncedSince.Swap(0)
-	snapshot := sy.writer.dueSnapshotLocked()
+	sy.beginSyncLocked(&run)
+	segs, snapshot := sy.segments.all(), sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
-	if end.offset == sy.synced.Load() && since == 0 && len(unfinishedRolls(segs)) == 0 {
+	defer sy.endSync(&run, false) // has no effect after moveRecoveryPoint
+	since := run.since
+	if run.end.offset == sy.synced.Load() && since == 0 && len(unfinishedRolls(segs)) == 0 {
 		return false, nil
 	}
-	sy.syncingSince.Store(since)
-	defer sy.syncingSince.Store(0)
 	if err := sy.writeBackRolled(segs); err != nil {
 		return false, sy.syncFailed(since, err)
 	}
@@ -78,14 +77,14 @@ func (sy *syncer) syncLocked() (moved bool, err error) {
 		}
 		return false, sy.syncFailed(since, err)
 	}
-	sy.moveRecoveryPoint(end, snapshot)
+	sy.moveRecoveryPoint(&run, snapshot)
 	return true, nil
 }
 
 // writeBackRolled writes newly closed segments to the disk in turns. finishRolls truncates them, for
 // which XFS would write all their bytes at once.
 func (sy *syncer) writeBackRolled(segs []*segment) error {
-	if sy.dir().queue == nil || sy.config.Load().acksAwaitSync() {
+	if sy.dir().queue == nil || sy.config.Load().appendsSync() {
 		return nil
 	}
 	for _, s := range unfinishedRolls(segs) {
@@ -99,24 +98,11 @@ func (sy *syncer) writeBackRolled(segs []*segment) error {
 	return nil
 }
 
-// logEnd is where a log ended when a sync began.
-type logEnd struct {
-	offset int64
-	active *segment
-	size   int64 // of the active segment
-}
-
-// noteEndLocked returns the log's end. The caller holds the append lock.
-func (sy *syncer) noteEndLocked() logEnd {
-	active := sy.segments.active()
-	return logEnd{offset: sy.end.Load(), active: active, size: active.size.Load()}
-}
-
-// moveRecoveryPoint records that the segments are synced up to end.
-func (sy *syncer) moveRecoveryPoint(end logEnd, snapshot []byte) {
-	end.active.durableSize = end.size
-	sy.setSynced(end.offset)
-	sy.writer.writeInterimSnapshot(end.offset, snapshot)
+// moveRecoveryPoint ends a sync that has made the segments durable.
+func (sy *syncer) moveRecoveryPoint(run *runningSync, snapshot []byte) {
+	sy.endSync(run, true)
+	sy.synced.Store(run.end.offset)
+	sy.writer.writeInterimSnapshot(run.end.offset, snapshot)
 }
 
 // syncFailed takes the log offline. But if the error is a lack of file descriptors, it leaves the
@@ -143,7 +129,7 @@ func (sy *syncer) keepUnsynced(since int64) {
 // syncSegments makes the segments from the recovery point on durable, the oldest first.
 func (st *state) syncSegments(segs []*segment) error {
 	queue := st.dir().queue
-	if st.config.Load().acksAwaitSync() {
+	if st.config.Load().appendsSync() {
 		defer queue.Urgent()()
 		queue = nil
 	}
@@ -162,5 +148,5 @@ func (st *state) syncSegments(segs []*segment) error {
 	return nil
 }
 
-// acksAwaitSync reports whether producers wait for the log's syncs.
-func (c *Config) acksAwaitSync() bool { return c.Fsync || c.FlushMessages > 0 }
+// appendsSync reports whether appends sync the log themselves, because of flush.messages.
+func (c *Config) appendsSync() bool { return c.FlushMessages > 0 }

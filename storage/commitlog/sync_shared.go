@@ -16,8 +16,7 @@ import (
 // runs callbacks.
 type SharedSync struct {
 	l        *Log
-	end      logEnd
-	since    int64
+	run      runningSync
 	snapshot []byte
 	epochs   bool  // a new epoch file waits under its temporary name
 	err      error // the error that keeps the recovery point from moving
@@ -48,13 +47,13 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 		return nil
 	}
 	sy.writer.mu.Lock()
-	p := &SharedSync{end: sy.noteEndLocked(), epochs: sy.writer.mu.epochsDirty}
-	segs, starts := sy.segments.all(), sy.epochs.Load().starts
-	if p.since = sy.writer.unsyncedSince.Load(); p.since == 0 && p.end.offset == sy.synced.Load() {
+	if sy.writer.unsyncedSince.Load() == 0 && sy.end.Load() == sy.synced.Load() {
 		sy.writer.mu.Unlock()
 		return nil
 	}
-	sy.writer.unsyncedSince.Store(0)
+	p := &SharedSync{epochs: sy.writer.mu.epochsDirty}
+	segs, starts := sy.segments.all(), sy.epochs.Load().starts
+	sy.beginSyncLocked(&p.run)
 	sy.writer.mu.epochsDirty = false
 	p.snapshot = sy.writer.dueSnapshotLocked()
 	sy.writer.mu.Unlock()
@@ -68,7 +67,6 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 			return nil
 		}
 	}
-	sy.syncingSince.Store(p.since)
 	for _, s := range segs[segmentOf(segs, sy.synced.Load()):] {
 		if err := s.flushIndex(); err != nil {
 			sy.o.Logger.Warn("failed to write a segment index", "segment", s.stem, "err", err)
@@ -88,7 +86,8 @@ func (sy *syncer) shareSyncLocked(dir string) *SharedSync {
 
 // postpone leaves the log's unsynced appends, which p was to cover, to the next sync.
 func (sy *syncer) postpone(p *SharedSync) {
-	sy.keepUnsynced(p.since)
+	sy.keepUnsynced(p.run.since)
+	sy.endSync(&p.run, false)
 	if p.epochs {
 		sy.writer.mu.Lock()
 		sy.writer.mu.epochsDirty = true
@@ -116,13 +115,13 @@ func (p *SharedSync) renameEpochs() {
 func (p *SharedSync) Finish(err error) {
 	l := p.l
 	defer l.syncing.Unlock()
-	defer l.syncer.syncingSince.Store(0)
 	switch {
 	case err == nil && p.err == nil:
-		l.syncer.moveRecoveryPoint(p.end, p.snapshot)
+		l.syncer.moveRecoveryPoint(&p.run, p.snapshot)
 	case err == nil && files.IsDiskFull(p.err): // the recovery point waits for disk space, as in syncLocked
 		l.syncer.postpone(p)
 	default:
+		l.syncer.endSync(&p.run, false)
 		p.err = l.health.fail(errors.Join(err, p.err))
 	}
 }

@@ -169,6 +169,8 @@ func (t *truncator) run(epoch int32, to int64, f func() error) error {
 			return err
 		}
 	}
+	t.journaling.Lock()
+	defer t.journaling.Unlock()
 	if to < t.end.Load() {
 		if err := t.leaveJournal(); err != nil {
 			return err

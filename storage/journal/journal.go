@@ -2,9 +2,6 @@ package journal
 
 import (
 	"encoding/binary"
-	"errors"
-	"io/fs"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -12,8 +9,7 @@ import (
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/commitlog"
-	"github.com/karstlog/karst/storage/dirstate"
-	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/wal"
 )
 
 // Options say where a journal is, and what it takes.
@@ -22,296 +18,147 @@ type Options struct {
 	Dir string    // the log directory
 	Run uuid.UUID // the random id of this run of the broker
 
-	// MaxAppend is the most unsynced bytes that a log may have. More are cheaper to sync in their
-	// segment than to write twice.
-	MaxAppend int64
-	// A file takes no more records once it has MaxBytes, and none of more than MaxLogs logs.
-	MaxBytes int64
-	MaxLogs  int
+	// MinFileBytes and MaxFileBytes bound the size of a file, and are powers of two. A commit takes no
+	// more logs once it has half of MinFileBytes, and no log with more than a quarter.
+	MinFileBytes, MaxFileBytes int64
+	// MaxLogs is the most logs that may have records in the journal.
+	MaxLogs int
+	// OnSealed, unless nil, is called when a file takes no more commits. It must not block or call the
+	// journal.
+	OnSealed func()
 }
 
-// maxCommitBytes is the size at which a commit takes no more logs. It bounds the buffers, and how
-// long the logs are locked.
-const maxCommitBytes = 1 << 20
-
-// maxFiles limits the files that are made for records: one is retired while the next takes commits.
-// Each failed write would otherwise leave another.
-const maxFiles = 2
-
-// Journal writes the journal of one log directory. It has no file until a log uses it, and runs no
-// goroutine: the caller decides when to call Sync, and when to retire the oldest file.
+// Journal writes the journal of one log directory. It runs no goroutine, and has no file until the
+// caller asks for one: the caller decides when to call Prepare, Sync and Retire. Each of these may
+// run beside the others, and several calls of Sync may run at the same time.
 type Journal struct {
-	o     Options
-	bytes atomic.Int64 // of the commits in all files
+	o      Options
+	prefix string       // of the paths of the partitions in the log directory
+	bytes  atomic.Int64 // of the commits in all files
+	ready  atomic.Bool  // see Ready
 
-	mu struct { // held during writes and syncs
+	listing sync.Mutex // held while files are created or removed; taken before mu
+
+	mu struct { // never held while a file is written or synced
 		sync.Mutex
-		files        []*file // the oldest first; only the last one can be open
-		next         fileID
-		spare        *file  // the last retired file, which the next one overwrites
-		commit, wire []byte // buffers for a commit, and for its sectors
+		sealed  []*file // the files that take no more commits, the oldest first
+		current *file   // takes the commits
+		next    *file   // prepared to follow current
+		spares  []*file // retired files that can be overwritten
+		nextID  wal.ID
+		held    map[string]*heldLog // by the name of the partition's directory
+		last    *commit             // the newest commit in flight
+		failed  bool                // a commit has failed, and those behind it are still in flight
+		idle    []*buffers
 	}
 }
 
 // file is a file of the journal.
 type file struct {
 	id     fileID
-	f      vfs.File        // nil once the file takes no more commits
-	size   int64           // of its commits
-	length int64           // of the file, with padding and the sectors of an earlier one
-	logs   map[string]Held // by the name of the partition's directory
+	f      vfs.File // closed when the file is retired
+	length int64
+	size   int64 // the position of the next commit
+	synced int64 // the position below which all commits are synced
+	filled bool  // the file was sealed because it had no more room
+	// previous is the commit to an earlier file that was in flight at this file's first commit.
+	previous *commit
+	last     *commit // the file's newest commit
 }
 
-// Held says how far a file of the journal holds the records of a log.
-type Held struct {
-	Log  *commitlog.Log
-	name string
-	base int64 // of the segment; the earlier ones are synced
-	end  int64
+// heldLog is a log that has records in the journal.
+type heldLog struct {
+	log         *commitlog.Log
+	name        string
+	end         int64  // the offset after those records
+	first, last wal.ID // bounds for the files that have them
 }
 
 // New returns the journal of a log directory that has none on disk; see Pending.
 func New(o Options) *Journal {
 	j := &Journal{o: o}
-	j.mu.next = fileID(binary.BigEndian.Uint32(o.Run[:])) << 32
+	j.prefix, _ = filepath.Split(filepath.Join(o.Dir, "partition"))
+	j.mu.nextID = wal.ID(binary.BigEndian.Uint32(o.Run[:])) << 32
+	j.mu.held = map[string]*heldLog{}
 	return j
 }
 
 // Bytes is the size of the commits that are not retired yet.
 func (j *Journal) Bytes() int64 { return j.bytes.Load() }
 
-// Request asks for the sync of a log.
-type Request struct {
-	Log  *commitlog.Log
-	Name string // of the partition's directory in the log directory
-	// Stored is the result: all earlier appends to the log are durable. Otherwise the log needs a
-	// sync of its own.
-	Stored bool
+// Ready reports whether the journal has a file that takes commits.
+func (j *Journal) Ready() bool { return j.ready.Load() }
+
+// Files describes the files of a journal that are not retired.
+type Files struct {
+	Length      int64 // the disk space of all of them
+	SealedBytes int64 // the size of the commits in those that take no more
+	HasCurrent  bool  // a file takes commits
+	HasNext     bool  // a file is prepared to follow that one
 }
 
-// Sync makes the appends to the logs durable, as far as the journal takes them, and calls their
-// OnSynced. After an error, the requests that are not Stored are as if Sync had not been called.
-func (j *Journal) Sync(requests []Request) (err error) {
-	for len(requests) > 0 && err == nil {
-		var parts []part
-		parts, requests, err = j.syncSome(requests)
-		for i := range parts {
-			if parts[i].request.Stored {
-				parts[i].Notify()
-			}
-		}
-	}
-	return err
-}
-
-// part is one log's share of a commit.
-type part struct {
-	commitlog.JournalSync
-	request *Request
-}
-
-// syncSome makes one commit for the first requests, and returns the rest. It checks the logs under
-// the journal's lock. So Release comes either after the entry of a log that is being deleted, or
-// there is no such entry.
-func (j *Journal) syncSome(requests []Request) (parts []part, rest []Request, err error) {
+// Files returns the present state of the files.
+func (j *Journal) Files() Files {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	open, commit := j.openLocked(), j.mu.commit[:0]
-	if open == nil && len(j.mu.files) >= maxFiles {
-		return nil, nil, nil
-	} else if open == nil {
-		open = &file{}
+	s := Files{HasCurrent: j.mu.current != nil, HasNext: j.mu.next != nil}
+	for _, f := range j.mu.sealed {
+		s.SealedBytes += f.size
 	}
-	room := j.o.MaxLogs - len(open.logs)
-	for ; len(requests) > 0 && len(commit) < maxCommitBytes; requests = requests[1:] {
-		r := &requests[0]
-		_, held := open.logs[r.Name]
-		if open.size >= j.o.MaxBytes || !held && room <= 0 {
-			continue
-		}
-		var p part
-		var ok bool
-		if p, commit, ok = j.appendEntry(commit, r); !ok {
-			continue
-		}
-		parts = append(parts, p)
-		if !held {
-			room--
-		}
+	for _, f := range j.listedLocked() {
+		s.Length += f.length
 	}
-	j.mu.commit = commit
-	if len(commit) > 0 {
-		open, err = j.commitLocked(commit)
-	}
-	for i := range parts {
-		p := &parts[i]
-		if open != nil && p.Size() > 0 { // a commit that has failed may be replayed all the same
-			open.logs[p.request.Name] = Held{Log: p.request.Log, name: p.request.Name, base: p.Base, end: p.End()}
-		}
-		p.request.Stored = err == nil
-		p.Finish(err == nil)
-	}
-	return parts, requests, err
+	return s
 }
 
-// appendEntry adds the unsynced bytes of a log to a commit. If it succeeds, the log stays locked
-// until the part's Finish.
-func (j *Journal) appendEntry(commit []byte, r *Request) (part, []byte, bool) {
-	s, ok := commitlog.NewJournalSync(r.Log, filepath.Join(j.o.Dir, r.Name), j.o.MaxAppend)
-	if !ok || s.Size() == 0 {
-		return part{s, r}, commit, ok
-	}
-	e := entry{log: r.Name, base: s.Base, pos: s.Pos, end: s.End()}
-	grown, err := s.AppendTo(e.appendHead(commit, s.Size()))
-	if err != nil {
-		s.Finish(false)
-		return part{}, commit, false
-	}
-	return part{s, r}, grown, true
-}
-
-// Release voids the entries of the partition directory with the given name, durably. It writes
-// nothing if there are none.
-func (j *Journal) Release(name string) error {
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	held := false
-	for _, f := range j.mu.files {
-		_, ok := f.logs[name]
-		held = held || ok
-	}
-	if !held {
-		return nil
-	}
-	e := entry{log: name, base: released}
-	if _, err := j.commitLocked(e.appendHead(nil, 0)); err != nil {
-		return err
-	}
-	for _, f := range j.mu.files {
-		delete(f.logs, name)
-	}
-	return nil
-}
-
-// openLocked returns the file that takes commits, or nil.
-func (j *Journal) openLocked() *file {
-	if n := len(j.mu.files); n > 0 && j.mu.files[n-1].f != nil {
-		return j.mu.files[n-1]
-	}
-	return nil
-}
-
-// commitLocked writes and syncs a commit, and returns the file that has it. After a failure that
-// file takes no more, so the remains stay its last commit.
-func (j *Journal) commitLocked(commit []byte) (to *file, err error) {
-	if to = j.openLocked(); to == nil {
-		if to, err = j.createLocked(); err != nil {
-			return nil, err
+// listedLocked returns the files that are not retired, the oldest first.
+func (j *Journal) listedLocked() []*file {
+	listed := append([]*file(nil), j.mu.sealed...)
+	for _, f := range []*file{j.mu.current, j.mu.next} {
+		if f != nil {
+			listed = append(listed, f)
 		}
 	}
-	sectors := appendCommit(j.mu.wire[:0], to.id, uint32(to.size/sectorSize), commit)
-	pos, size := to.size, int64(len(sectors))
-	j.mu.wire = append(sectors, make([]byte, to.paddingAfter(pos+size))...)
-	to.size, to.length = pos+size, max(to.length, pos+int64(len(j.mu.wire)))
-	j.bytes.Add(size)
-	if _, err = to.f.WriteAt(j.mu.wire, pos); err == nil {
-		err = to.f.Sync()
-	}
-	if err != nil {
-		to.seal()
-	}
-	return to, err
+	return listed
 }
 
-// paddingAfter returns how many zeros follow a commit that ends at the given position.
-//
-// The sync of a file that has grown must commit the file system's own journal. That costs several
-// writes, and includes the inode of each segment that has changed meanwhile. So a file grows in
-// steps, and the next one overwrites it. Otherwise a commit is filled up to its page, which the
-// kernel then need not read first.
-func (f *file) paddingAfter(end int64) int64 {
-	unit := int64(4 << 10)
-	if end > f.length {
-		unit = 128 << 10
-	}
-	return (unit - end%unit) % unit
-}
-
-// createLocked makes a new file, from the spare one if it can, and then lists it. A file whose
-// listing has failed stays, sealed and empty, until it is retired like any other.
-func (j *Journal) createLocked() (*file, error) {
-	fsys, id := j.o.FS, j.mu.next
-	created := &file{id: id, logs: map[string]Held{}}
-	if spare := j.mu.spare; spare != nil && fsys.Rename(j.path(spare.id)+suffixRetired, j.path(id)) == nil {
-		created.length, j.mu.spare = spare.length, nil
-	}
-	f, err := fsys.OpenFile(j.path(id), os.O_RDWR|os.O_CREATE, 0o644)
-	if err != nil {
-		return nil, err
-	}
-	created.f = f
-	j.mu.next++
-	j.mu.files = append(j.mu.files, created)
-	list := listPath(j.o.Dir)
-	for _, step := range []func() error{
-		func() error { return fsys.MkdirAll(list, 0o755) },
-		func() error { return fsys.SyncDir(j.o.Dir) },
-		func() error { return files.WriteUnsynced(fsys, filepath.Join(list, id.name()), nil) },
-		func() error { return fsys.SyncDir(list) },
-	} {
-		if err := step(); err != nil {
-			created.seal()
-			return nil, err
+// sealLocked ends the commits to the current file. The next file, if any, takes its place.
+func (j *Journal) sealLocked() {
+	if j.mu.current != nil {
+		j.mu.sealed = append(j.mu.sealed, j.mu.current)
+		if j.o.OnSealed != nil {
+			j.o.OnSealed()
 		}
 	}
-	return created, nil
+	j.mu.current, j.mu.next = j.mu.next, nil
+	j.ready.Store(j.mu.current != nil)
 }
 
 func (j *Journal) path(id fileID) string { return filepath.Join(j.o.Dir, id.name()) }
 
-func (f *file) seal() {
-	if f.f != nil {
-		_ = f.f.Close() // all that counts is synced
-		f.f = nil
-	}
-}
-
-// listPath is the directory that lists the needed files, by an empty file of the same name for
-// each.
-func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFile) }
-
-// suffixRetired marks a file that is no longer needed.
-const suffixRetired = ".retired"
-
-// setAside gives a file's name a suffix, durably. That comes before unlist, so a file without a
-// suffix is needed even if somebody has removed the list.
-func setAside(fsys vfs.FS, dir string, id fileID, suffix string) error {
-	path := filepath.Join(dir, id.name())
-	if err := ignoreMissing(fsys.Rename(path, path+suffix)); err != nil {
-		return err
-	}
-	return fsys.SyncDir(dir)
-}
-
-// unlist takes a file off the list, durably.
-func unlist(fsys vfs.FS, dir string, id fileID) error {
-	if err := ignoreMissing(fsys.Remove(filepath.Join(listPath(dir), id.name()))); err != nil {
-		return err
-	}
-	return ignoreMissing(fsys.SyncDir(listPath(dir)))
-}
-
-// removeList removes the empty list, durably. Other programs can then open the log directory.
-func removeList(fsys vfs.FS, dir string) error {
-	if err := ignoreMissing(fsys.Remove(listPath(dir))); err != nil {
-		return err
-	}
-	return fsys.SyncDir(dir)
-}
-
-func ignoreMissing(err error) error {
-	if errors.Is(err, fs.ErrNotExist) {
+// Close retires all files. No other call may run or follow.
+func (j *Journal) Close() error {
+	r := j.Retire(All)
+	if r == nil {
 		return nil
 	}
-	return err
+	for i := range r.Logs() {
+		if err := r.SyncLog(i, (*commitlog.Log).Sync); err != nil {
+			return err
+		}
+	}
+	return r.Finish()
+}
+
+// Abandon closes the journal's descriptors and leaves its files for the next start.
+func (j *Journal) Abandon() {
+	if !j.mu.TryLock() { // the disk hangs
+		return
+	}
+	defer j.mu.Unlock()
+	j.sealLocked()
+	j.sealLocked()
+	for _, f := range j.mu.sealed {
+		f.close()
+	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/wal"
 )
 
 // Pending is the journal that a crash has left in a log directory. Until it is replayed, the
@@ -52,13 +53,15 @@ func Read(fsys vfs.FS, dir string) (*Pending, error) {
 	}
 	p.hasList = dirstate.HasJournalList(entries)
 	if p.hasList {
-		list, err := fsys.ReadDir(listPath(dir))
+		listed, err := fsys.ReadDir(listPath(dir))
 		if err != nil {
 			return nil, err
 		}
-		p.listed = journalFiles(list, "")
+		p.listed = journalFiles(listed, "")
 	}
-	p.ids = slices.Compact(slices.Sorted(slices.Values(append(journalFiles(entries, ""), p.listed...))))
+	p.ids = append(journalFiles(entries, ""), p.listed...)
+	slices.SortFunc(p.ids, fileID.compare)
+	p.ids = slices.Compact(p.ids)
 	p.retired = append(journalFiles(entries, suffixRetired), journalFiles(entries, files.SuffixDamaged)...)
 	p.Damage, err = p.eachEntry(func(n int64, e entry) error {
 		if e.base == released {
@@ -122,13 +125,13 @@ func (p *Pending) eachEntry(visit func(n int64, e entry) error) (damage []*files
 	return damage, nil
 }
 
-// readFile is readCommits, for which a sector that stays unreadable is damage.
+// readFile is wal.Read, for which a sector that stays unreadable is damage.
 func (p *Pending) readFile(f vfs.File, id fileID, visit func(commit []byte) error) (*files.CorruptError, error) {
 	firstPass := p.unreadable[id] == nil
 	if firstPass {
 		p.unreadable[id] = map[int64]bool{}
 	}
-	bad, err := readCommits(patchyFile{f, p.unreadable[id], firstPass}, id, visit)
+	bad, err := wal.Read(patchyFile{f, p.unreadable[id], firstPass}, id.format, id.number, visit)
 	if at := slices.Sorted(maps.Keys(p.unreadable[id])); len(at) > 0 {
 		bad = &files.CorruptError{Path: f.Name(), Pos: at[0], Reason: "a sector cannot be read"}
 	}

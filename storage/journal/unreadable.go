@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/wal"
 )
 
 // patchyFile reads zeros in place of the sectors of a journal's file that stay unreadable. Reads
@@ -31,8 +32,8 @@ func (f patchyFile) ReadAt(p []byte, off int64) (n int, err error) {
 		}
 	}
 	size, err := f.Size()
-	for ; err == nil && n < len(p); n += sectorSize {
-		pos, s := off+int64(n), p[n:min(n+sectorSize, len(p))]
+	for ; err == nil && n < len(p); n += wal.SectorSize {
+		pos, s := off+int64(n), p[n:min(n+wal.SectorSize, len(p))]
 		if pos+int64(len(s)) > size {
 			return n, io.EOF
 		}

@@ -23,7 +23,7 @@ func loseCacheAndDamageJournal(dir string) error {
 	meta, err := files.ReadMetaProperties(vfs.OS(), dir)
 	segments, _ := filepath.Glob(filepath.Join(dir, "slow-*", "*.log")) // the patterns are valid
 	journals, _ := filepath.Glob(filepath.Join(dir, "karst.journal-*"))
-	if err != nil || len(journals) != 1 {
+	if err != nil || len(journals) == 0 {
 		return fmt.Errorf("journals %v: %w", journals, err)
 	}
 	for _, path := range segments {
@@ -39,7 +39,7 @@ func loseCacheAndDamageJournal(dir string) error {
 func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 	testkit.Slow(t)
 	const partitions, each = 6, 8
-	c := proc.NewCluster(t, 3, "karst.journal.min.partitions=1", "karst.durability=fsync")
+	c := proc.NewCluster(t, 3)
 	c.Start()
 	c.MustKctl("topic", "create", "slow", "-p", fmt.Sprint(partitions), "-c", "min.insync.replicas=3")
 	cl, err := kgo.NewClient(kgo.SeedBrokers(c.Bootstrap()...), kgo.RecordPartitioner(kgo.ManualPartitioner()),
@@ -48,13 +48,15 @@ func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
+	c.MustKctl("topic", "create", "first", "-p", "1", "-r", "3")
+	b := c.Broker(1)
+	b.AwaitJournal(func() { _ = cl.ProduceSync(t.Context(), &kgo.Record{Topic: "first"}) })
 	for i := range int32(partitions * each) {
 		r := &kgo.Record{Topic: "slow", Partition: i % partitions, Value: fmt.Append(nil, "record ", i/partitions)}
 		if err := cl.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
-	b := c.Broker(1)
 	b.Kill()
 	dir := filepath.Join(b.Data, "log")
 	if err := loseCacheAndDamageJournal(dir); err != nil {

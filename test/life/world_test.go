@@ -160,7 +160,6 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 	drawn := []string{
 		"log.roll.ms=" + ms(seconds(w.dice, 3, 6)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
 		"karst.durability=" + durability, "karst.balance=" + pick(w.dice, "off", "auto"),
-		"karst.journal.min.partitions=" + pick(w.dice, "4", "50"),
 	}
 	w.settings = slices.Concat(commonSettings, drawn)
 	if w.requires(setUpHeading, upgrade.name) {

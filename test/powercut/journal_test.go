@@ -23,19 +23,32 @@ func (s *site) trickle(value string) {
 	s.Must(s.NewClient().ProduceSync(s.Ctx(), records...).FirstErr())
 }
 
-// allSynced reports whether no broker has an unsynced record.
-func (s *site) allSynced() bool {
-	idle := 0
+// countZero returns on how many brokers a gauge is 0.
+func (s *site) countZero(gauge string) (brokers int) {
 	for _, m := range s.Brokers {
 		families, err := m.Node().Gatherer().Gather()
 		s.Must(err)
 		for _, f := range families {
-			if f.GetName() == "karst_storage_unsynced_age_seconds" && f.GetMetric()[0].GetGauge().GetValue() == 0 {
-				idle++
+			if f.GetName() == gauge && f.GetMetric()[0].GetGauge().GetValue() == 0 {
+				brokers++
 			}
 		}
 	}
-	return idle == len(s.Brokers)
+	return brokers
+}
+
+// allSynced reports whether no broker has an unsynced record.
+func (s *site) allSynced() bool {
+	return s.countZero("karst_storage_unsynced_age_seconds") == len(s.Brokers)
+}
+
+// startJournals writes to the topic first until all brokers use their journals.
+func (s *site) startJournals() {
+	cl := s.NewClient()
+	testkit.Eventually(s, "all brokers use their journals", func() bool {
+		s.Must(cl.ProduceSync(s.Ctx(), &kgo.Record{Topic: "first"}).FirstErr())
+		return s.countZero("karst_storage_journal_bytes") == 0
+	})
 }
 
 // A thousand slow partitions lose nothing that only the journal has synced, in two power cuts. With
@@ -54,8 +67,12 @@ func slowPartitionsSurvive(s *site, durability string) {
 	configs := map[string]*string{"karst.durability": &durability}
 	_, err := s.admin().CreateTopic(s.Ctx(), slowPartitions, int16(len(s.Brokers)), configs, "slow")
 	s.Must(err)
+	configs = map[string]*string{"karst.durability": new(synced)}
+	_, err = s.admin().CreateTopic(s.Ctx(), 1, int16(len(s.Brokers)), configs, "first")
+	s.Must(err)
 	values := []string{"a", "b", "c", "d"}
 	for round := range slices.Chunk(values, 2) {
+		s.startJournals()
 		for _, value := range round {
 			s.trickle(value)
 		}

@@ -23,7 +23,7 @@ func TestOSOneRestartAfterFailedWriteBacks(t *testing.T) {
 	testkit.NeedsRoot(t)
 	for _, end := range []syscall.Signal{syscall.SIGTERM, syscall.SIGKILL} { // only a stop learns of the errors
 		t.Run("journal "+end.String(), func(t *testing.T) {
-			failWriteBacks(t, end, true, "karst.journal.min.partitions=1", "karst.durability=fsync")
+			failWriteBacks(t, end, true)
 		})
 		t.Run("cache "+end.String(), func(t *testing.T) {
 			failWriteBacks(t, end, false, "karst.flush.interval.ms=600000")
@@ -45,6 +45,10 @@ func failWriteBacks(t *testing.T, end syscall.Signal, synced bool, settings ...s
 	b.Start()
 	cl := client(t, b.Addr)
 	create(t, cl, "wide", partitions)
+	if synced {
+		create(t, cl, "first", 1)
+		b.AwaitJournal(func() { noErrors(t, cl.ProduceSync(within(t), &kgo.Record{Topic: "first"}).FirstErr()) })
+	}
 	write := func(n uint64) {
 		records := make([]*kgo.Record, partitions)
 		for p := range records {

@@ -283,22 +283,24 @@ func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
 }
 
 func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
-	s := worseDisk{losing(t, 3, "karst.journal.min.partitions=1", "karst.durability=fsync")}
+	s := worseDisk{losing(t, 3)}
+	s.place("first", "3")
 	s.place("t", "3,1,2", "min.insync.replicas=2")
 	values := "a b"
 	for _, repairs := range []int{0, 2} {
 		rotten := fmt.Sprint("rotten", repairs)
+		s.Broker(3).AwaitJournal(func() { s.write("first", "c") })
 		s.write("t", rotten, "d")
 		values += " " + rotten + " d"
 		s.Broker(3).Kill()
 		// As after a power cut: the segment lacks what the journal has, and the page cache is gone.
 		s.MustShell(fmt.Sprintf(`cd '%s' && : >t-0/00000000000000000000.log && `+
 			`: >karst.failed-$(sed -n 's/^directory.id=//p' meta.properties)`, s.logDir()))
-		journals, _ := filepath.Glob(filepath.Join(s.logDir(), "karst.journal-????????????????"))
+		journals, _ := filepath.Glob(filepath.Join(s.logDir(), "karst.journal-v2-????????????????"))
 		if len(journals) == 0 {
 			t.Fatal("the broker has no journal")
 		}
-		s.rot(journals[len(journals)-1], rotten)
+		s.rot(journals[0], rotten)
 		for range repairs {
 			s.MustKctl("storage", "repair", s.logDir(), "--yes")
 		}

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"math"
 	"path"
 
@@ -8,11 +9,10 @@ import (
 	"github.com/karstlog/karst/storage/journal"
 )
 
-// openJournal gives a starting broker its journal. Without Options.Journal it takes no log.
+// openJournal gives a starting broker its journal. The files are small, so that they fill.
 func (n *node) openJournal() {
-	o := journal.Options{FS: n.disk, Dir: logDir, Run: n.incarnation, MaxAppend: 1024, MaxBytes: 1 << 30}
-	if n.w.o.Journal {
-		o.MaxLogs = math.MaxInt
+	o := journal.Options{
+		FS: n.disk, Dir: logDir, Run: n.incarnation, MinFileBytes: 16 << 10, MaxFileBytes: 64 << 10, MaxLogs: math.MaxInt,
 	}
 	n.journal, n.retirement = journal.New(o), nil
 }
@@ -22,8 +22,8 @@ func (r *replica) syncByJournal() bool {
 	if !r.n.w.o.Journal {
 		return false
 	}
-	requests := []journal.Request{{Log: r.log, Name: path.Base(r.log.Dir())}}
-	if err := r.n.journal.Sync(requests); err != nil {
+	requests := []journal.Request{{Log: r.log}}
+	if err := errors.Join(r.n.journal.Sync(requests), r.n.journal.Prepare()); err != nil {
 		r.n.w.fail("%s: journal: %v", r, err)
 	}
 	return requests[0].Stored
@@ -31,10 +31,14 @@ func (r *replica) syncByJournal() bool {
 
 func (n *node) leaveJournal(p part) error { return n.journal.Release(path.Base(n.dirOf(p))) }
 
-// retireJournal now and then begins to retire a file, and syncs some more of its logs.
+// retireJournal now and then begins to retire files, and syncs some more of its logs.
 func (n *node) retireJournal() {
-	if n.retirement == nil && n.journal.Files() > 0 && n.w.chance(0.2) {
-		n.retirement = n.journal.Retire()
+	if n.retirement == nil && n.journal.Bytes() > 0 && n.w.chance(0.2) {
+		scope := journal.Sealed
+		for scope < journal.All && n.w.chance(0.5) {
+			scope++
+		}
+		n.retirement, n.retiredLogs = n.journal.Retire(scope), 0
 	}
 	if n.retirement == nil || n.w.now < n.syncsFrom {
 		return
@@ -48,11 +52,12 @@ func (n *node) retireJournal() {
 		}
 		return l.Sync()
 	}
-	if n.retirement.Left() == 0 {
-		err, n.retirement = n.retirement.Finish(sync), nil
+	if left := n.retirement.Logs() - n.retiredLogs; left == 0 {
+		err, n.retirement = n.retirement.Finish(), nil
 	} else {
-		for i := 1 + n.retirement.Left()/2; i > 0 && err == nil; i-- {
-			err = n.retirement.Step(sync)
+		for range 1 + left/2 {
+			err = errors.Join(err, n.retirement.SyncLog(n.retiredLogs, sync))
+			n.retiredLogs++
 		}
 	}
 	if err != nil {

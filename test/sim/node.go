@@ -64,6 +64,7 @@ type node struct {
 	cache       *commitlog.FileCache
 	journal     *journal.Journal
 	retirement  *journal.Retirement
+	retiredLogs int // how many logs of the retirement are synced
 	replicas    map[part]*replica
 	controller  *activeController
 	watcher     *watcher // nil in a world without racks

@@ -1,0 +1,96 @@
+package journal
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/wal"
+)
+
+// fileID names a file. The upper half of its number is random for each run of the broker, so that
+// the sectors of an earlier file never pass for those of a new one. The lower half counts.
+type fileID struct {
+	number wal.ID
+	format wal.Format
+}
+
+// A release that does not know a prefix cannot empty the list, and so refuses the log directory.
+var filePrefixes = [...]string{wal.Sequential: "karst.journal-", wal.Pipelined: "karst.journal-v2-"}
+
+func (id fileID) name() string {
+	return fmt.Sprintf("%s%016x", filePrefixes[id.format], uint64(id.number))
+}
+
+func (id fileID) compare(other fileID) int { return cmp.Compare(id.number, other.number) }
+
+func parseName(name string) (fileID, bool) {
+	for format, prefix := range filePrefixes {
+		number, err := strconv.ParseUint(strings.TrimPrefix(name, prefix), 16, 64)
+		if id := (fileID{wal.ID(number), wal.Format(format)}); err == nil && id.name() == name {
+			return id, true
+		}
+	}
+	return fileID{}, false
+}
+
+// listPath is the directory that lists the needed files, by an empty file of the same name for
+// each.
+func listPath(dir string) string { return filepath.Join(dir, dirstate.ShutdownFile) }
+
+// suffixRetired marks a file that is no longer needed.
+const suffixRetired = ".retired"
+
+// setAside gives a file's name a suffix, durably. That comes before unlist, so a file without a
+// suffix is needed even if somebody has removed the list.
+func setAside(fsys vfs.FS, dir string, id fileID, suffix string) error {
+	path := filepath.Join(dir, id.name())
+	if err := ignoreMissing(fsys.Rename(path, path+suffix)); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
+
+// list adds a file to the list, durably. The file's own name becomes durable first.
+func list(fsys vfs.FS, dir string, id fileID) error {
+	if err := fsys.MkdirAll(listPath(dir), 0o755); err != nil {
+		return err
+	}
+	if err := fsys.SyncDir(dir); err != nil {
+		return err
+	}
+	if err := files.WriteUnsynced(fsys, filepath.Join(listPath(dir), id.name()), nil); err != nil {
+		return err
+	}
+	return fsys.SyncDir(listPath(dir))
+}
+
+// unlist takes a file off the list, durably.
+func unlist(fsys vfs.FS, dir string, id fileID) error {
+	if err := ignoreMissing(fsys.Remove(filepath.Join(listPath(dir), id.name()))); err != nil {
+		return err
+	}
+	return ignoreMissing(fsys.SyncDir(listPath(dir)))
+}
+
+// removeList removes the empty list, durably. Other programs can then open the log directory.
+func removeList(fsys vfs.FS, dir string) error {
+	if err := ignoreMissing(fsys.Remove(listPath(dir))); err != nil {
+		return err
+	}
+	return fsys.SyncDir(dir)
+}
+
+func ignoreMissing(err error) error {
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}

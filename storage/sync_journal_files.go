@@ -1,0 +1,135 @@
+package storage
+
+import (
+	"context"
+	"time"
+
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+	"github.com/karstlog/karst/storage/journal"
+)
+
+const (
+	// A file of a journal has between these sizes, according to the load.
+	journalMinFileBytes = 1 << 20
+	journalMaxFileBytes = 32 << 20
+	// The files of a journal are retired after journalPeriod, or when the full ones have
+	// journalRetireBytes. That bounds what a start after a crash must replay.
+	journalPeriod      = 30 * time.Second
+	journalRetireBytes = 64 << 20
+	// journalMaxBytes bounds the files if their retirement falls behind.
+	journalMaxBytes = 256 << 20
+	// retirementRounds is in how many rounds the logs of a retirement are synced. All at once would
+	// delay the commits that producers wait for. But each round makes the file system write the inodes
+	// of all segments that have changed, so there are few.
+	retirementRounds = 6
+)
+
+// Names in reports of failing background work.
+const (
+	journalFileWork = "journal file"
+	journalWork     = "journal"
+)
+
+// runPreparer keeps a file prepared while the journal is in use, until ctx ends.
+func (js *journalScheduler) runPreparer(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-js.wakePreparer:
+		}
+		for wanted := js.wanted.Swap(false); js.needsFile(wanted) && ctx.Err() == nil; wanted = false {
+			err := js.Prepare()
+			tick.Wake(js.wakeRetirer)
+			js.dir.reportCheckpoint(journalFileWork, files.IgnoreDiskFull(err))
+			if err != nil {
+				tick.Sleep(ctx.Done(), time.Second)
+				break
+			}
+		}
+	}
+}
+
+// needsFile reports whether a file should be prepared now. wanted says that a log was declined.
+func (js *journalScheduler) needsFile(wanted bool) bool {
+	f := js.Files()
+	length := f.Length + js.NextLength()
+	return (f.HasCurrent || wanted) && !f.HasNext && length <= journalMaxBytes &&
+		2*length <= js.dir.watch.space.Budget() && !js.shortOfSpace()
+}
+
+// runRetirer retires the journal's files until ctx ends. Without a journal it sleeps.
+func (js *journalScheduler) runRetirer(ctx context.Context) {
+	var poll <-chan time.Time
+	var since time.Time // of the last retirement, or of the first file
+	for js.dir.offline() == nil {
+		select {
+		case <-ctx.Done():
+			return
+		case <-js.wakeRetirer:
+		case <-poll:
+		}
+		now := js.o.Mono()
+		if poll == nil {
+			since = now
+		}
+		if scope, due := js.retirementDue(now.Sub(since)); due {
+			js.retire(ctx, scope, min(now.Sub(since), journalPeriod))
+			since = now
+			tick.Wake(js.wakePreparer) // it may have stopped at journalMaxBytes
+		}
+		if poll = nil; js.Files().Length > 0 {
+			poll = time.After(tick.Until(js.o.Mono(), time.Second))
+		}
+	}
+}
+
+// retirementDue returns the files that should be retired, the given time after the last retirement.
+func (js *journalScheduler) retirementDue(age time.Duration) (scope journal.Scope, due bool) {
+	switch {
+	case js.shortOfSpace(), age >= journalPeriod && js.Bytes() == 0:
+		return journal.All, true
+	case age >= journalPeriod:
+		return journal.Used, true
+	}
+	return journal.Sealed, js.Files().SealedBytes >= journalRetireBytes
+}
+
+// retire syncs the logs of some files and retires those, in about half the time that they took to
+// fill. It gives up only if ctx ends or the directory goes offline.
+func (js *journalScheduler) retire(ctx context.Context, scope journal.Scope, filledIn time.Duration) {
+	r, next := js.Retire(scope), js.o.Mono()
+	if r == nil {
+		return
+	}
+	perRound := r.Logs()/retirementRounds + 1
+	for synced := 0; ctx.Err() == nil && js.dir.offline() == nil; {
+		n := min(perRound, r.Logs()-synced)
+		err := tasks.UntilError(js.o.SyncWorkers, n, func(i int) error { return r.SyncLog(synced+i, js.syncSegments) })
+		if err == nil && synced+n == r.Logs() {
+			if err = r.Finish(); err == nil {
+				js.dir.reportCheckpoint(journalWork, nil)
+				return
+			}
+		}
+		if err != nil {
+			js.dir.reportCheckpoint(journalWork, err)
+			tick.Sleep(ctx.Done(), time.Second)
+			continue
+		}
+		synced, next = synced+n, next.Add(filledIn/2/retirementRounds)
+		if !js.shortOfSpace() {
+			tick.Sleep(ctx.Done(), next.Sub(js.o.Mono()))
+		}
+	}
+}
+
+func (js *journalScheduler) syncSegments(l *commitlog.Log) error {
+	if s := js.table.slotOf(l); s != nil {
+		return s.dir.syncs.syncSegments(s, l)
+	}
+	return l.Sync()
+}
