@@ -105,6 +105,8 @@ type Coordinator struct {
 	marker  markerWriter
 	crowd   crowd
 
+	unapplied chan uint64 // capacity 1: the newest index that followPartitions has yet to await
+
 	overruns    map[string]txn.Overrun // by transactional id; only CompareLogs changes it
 	toldAborted map[openTxn]bool       // belongs to endForgottenTxns
 
@@ -147,6 +149,7 @@ func New(o Options) *Coordinator {
 	}
 	c := &Coordinator{o: o, start: time.Now(), work: make(chan completion, workQueue), metrics: newMetrics(o)}
 	c.crowd.wake, c.mu.dropped = make(chan struct{}, 1), make(chan struct{})
+	c.unapplied = make(chan uint64, 1)
 	c.crowd.waitAt.Store(metadata.MaxTxns)
 	c.marker.init(o, c.metrics)
 	c.overruns, c.toldAborted = map[string]txn.Overrun{}, map[openTxn]bool{}
@@ -161,6 +164,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	for _, run := range []func(context.Context){
 		c.completeAll, c.sweep, c.expireTxnIDs, c.maintainKeptDecisions, c.endForgottenTxns, c.finishOverruns, c.dropIdle,
+		c.followPartitions,
 	} {
 		wg.Go(func() { run(ctx) })
 	}
@@ -171,24 +175,41 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	return err
 }
 
-// followMetadata notifies waiters of each new image, and again once the local partitions have
-// applied it.
+// followMetadata notifies waiters of each new image.
 func (c *Coordinator) followMetadata(ctx context.Context) error {
 	sub := c.o.Subscribe()
 	for {
 		im, _, err := sub.Next(ctx)
-		if err == nil {
-			c.broadcast(&c.mu.changed)
-			err = c.o.Set.WaitApplied(ctx, im.Index())
+		if ctx.Err() != nil {
+			return nil
 		}
 		if err != nil {
-			if ctx.Err() != nil {
-				return nil
-			}
 			return fmt.Errorf("the transaction coordinator cannot apply metadata updates: %w", err)
 		}
-		c.broadcast(&c.mu.applied)
+		c.broadcast(&c.mu.changed)
 		c.marker.retryParkedRequests()
+		select {
+		case <-c.unapplied: // replaced by the newer index
+		default:
+		}
+		c.unapplied <- im.Index()
+	}
+}
+
+// followPartitions notifies waiters whenever the local partitions have applied a new image. That
+// can take long, because it includes creating and deleting logs.
+func (c *Coordinator) followPartitions(ctx context.Context) {
+	for {
+		select {
+		case index := <-c.unapplied:
+			if c.o.Set.WaitApplied(ctx, index) != nil {
+				return
+			}
+			c.broadcast(&c.mu.applied)
+			c.marker.retryParkedRequests()
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"slices"
+	"strconv"
 	"sync"
 	"time"
 
@@ -38,6 +39,7 @@ type Offsets interface {
 
 // markerWriter writes the transaction markers of the partitions that this broker leads.
 type markerWriter struct {
+	self     metadata.BrokerID
 	set      *replica.Set
 	offsets  Offsets
 	wall     func() time.Time
@@ -78,7 +80,7 @@ const (
 
 func (m *markerWriter) init(o Options, counted *metrics) {
 	m.set, m.offsets, m.wall, m.quorum, m.logger, m.metrics = o.Set, o.Offsets, o.Wall, o.Quorum, o.Logger, counted
-	m.failures, m.neverBegan = o.Failures, map[openTxn]bool{}
+	m.self, m.failures, m.neverBegan = o.BrokerID, o.Failures, map[openTxn]bool{}
 }
 
 // Mark writes the markers of partitions that this broker leads, for the coordinator of
@@ -91,7 +93,7 @@ func (c *Coordinator) Mark(m Marks, done func([]error)) {
 }
 
 func (m *markerWriter) serveMarkerRequest(q Marks, done func([]error), until time.Time) {
-	t, ok := m.set.Image().Txn(q.ID)
+	t, ok := m.imageFor(q.Partitions).Txn(q.ID)
 	if !ok || t.Revision < q.Revision {
 		if !m.parkRequest(q, done, until) {
 			done(slices.Repeat([]error{ErrNotAvailable}, len(q.Partitions)))
@@ -108,6 +110,32 @@ func (m *markerWriter) serveMarkerRequest(q Marks, done func([]error), until tim
 	}
 }
 
+// imageFor returns the newest image that is in effect for some local partitions: they have the roles
+// and settings that it gives them. The replica set shows an image only after it has created and
+// deleted the logs of all topics, and a transaction in other partitions need not wait for that.
+func (m *markerWriter) imageFor(partitions []metadata.TxnPartition) *metadata.Image {
+	newest, applied := m.quorum.Image(), m.set.Image()
+	if applied.Index() >= newest.Index() {
+		return applied
+	}
+	sameSettings := func(kind metadata.ResourceType, name string) bool {
+		r := metadata.Resource{Type: kind, Name: name}
+		return newest.ConfigVersion(r) == applied.ConfigVersion(r)
+	}
+	same := slices.Equal(newest.Brokers(), applied.Brokers()) && sameSettings(metadata.ResourceBroker, "") &&
+		sameSettings(metadata.ResourceBroker, strconv.Itoa(int(m.self)))
+	for _, at := range partitions {
+		topic, want := partitionOf(newest, at)
+		_, have := partitionOf(applied, at)
+		same = same && want != nil && have != nil && want.LeaderEpoch == have.LeaderEpoch &&
+			want.PartitionEpoch == have.PartitionEpoch && sameSettings(metadata.ResourceTopic, topic)
+	}
+	if !same {
+		return applied
+	}
+	return newest
+}
+
 // parkRequest parks a request until the image is new enough. It checks again afterwards, so that no
 // wake-up is lost.
 func (m *markerWriter) parkRequest(q Marks, done func([]error), until time.Time) bool {
@@ -117,13 +145,13 @@ func (m *markerWriter) parkRequest(q Marks, done func([]error), until time.Time)
 		m.mu.early = append(m.mu.early, parkedMarkerRequest{q, done, until})
 	}
 	m.mu.Unlock()
-	if t, known := m.set.Image().Txn(q.ID); ok && known && t.Revision >= q.Revision {
+	if t, known := m.imageFor(q.Partitions).Txn(q.ID); ok && known && t.Revision >= q.Revision {
 		m.retryParkedRequests()
 	}
 	return ok
 }
 
-// retryParkedRequests retries the parked requests after the partitions' image has changed.
+// retryParkedRequests retries the parked requests after an image has changed.
 func (m *markerWriter) retryParkedRequests() {
 	m.mu.Lock()
 	early := m.mu.early

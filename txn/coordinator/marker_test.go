@@ -69,6 +69,81 @@ func TestRepeatedMarkerEndsNoLaterTransaction(t *testing.T) {
 	}
 }
 
+// The replica set is busy, as it is while it creates the logs of a topic.
+func TestTransactionsDoNotWaitForOtherTopics(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newMetalog(t)
+		coordinator, first := l.join(1, nil)
+		leader, second := l.join(2, nil)
+		second.change(func() { second.mu.coordinator = coordinator })
+		first.change(func() {
+			first.mu.mark = func(ctx context.Context, broker metadata.BrokerID, m Marks) ([]error, error) {
+				return leader.requestMarkersFrom(ctx, broker, m), nil
+			}
+		})
+		first.lead(1)
+		at := l.topic("t", 2)
+		l.open(1, at)
+		l.hold(first, true)
+		l.hold(second, true)
+		l.topic("other", 1, 2)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		p, began := txn.Producer{ID: 1000}, time.Now()
+		for range 3 {
+			var err error
+			p, err = coordinator.commit("x-0", p)
+			wantError(t, "commit", err, nil)
+			wantError(t, "Begin", leader.Begin(ctx, "x-0", p, at), nil)
+			wantError(t, "Verify", leader.Verify(ctx, "x-0", p, at)[0], nil)
+		}
+		if now, _ := leader.marker.Progress(at[0]); now.End != 3 || time.Since(began) != 0 {
+			t.Errorf("%d markers in %s", now.End, time.Since(began))
+		}
+	})
+}
+
+// A leader that has yet to apply its loss of the leadership may lack the transaction's records, and
+// its successor may not know the transaction. Under old settings, it may not sync the records.
+func TestTransactionsWaitForAChangeOfTheirOwnPartition(t *testing.T) {
+	topic := metadata.CreateTopic{ID: newID(t), Name: "t", Partitions: [][]metadata.BrokerID{{2, 3}}}
+	fsync := func(kind metadata.ResourceType, name string) metadata.Command {
+		r := metadata.Resource{Type: kind, Name: name}
+		return metadata.SetConfigs{Resource: r, Set: map[string]string{"karst.durability": "fsync"}}
+	}
+	for name, change := range map[string]metadata.Command{
+		"leader": metadata.AlterPartitions{Broker: metadata.NoBroker, Changes: []metadata.PartitionChange{{
+			TopicID: topic.ID, Leader: 3, ISR: []metadata.Member{{Broker: 2}, {Broker: 3}}, Replicas: topic.Partitions[0],
+			MinInsync: 1,
+		}}},
+		"topic setting":   fsync(metadata.ResourceTopic, "t"),
+		"broker setting":  fsync(metadata.ResourceBroker, "2"),
+		"cluster setting": fsync(metadata.ResourceBroker, ""),
+		"brokers":         metadata.RegisterBroker{Broker: metadata.Broker{ID: 4, Incarnation: newID(t)}},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			l := newMetalog(t)
+			c, s := l.join(2, nil)
+			l.must(topic)
+			at := []metadata.TxnPartition{{Topic: topic.ID}}
+			l.hold(s, true)
+			l.must(change)
+			l.open(2, at)
+			l.decide("x-1")
+			answers := make(chan []error, 2)
+			go func() { answers <- c.Verify(t.Context(), "x-0", txn.Producer{ID: 1000}, at) }()
+			c.Mark(Marks{ID: "x-1", Revision: l.txn("x-1").Revision, Partitions: at}, func(errs []error) { answers <- errs })
+			synctest.Wait()
+			if now, _ := c.marker.Progress(at[0]); len(answers) > 0 || now.End > 0 {
+				t.Errorf("%s: %d answers and %d markers before the change is applied", name, len(answers), now.End)
+			}
+			l.hold(s, false)
+			<-answers
+			<-answers
+		})
+	}
+}
+
 // writeIn appends the first record of a transaction.
 func writeIn(t *testing.T, part *replica.Partition, p txn.Producer) {
 	build := batch.NewBuilder(batch.BuilderOptions{HasProducer: true, ProducerID: p.ID, ProducerEpoch: p.Epoch, Transactional: true})

@@ -138,5 +138,5 @@ func (c *Coordinator) beginAtCoordinator(ctx context.Context, id string, q txn.A
 	asking, cancel := context.WithTimeout(ctx, completionWait)
 	defer cancel()
 	index, err := c.o.Peers.Begin(asking, coordinator, Begins{ID: id, Producer: q.Producer, Partitions: q.Partitions})
-	return err == nil && c.o.Set.WaitApplied(ctx, index) == nil
+	return err == nil && c.awaitImage(ctx, q.Partitions, func(im *metadata.Image) bool { return im.Index() >= index }) == nil
 }

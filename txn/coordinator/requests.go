@@ -67,7 +67,7 @@ func (c *Coordinator) Begin(ctx context.Context, id string, p txn.Producer, part
 			return err
 		}
 	}
-	return c.awaitApplied(ctx, id)
+	return c.awaitApplied(ctx, id, partitions)
 }
 
 func (c *Coordinator) add(ctx context.Context, id string, q txn.Add) error {
@@ -93,29 +93,37 @@ func (c *Coordinator) Verify(ctx context.Context, id string, p txn.Producer, par
 		}
 		errs = c.verify(id, p, partitions)
 	}
-	if err := c.awaitApplied(ctx, id); err != nil {
+	if err := c.awaitApplied(ctx, id, partitions); err != nil {
 		return slices.Repeat([]error{err}, len(partitions))
 	}
 	return errs
 }
 
-// awaitApplied waits until the replica set's image has caught up with the quorum's for one transactional id. Later writes are then
-// made under an image that contains the transaction. So if a duplicate marker of the previous transaction finds the new one open in
-// the log, the image also shows that its own is complete. That holds here and on any later leader that has copied the write.
-func (c *Coordinator) awaitApplied(ctx context.Context, id string) error {
-	for {
-		applied := c.nextApplied()
+// awaitApplied waits until the image that is in effect for some local partitions has caught up with
+// the quorum's for one transactional id. Later writes are then made under an image that contains
+// the transaction. So if a duplicate marker of the previous transaction finds the new one open in
+// the log, the image also shows that its own is complete. That holds here and on any later leader
+// that has copied the write.
+func (c *Coordinator) awaitApplied(ctx context.Context, id string, partitions []metadata.TxnPartition) error {
+	return c.awaitImage(ctx, partitions, func(im *metadata.Image) bool {
 		want, known := c.o.Quorum.Image().Txn(id)
-		have, here := c.o.Set.Image().Txn(id)
-		switch {
-		case !known:
-			return nil
-		case here && have.Revision > want.Revision:
-			return nil
-		case here && have.Revision == want.Revision && len(have.Partitions) >= len(want.Partitions):
+		have, here := im.Txn(id)
+		return !known || here && (have.Revision > want.Revision ||
+			have.Revision == want.Revision && len(have.Partitions) >= len(want.Partitions))
+	})
+}
+
+// awaitImage waits until the image that is in effect for some local partitions meets a condition.
+func (c *Coordinator) awaitImage(
+	ctx context.Context, partitions []metadata.TxnPartition, ok func(*metadata.Image) bool,
+) error {
+	for {
+		changed, applied := c.nextChange(), c.nextApplied()
+		if ok(c.marker.imageFor(partitions)) {
 			return nil
 		}
 		select {
+		case <-changed:
 		case <-applied:
 		case <-ctx.Done():
 			return fmt.Errorf("%w: %w", ErrNotAvailable, ctx.Err())
