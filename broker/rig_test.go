@@ -47,7 +47,7 @@ type rig struct {
 }
 
 type rigOptions struct {
-	sync   bool // run the sync workers
+	sync   bool // run the sync workers, and use the default karst.durability
 	slots  int
 	logger *slog.Logger
 	max    int
@@ -74,8 +74,12 @@ func newRig(t testing.TB, o rigOptions) *rig {
 		FS: fs, Paths: []string{path},
 		OnSynced: func(l *commitlog.Log, _ int64) { r.set.Synced(l) },
 	})
+	static := logkit.Cached()
+	if o.sync {
+		static = nil
+	}
 	r.set = replica.NewSet(replica.Options{
-		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler),
+		BrokerID: 1, Dirs: r.dirs, Static: static, Logger: slog.New(slog.DiscardHandler),
 		Subscribe: func() replica.Subscription { return noImages{} },
 	})
 	b := New(Options{

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/wire"
-	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -82,7 +82,8 @@ type Start struct {
 	Incarnation uuid.UUID   // the start id written into the directories for this start
 	Known       []uuid.UUID // the id of the last registered start and of all later starts, including this one
 	Proof       metadata.Proof
-	IntactSince uint64 // Member.IntactSince of the last start
+	IntactSince uint64            // Member.IntactSince of the last start
+	Synced      durability.Topics // the topics that the last registered start stored as synced
 }
 
 // LogEnd describes the log of a local replica; false if nothing is known about it yet.
@@ -120,7 +121,9 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	if err != nil {
 		return err
 	}
+	var complete bool
 	for begin := m.o.Mono(); ; {
+		cmd, complete = durability.Claim(m.Image(), cmd, m.o.Start.Synced)
 		err := m.register(ctx, cmd)
 		if err == nil {
 			break
@@ -139,7 +142,7 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 			return err
 		}
 	}
-	m.recordRegistration(cmd)
+	m.recordRegistration(cmd, complete)
 	if me, ok := m.Image().Broker(cmd.Broker.ID); ok && me.Incarnation == cmd.Broker.Incarnation {
 		m.ids.addBlock(me.ProducerIDs)
 	}
@@ -149,12 +152,13 @@ func (m *Member) Register(ctx context.Context, b metadata.Broker) error {
 	return nil
 }
 
-// recordRegistration lets the heartbeats and runMembership begin.
-func (m *Member) recordRegistration(cmd metadata.RegisterBroker) {
+// recordRegistration lets the heartbeats and runMembership begin. complete says that the logs have
+// lost no committed record since the last start.
+func (m *Member) recordRegistration(cmd metadata.RegisterBroker, complete bool) {
 	m.mu.Lock()
 	m.mu.incarnation, m.mu.registered = cmd.Broker.Incarnation, &cmd
 	m.mu.intactSince = m.Image().Index()
-	if cmd.Proof == metadata.ProofFull {
+	if complete {
 		m.mu.intactSince = min(m.mu.intactSince, m.o.Start.IntactSince)
 	}
 	m.mu.Unlock()
@@ -176,10 +180,8 @@ func (m *Member) registration(b metadata.Broker) (metadata.RegisterBroker, error
 	if m.o.Proof != nil {
 		proof = m.o.Proof()
 	}
-	layers := config.Layers{Static: m.o.Static}
-	durability, _ := layers.TopicValue("karst.durability")
 	return metadata.RegisterBroker{
-		Broker: b, Proof: proof, Fsync: durability.Value == "fsync",
+		Broker: b, Proof: proof,
 		Starts: m.View().StartsToRegister(m.o.Start.Known, m.o.Lacks != nil && m.o.Lacks()),
 	}, nil
 }
@@ -220,7 +222,8 @@ func (m *Member) Incarnation() uuid.UUID {
 }
 
 // IntactSince returns the index of the metadata log at which this broker last registered without
-// proof that its logs are complete, as after a power cut. It is 0 if that has never happened.
+// proof that its logs are complete, as after a power loss with karst.durability=cache. It is 0 if
+// that has never happened.
 func (m *Member) IntactSince() (index uint64, registered bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -33,6 +33,6 @@ func TestAFenceThatOvertakesTheRegistrationIsAnswered(t *testing.T) {
 	if err := m.quorum.Barrier(s.within()); err != nil {
 		t.Fatal(err)
 	}
-	m.recordRegistration(cmd)
+	m.recordRegistration(cmd, true)
 	s.until(m, "it has registered again", func(im *metadata.Image) bool { return !fenced(im) })
 }

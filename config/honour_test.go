@@ -21,7 +21,7 @@ import (
 var others = map[string]string{
 	"authorizer.class.name": "karst", "super.users": "User:admin", "karst.audit.log": "off",
 	"cleanup.policy": "compact", "log.cleanup.policy": "compact", "compression.type": "zstd", "message.timestamp.type": "LogAppendTime",
-	"log.message.timestamp.type": "LogAppendTime", "karst.durability": "fsync", "karst.record.validation": "header",
+	"log.message.timestamp.type": "LogAppendTime", "karst.durability": "cache", "karst.record.validation": "header",
 	"connections.max.reauth.ms": "5",
 	"ssl.client.auth":           "required", "sasl.server.callback.handler.class": "org.apache.kafka.common.security.Handler",
 	"compression.gzip.level": "3", "compression.lz4.level": "3", "compression.zstd.level": "7",

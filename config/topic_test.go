@@ -14,7 +14,7 @@ func defaultTopic() TopicConfig {
 	return TopicConfig{
 		Retention: Retention{Delete: true, Bytes: -1, Age: 7 * 24 * time.Hour, FileDeleteDelay: time.Minute},
 		Segment:   Segment{Bytes: 1 << 30, IndexBytes: 10 << 20, IndexIntervalBytes: 4096, Age: 7 * 24 * time.Hour},
-		Flush:     Flush{Messages: math.MaxInt64, Interval: time.Second},
+		Flush:     Flush{Fsync: true, Messages: math.MaxInt64, Interval: time.Second},
 		Records: Records{
 			MaxBatchBytes: 1048588, MaxDecompressedBytes: 2147483639,
 			BeforeMax: math.MaxInt64, AfterMax: time.Hour,
@@ -34,13 +34,13 @@ func TestParseTopic(t *testing.T) {
 		{"its own settings", Layers{Topic: map[string]string{
 			"cleanup.policy": "compact", "retention.ms": "-1", "retention.bytes": "1000", "segment.ms": "60000",
 			"message.timestamp.type": "LogAppendTime", "compression.type": "zstd", "karst.record.validation": "header",
-			"karst.durability": "fsync", "unclean.leader.election.enable": "true",
+			"karst.durability": "cache", "unclean.leader.election.enable": "true",
 			"follower.replication.throttled.replicas": "0:1,1:2", "preallocate": "true",
 		}}, func(c *TopicConfig) {
 			c.Retention.Delete, c.Retention.Compact, c.Retention.Age, c.Retention.Bytes = false, true, -1, 1000
 			c.Segment.Age, c.Segment.Preallocate = time.Minute, true
 			c.Records.LogAppendTime, c.Records.Codec, c.Records.HeaderOnly = true, "zstd", true
-			c.Flush.Fsync = true
+			c.Flush.Fsync = false
 			c.Replication.UncleanElection = true
 			c.Replication.FollowerThrottled = []string{"0:1", "1:2"}
 		}},
@@ -118,8 +118,8 @@ func TestParseTopic(t *testing.T) {
 		},
 		{
 			"durability by default",
-			Layers{ClusterDefault: map[string]string{"karst.durability": "fsync"}},
-			func(c *TopicConfig) { c.Flush.Fsync = true },
+			Layers{ClusterDefault: map[string]string{"karst.durability": "cache"}},
+			func(c *TopicConfig) { c.Flush.Fsync = false },
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -102,8 +102,8 @@ func (c *controlled) wantStored(want string) {
 }
 
 func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
-	const compact, fsync = "cleanup.policy=compact", "karst.durability=fsync"
-	const three, unset = fsync + " flush.ms=1 segment.ms=2", "karst.durability flush.ms segment.ms"
+	const compact, cache = "cleanup.policy=compact", "karst.durability=cache"
+	const three, unset = cache + " flush.ms=1 segment.ms=2", "karst.durability flush.ms segment.ms"
 	// copied and lost are changes at the main site; early and late are changes at the standby,
 	// before and after the failover.
 	for name, c := range map[string]struct{ first, exclude, copied, lost, early, late, want string }{
@@ -115,7 +115,7 @@ func TestReturnCarriesOnlyWhatUsersHaveChanged(t *testing.T) {
 		"excluded":            {first: "retention.ms=9", exclude: "retention.*,segment.*", want: "retention.ms=9"},
 		"longer standby":      {exclude: "retention.*", early: "retention.ms=999999999999"},
 		"shorter standby":     {exclude: "retention.*", early: "retention.ms=1"},
-		"standby's choice":    {early: fsync},
+		"standby's choice":    {early: cache},
 		"unset":               {first: three, copied: unset},
 		"unset late":          {first: three, late: unset},
 		"unset policy late":   {first: "cleanup.policy=compact,delete", late: "cleanup.policy"},
@@ -185,6 +185,9 @@ func TestUnmarkedSettingsStayTheTopicsOwn(t *testing.T) {
 func TestWeakerDurabilityOfCopiesIsNamed(t *testing.T) {
 	const fsync = "*karst.durability=fsync"
 	c := newControlled(t, sourceTopic("a", 1, fsync), sourceTopic("b", 1, fsync))
+	c.apply(metadata.SetConfigs{
+		Resource: metadata.Resource{Type: metadata.ResourceBroker}, Set: map[string]string{"karst.durability": "cache"},
+	})
 	wantNotes(t, c.poll().Skipped, "topic a and 1 more have karst.durability=cache in this cluster (fsync on the source)")
 	c.wantComparison("intended: karst.durability is fsync on the source and cache in this cluster, so records")
 	c.alter("karst.durability=fsync")

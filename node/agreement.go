@@ -21,7 +21,8 @@ func (n *Node) openAgreement(context.Context, *stages) error {
 		Self: metadata.Member{Broker: n.id, Incarnation: n.incarnation}, Static: n.o.Static,
 		FS: n.o.FS, Dir: n.o.Config.Data, LogDirs: n.o.Config.LogDirs, Wall: n.o.Wall, Uptime: storage.Uptime,
 		Image: n.quorum.Image, Cluster: n.agreeingCluster, Link: n.newPool(),
-		Changed: n.applyAgreedSettings, Failures: n.failures, Logger: n.log,
+		Changed: n.applyAgreedSettings, Reported: func() { n.set.DefaultsReported() },
+		Failures: n.failures, Logger: n.log,
 	})
 	return nil
 }

@@ -12,28 +12,36 @@ import (
 // a transaction shows whether it needs that, since partitions join in any order. Markers need no
 // sync: see Keeper.
 
-// MustSync returns the partitions to sync before t is committed. There are none unless some of its
-// topics have karst.durability=fsync and others do not.
-func MustSync(t *metadata.Txn, fsync func(topic uuid.UUID) bool) []metadata.TxnPartition {
-	if n := len(t.Partitions); n == 0 || t.Partitions[0].Topic == t.Partitions[n-1].Topic { // they are sorted
-		return nil
-	}
-	synced := map[uuid.UUID]bool{}
-	some := false
-	for _, at := range t.Partitions {
-		if _, known := synced[at.Topic]; !known {
-			synced[at.Topic] = fsync(at.Topic)
-			some = some || synced[at.Topic]
+// Durability says whether the records that a transaction has written to a topic are on disk.
+type Durability int8
+
+// The durabilities of a topic.
+const (
+	// Cached means that the topic has karst.durability=cache on all brokers.
+	Cached Durability = iota
+	// PartlySynced means that the topic has karst.durability=fsync, but not on all leaders, or not
+	// since the transaction began.
+	PartlySynced
+	// Synced means that every acknowledged record of the transaction is on disk.
+	Synced
+)
+
+// MustSync returns the partitions to sync before t is committed: those that are not Synced, unless
+// all are Cached.
+func MustSync(t *metadata.Txn, durabilityOf func(topic uuid.UUID) Durability) []metadata.TxnPartition {
+	var unsynced []metadata.TxnPartition
+	var current, highest Durability
+	for i, at := range t.Partitions {
+		if i == 0 || at.Topic != t.Partitions[i-1].Topic { // they are sorted
+			current = durabilityOf(at.Topic)
+			highest = max(highest, current)
+		}
+		if current != Synced {
+			unsynced = append(unsynced, at)
 		}
 	}
-	if !some {
+	if highest == Cached {
 		return nil
 	}
-	var others []metadata.TxnPartition
-	for _, at := range t.Partitions {
-		if !synced[at.Topic] {
-			others = append(others, at)
-		}
-	}
-	return others
+	return unsynced
 }

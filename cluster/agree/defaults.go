@@ -8,12 +8,14 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/uuid"
 )
 
 // Defaults are the static settings that the other brokers have reported. A value never changes once
 // it is made. The zero value is that of a lone broker.
 type Defaults struct {
 	Static map[metadata.BrokerID]map[string]string
+	Runs   map[metadata.BrokerID]uuid.UUID // the incarnations that reported Static
 	// Unsettled says that some may be missing, so that retention and compaction must wait.
 	Unsettled bool
 }
@@ -31,10 +33,12 @@ func (s Source) Get() Defaults {
 
 // Defaults returns what the other brokers have reported.
 func (s *State) Defaults() Defaults {
-	d := Defaults{Static: map[metadata.BrokerID]map[string]string{}, Unsettled: !s.settled}
+	d := Defaults{
+		Static: map[metadata.BrokerID]map[string]string{}, Runs: map[metadata.BrokerID]uuid.UUID{}, Unsettled: !s.settled,
+	}
 	for id, r := range s.reports.byID {
 		if id != s.self {
-			d.Static[id] = r.Static
+			d.Static[id], d.Runs[id] = r.Static, r.Incarnation
 		}
 	}
 	return d
@@ -98,7 +102,9 @@ func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference
 	for _, c := range config.ComparedDefaults() {
 		d, differs := Difference{Compared: c, Values: map[metadata.BrokerID]string{}}, false
 		for _, id := range ids {
-			value, source := c.Value(Defaults{}.Layers(im, id, s.reports.byID[id].Static))
+			static := s.reports.byID[id].Static
+			_, source := c.Value(Defaults{}.Layers(im, id, static))
+			value, _ := c.Value(Defaults{}.Layers(im, id, withBuiltIn(static)))
 			d.Values[id] = value
 			differs = differs || value != d.Values[ids[0]]
 			if source != config.SourceDefault {
@@ -108,7 +114,7 @@ func (s *State) Differences(im *metadata.Image, now Reading) (found []Difference
 				d.Dynamic = append(d.Dynamic, id)
 			}
 		}
-		if !differs {
+		if !differs || len(d.Chosen) == 0 { // built-in values differ only during an upgrade
 			continue
 		}
 		seen := before[c.Name]

@@ -63,7 +63,7 @@ type registration struct {
 // roleUpdater returns the function that updates the broker's roles in a topic's partitions.
 func (r registration) roleUpdater(topic string) func(*Partition) bool {
 	proven := r.sameProcess || r.sameDisk &&
-		(r.proof == ProofFull || r.proof == ProofSynced && r.im.topicUsesFsync(topic, r.fsync))
+		(r.proof == ProofFull || r.proof == ProofSynced && r.im.TopicUsesFsync(topic, r.fsync))
 	return func(p *Partition) bool {
 		id := r.broker.ID
 		led := p.Leader == id
@@ -104,9 +104,9 @@ func (r registration) removeFromISRAndELR(p *Partition) {
 	}
 }
 
-// topicUsesFsync reports whether the topic has karst.durability=fsync. otherwise is the result if
+// TopicUsesFsync reports whether the topic has karst.durability=fsync. otherwise is the result if
 // the image does not set that option.
-func (im *Image) topicUsesFsync(topic string, otherwise bool) bool {
+func (im *Image) TopicUsesFsync(topic string, otherwise bool) bool {
 	for _, r := range []Resource{{ResourceTopic, topic}, {ResourceBroker, ""}} {
 		if v, ok := im.Configs(r)["karst.durability"]; ok {
 			return v == "fsync"

@@ -23,8 +23,8 @@ type RegisterBroker struct {
 	// the broker offers no proof, and is not checked against another process with its id.
 	Starts []uuid.UUID
 	Proof  Proof
-	// Fsync says that this broker's configuration has karst.durability=fsync as the default for
-	// topics.
+	// Fsync says that ProofSynced also covers the topics for which the image sets no
+	// karst.durability; see durability.Claim.
 	Fsync bool
 }
 

@@ -112,7 +112,7 @@ func newArchiveSite(t *testing.T, replicas []metadata.BrokerID, settings ...stri
 
 func (s *archiveSite) run() {
 	s.Set = NewSet(Options{
-		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Remote: s.archive,
+		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Remote: s.archive, Static: s.static,
 		Owned: func() bool { return true }, Subscribe: func() Subscription { return &images{} },
 		Dial: func(ctx context.Context, _ metadata.BrokerID) (net.Conn, error) {
 			here, there := net.Pipe()

@@ -74,7 +74,7 @@ func follows(t *testing.T, settings FetchSettings, dial func(context.Context) (n
 	s := newSite(t, vfs.NewMem(1))
 	incarnation := newID()
 	s.Set = NewSet(Options{
-		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Fetch: settings,
+		BrokerID: 1, Dirs: s.dirs, Logger: slog.New(slog.DiscardHandler), Fetch: settings, Static: s.static,
 		Incarnation: func() uuid.UUID { return incarnation },
 		Subscribe:   func() Subscription { return &images{} },
 		Dial:        func(ctx context.Context, _ metadata.BrokerID) (net.Conn, error) { return dial(ctx) },

@@ -252,7 +252,8 @@ func (c *cursor) beginResponseLocked(r *role, lane partition.Lane) (res Follower
 	}
 	c.sentHW, c.sentStart = hw, res.LogStart
 	res.Refill = c.answer.Refill
-	res.SyncNow, c.syncNow = c.syncNow, false
+	// A follower whose own default is cache would not sync until its next background flush.
+	res.SyncNow, c.syncNow = c.syncNow || from < end && p.Settings().Log.Fsync, false
 	c.awaitsFetch = res.Err != nil || res.Diverging != nil
 	return res, true
 }

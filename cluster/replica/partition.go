@@ -80,6 +80,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -184,6 +185,8 @@ type env struct {
 	failed func(*Partition, error)
 	starts logStartSaver
 	copies copyQueue
+
+	syncedBefore durability.Topics // see Options.SyncedBefore
 
 	remote   Remote // nil without an object store
 	catchUps catchUpQueue

@@ -13,6 +13,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/agree"
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/impair"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
@@ -41,6 +42,10 @@ type Options struct {
 	Logger       *slog.Logger
 	Failures     *failing.Tracker
 	Registry     prometheus.Registerer // nil: metrics are not registered
+	// SyncedBefore has the topics that the previous run stored with SaveSynced, which replaces them
+	// durably; see package durability. If SaveSynced is nil, nothing is stored.
+	SyncedBefore durability.Topics
+	SaveSynced   func(durability.Topics) error
 
 	// The remaining options configure replication. Without Dial nothing is fetched; without ChangeISR no ISR changes.
 
@@ -119,6 +124,7 @@ type Set struct {
 	lacked    bool // see LackedAtStart
 	countLoss func()
 	witnesses witnesses
+	synced    syncedTopics
 
 	byName *topicIndex[string]
 	byID   *topicIndex[uuid.UUID]
@@ -156,6 +162,8 @@ func NewSet(o Options) *Set {
 		countLoss: o.CountLoss, sampleOf: o.SampleOf,
 	}
 	s.mu.changed = make(chan struct{})
+	s.synced.tracker.Store(durability.NewTracker(o.SyncedBefore))
+	s.synced.changed, s.synced.save = make(chan struct{}, 1), o.SaveSynced
 	s.initReplication(o)
 	s.incoming.Store(metadata.Empty())
 	s.applied.Store(metadata.Empty())
@@ -189,6 +197,7 @@ func (s *Set) initReplication(o Options) {
 	start := s.dirs.Start()
 	s.witnesses = witnesses{ask: o.EndInSyncOf, runs: start.Known, more: make(chan struct{}, 1)}
 	s.env.powerCut = !start.Clean && !start.SameBoot || len(start.Doubts) > 0
+	s.env.syncedBefore = o.SyncedBefore
 	s.env.starts.unsaved, s.env.starts.wake = map[*Partition]bool{}, make(chan struct{}, 1)
 	s.env.copies.alter, s.env.copies.more = o.AlterCopies, make(chan struct{}, 1)
 	s.env.copies.image = s.incoming.Load
@@ -237,6 +246,9 @@ func (s *Set) Run(ctx context.Context) error {
 	g.Go(func() { s.handleFailedReplicas(ctx) })
 	g.Go(func() { s.saveLogStarts(ctx) })
 	g.Go(func() { s.strays.run(ctx) })
+	if s.synced.save != nil {
+		g.Go(func() { s.storeSyncedTopics(ctx) })
+	}
 	if s.witnesses.ask != nil {
 		g.Go(func() { s.endDisprovedLosses(ctx) })
 	}

@@ -65,6 +65,9 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 		delta = metadata.Diff(before, im)
 	}
 	s.incoming.Store(im)
+	if first || len(delta.Topics)+len(delta.Brokers)+len(delta.Configs) > 0 {
+		s.trackSyncedTopics(im, delta)
+	}
 	if first {
 		s.applyThrottleRates(im)
 	}

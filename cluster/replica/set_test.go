@@ -45,7 +45,7 @@ func (s *site) start() {
 		FS:       s.fs,
 		OnSynced: func(l *commitlog.Log, _ int64) { s.Synced(l) },
 	})
-	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Logger: slog.New(slog.DiscardHandler)})
+	s.Set = NewSet(Options{BrokerID: 1, Dirs: dirs, Static: logkit.Cached(), Logger: slog.New(slog.DiscardHandler)})
 }
 
 // restart stops cleanly and starts again with the same image, in which the broker is registered anew.

@@ -35,7 +35,7 @@ func TestTopicSettingsReachTheLog(t *testing.T) {
 		{"flush.ms", "50", nil, func(s *Settings) any { return s.Log.FlushInterval }, 50 * time.Millisecond},
 		{"file.delete.delay.ms", "50", nil, func(s *Settings) any { return s.Log.FileDeleteDelay }, 50 * time.Millisecond},
 		{"preallocate", "true", nil, func(s *Settings) any { return s.Log.Preallocate }, true},
-		{"karst.durability", "fsync", nil, func(s *Settings) any { return s.Log.Fsync }, true},
+		{"karst.durability", "cache", nil, func(s *Settings) any { return s.Log.Fsync }, false},
 		{"max.message.bytes", "500", nil, func(s *Settings) any { return s.Rules.MaxBytes }, 500},
 		{"max.decompressed.message.bytes", "1000", nil, func(s *Settings) any {
 			return s.Rules.MaxDecompressedRecordBytes

@@ -65,7 +65,8 @@ func (p *Partition) noteFormerEnd(old *role, m *metadata.Partition) {
 		return
 	}
 	var end *formerEnd
-	if now := p.log.Mark(); now.Causes == 0 && (!opened || !p.env.powerCut || p.Settings().Log.Fsync) {
+	mayHaveLostEnd := opened && p.env.powerCut && !p.env.syncedBefore.Contains(p.Topic())
+	if now := p.log.Mark(); now.Causes == 0 && !mayHaveLostEnd {
 		last := partition.EpochEnd{Epoch: metadata.LeaderEpoch(p.log.LastEpoch()), End: p.log.End()}
 		end = &formerEnd{last, metadata.LeaderEpoch(now.Break.Epoch)}
 	}

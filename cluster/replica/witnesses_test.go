@@ -12,14 +12,15 @@ import (
 
 func TestOnlyAWholeLogOfTheSameDiskIsAWitness(t *testing.T) {
 	for name, c := range map[string]struct {
-		mark                      mark.Mark
-		otherRun, powerCut, tells bool
+		mark                              mark.Mark
+		otherRun, powerCut, synced, tells bool
 	}{
-		"whole":            {tells: true},
-		"marked":           {mark: mark.Mark{Causes: mark.Salvaged}},
-		"has followed":     {mark: mark.Mark{Break: mark.Break{Epoch: 7}}},
-		"of another run":   {otherRun: true},
-		"after power loss": {powerCut: true},
+		"whole":                      {tells: true},
+		"marked":                     {mark: mark.Mark{Causes: mark.Salvaged}},
+		"has followed":               {mark: mark.Mark{Break: mark.Break{Epoch: 7}}},
+		"of another run":             {otherRun: true},
+		"after power loss":           {powerCut: true},
+		"synced before a power loss": {powerCut: true, synced: true, tells: true},
 	} {
 		s := newSite(t, vfs.NewMem(1))
 		s.register()
@@ -32,7 +33,7 @@ func TestOnlyAWholeLogOfTheSameDiskIsAWitness(t *testing.T) {
 		if err := p.log.ChangeMark(c.mark.Merge); err != nil {
 			t.Fatal(err)
 		}
-		s.env.powerCut = c.powerCut
+		s.env.powerCut, s.env.syncedBefore.Default = c.powerCut, c.synced
 		p.noteFormerEnd(&noRole, &metadata.Partition{ISR: []metadata.BrokerID{2}})
 		last, err := s.EndInSync(q)
 		if errors.Is(err, ErrCannotTell) == c.tells || c.tells && !p.hasRecordsUpTo(last, 3) {

@@ -55,8 +55,10 @@ func newRig(t *testing.T, o rigOptions) *rig {
 	if o.static == nil {
 		o.static = map[string]string{"offsets.retention.minutes": "60"}
 	}
+	static := logkit.Cached()
+	maps.Copy(static, o.static)
 	r.set = replica.NewSet(replica.Options{
-		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler), Static: o.static,
+		BrokerID: 1, Dirs: r.dirs, Logger: slog.New(slog.DiscardHandler), Static: static,
 	})
 	r.register()
 	configs := map[string]string{"cleanup.policy": "compact"}

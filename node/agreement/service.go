@@ -5,6 +5,7 @@ package agreement
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,10 +34,12 @@ type Options struct {
 	Image        func() *metadata.Image
 	Cluster      func() agree.Cluster
 	// Link must not send a call to a broker that does not know it.
-	Link     wire.Caller
-	Changed  func() // is called from Run after the result of Defaults has changed
-	Failures *failing.Tracker
-	Logger   *slog.Logger
+	Link wire.Caller
+	// Changed is called from Run after the settings in Defaults have changed. Reported is called after
+	// any change of Defaults, which includes a broker's restart with the same settings.
+	Changed, Reported func()
+	Failures          *failing.Tracker
+	Logger            *slog.Logger
 }
 
 // Service is the broker's one clock for deletions, and its source of the other brokers' defaults.
@@ -219,9 +222,12 @@ func (s *Service) runPublishing(ctx context.Context, save chan struct{}) {
 		s.mu.Lock()
 		d := s.state.Defaults()
 		s.mu.Unlock()
-		if !d.Equal(s.Defaults()) {
+		if before := s.Defaults(); !d.Equal(before) || !maps.Equal(d.Runs, before.Runs) {
 			s.defaults.Store(&d)
-			s.o.Changed()
+			s.o.Reported()
+			if !d.Equal(before) {
+				s.o.Changed()
+			}
 		}
 		if !d.Unsettled {
 			settle()

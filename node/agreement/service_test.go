@@ -53,7 +53,7 @@ func (c *cluster) start(id metadata.BrokerID, static map[string]string) {
 		Self: self, Static: static, FS: vfs.NewMem(1), Wall: now, Uptime: now, Link: c,
 		Image:   func() *metadata.Image { return c.image },
 		Cluster: func() agree.Cluster { return c.seenBy(id) },
-		Changed: func() {}, Logger: slog.New(slog.DiscardHandler),
+		Changed: func() {}, Reported: func() {}, Logger: slog.New(slog.DiscardHandler),
 	})
 }
 

@@ -155,8 +155,9 @@ func newWorld(t *testing.T, l *life, seed uint64) *world {
 	t.Cleanup(w.web.CloseIdleConnections)
 	w.makeHall()
 	w.startStore()
-	durability := pick(w.dice, "cache", "fsync")
-	w.mirrorDelay, w.synced = seconds(w.dice, 15, 40), durability == "fsync"
+	w.synced = pick(w.dice, false, true, true, true)
+	w.mirrorDelay = seconds(w.dice, 15, 40)
+	durability := map[bool]string{false: "cache", true: "fsync"}[w.synced] // explicit, also for the previous release
 	drawn := []string{
 		"log.roll.ms=" + ms(seconds(w.dice, 3, 6)), "karst.mirror.delete.delay.ms=" + ms(w.mirrorDelay),
 		"karst.durability=" + durability, "karst.balance=" + pick(w.dice, "off", "auto"),

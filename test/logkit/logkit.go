@@ -28,6 +28,10 @@ func OpenDirs(t testing.TB, o storage.DirsOptions) *storage.Dirs {
 	return dirs
 }
 
+// Cached returns broker settings with karst.durability=cache. A test that does not run the directories'
+// sync workers needs them, or no record is ever committed.
+func Cached() map[string]string { return map[string]string{"karst.durability": "cache"} }
+
 // Replicas is the part of replica.Set that follows the image.
 type Replicas interface {
 	Apply(context.Context, *metadata.Image, metadata.Delta) error

@@ -49,7 +49,7 @@ func TestOffsetsAreAsDurableAsTheRecordsOfTheirTransaction(t *testing.T) {
 				x.wantCommitted("[a]")
 			}
 		}
-	}, byDefault)
+	}, allCached)
 }
 
 // The producer outlives the cut, and does not know that its offsets are gone.
@@ -77,7 +77,7 @@ func TestTransactionThatLostItsOffsetsIsNotCommitted(t *testing.T) {
 			x.wantOffset(x.name, 5)
 			x.wantCommitted("[again]")
 		}
-	}, byDefault)
+	}, allCached)
 }
 
 // Here only __consumer_offsets is synced, by the brokers' default.
@@ -103,7 +103,7 @@ func TestCommitIsDurableAfterAFailover(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newSite(t, 3, byDefault)
+			s := newSite(t, 3, allCached)
 			x := s.transactor("failover", true)
 			x.sendOffset(x.name, 5)
 			x.write("a")
@@ -156,7 +156,7 @@ func TestCopierNeitherDoublesNorLosesARecord(t *testing.T) {
 		if got := values(s.poll(reader, want[len(want)-1])); !slices.Equal(got, want) {
 			s.Errorf("%d records were copied as %d: %v", len(want), len(got), got)
 		}
-	}, byDefault)
+	}, allCached)
 }
 
 // copy copies from "in" to "out" until ctx ends, and starts anew after an error. It keeps the

@@ -36,5 +36,5 @@ func TestTrimOfACutOverSurvivesAPowerCut(t *testing.T) {
 		s.Must(err)
 		s.cycle()
 		s.want(s.read("t"), "[kept]")
-	}, byDefault, "mirror.metadata.refresh.interval.ms=200", "replica.high.watermark.checkpoint.interval.ms=3600000")
+	}, allCached, "mirror.metadata.refresh.interval.ms=200", "replica.high.watermark.checkpoint.interval.ms=3600000")
 }

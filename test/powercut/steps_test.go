@@ -23,8 +23,8 @@ import (
 const (
 	synced   = "fsync"
 	unsynced = "cache"
-	// byDefault gives the internal topics the durability that they have with default settings.
-	byDefault = "karst.durability=" + unsynced
+	// allCached makes cache the default, also of the internal topics.
+	allCached = "karst.durability=" + unsynced
 )
 
 // site is a cluster whose machines share one power supply.
@@ -50,7 +50,7 @@ func onEachSize(t *testing.T, test func(*site), extra ...string) {
 // newSite starts n brokers. Internal topics are synced unless extra sets karst.durability.
 func newSite(t *testing.T, n int, extra ...string) *site {
 	s := &site{T: t}
-	s.mayLose.Store(slices.Contains(extra, byDefault))
+	s.mayLose.Store(slices.Contains(extra, allCached))
 	return s.open(n, rig.Set(extra...))
 }
 
@@ -59,7 +59,7 @@ func newSource(t *testing.T) *site { return (&site{T: t}).open(1, rig.Loopback) 
 
 func (s *site) open(n int, more rig.Option) *site {
 	s.Cluster = rig.Start(s.T, n, rig.Logs(brokerLog{s}), rig.Set(
-		"karst.flush.interval.ms=3600000", "karst.durability="+synced, "group.initial.rebalance.delay.ms=0",
+		"karst.flush.interval.ms=3600000", "group.initial.rebalance.delay.ms=0",
 		"offsets.topic.num.partitions=1", "share.coordinator.state.topic.num.partitions=1",
 	), more)
 	s.Cleanup(s.cutAll)

@@ -36,6 +36,12 @@ type transactor struct {
 func (s *site) transactor(name string, bumps bool) *transactor {
 	s.Helper()
 	s.create(name, synced)
+	return s.transactorOn(name, bumps)
+}
+
+// transactorOn creates a producer for an existing topic.
+func (s *site) transactorOn(name string, bumps bool) *transactor {
+	s.Helper()
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 12)
 	versions.SetMaxKeyVersion(kmsg.TxnOffsetCommit.Int16(), 5)

@@ -291,7 +291,7 @@ func (s *service) changeMessageLimit() {
 
 // changeDurability sets and unsets one of Karst's own settings in turn.
 func (s *service) changeDurability() {
-	topic, value := s.prefix+"orders", "fsync"
+	topic, value := s.prefix+"orders", "cache"
 	if s.live.topics[topic].chosen["karst.durability"] != "" {
 		value = ""
 	}

@@ -40,7 +40,7 @@ type Syncs struct {
 // Errors: txn.ErrRecordsLost, txn.ErrBusy.
 func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	im := c.o.Quorum.Image()
-	partitions := txn.MustSync(t, func(topic uuid.UUID) bool { return c.hasFsync(im, topic) })
+	partitions := txn.MustSync(t, func(topic uuid.UUID) txn.Durability { return c.durabilityOf(im, topic, t.Revision) })
 	if len(partitions) == 0 {
 		return nil
 	}
@@ -76,16 +76,17 @@ func (c *Coordinator) makeDurable(ctx context.Context, t *metadata.Txn) error {
 	return nil
 }
 
-// hasFsync reports whether a topic has karst.durability=fsync, of its own or by this broker's
-// default.
-func (c *Coordinator) hasFsync(im *metadata.Image, topic uuid.UUID) bool {
+// durabilityOf returns the durability of a topic for a transaction that began at the given index of
+// the metadata log.
+func (c *Coordinator) durabilityOf(im *metadata.Image, topic uuid.UUID, begun uint64) txn.Durability {
 	t, ok := im.TopicByID(topic)
-	if !ok {
-		return false
+	switch {
+	case !ok || !c.o.Set.MayUseFsync(im, t.Name):
+		return txn.Cached
+	case c.o.Set.SyncedSince(t.Name, begun):
+		return txn.Synced
 	}
-	layers := c.o.Set.Layers(im, t.Name)
-	durability, _ := layers.TopicValue("karst.durability")
-	return durability.Value == "fsync"
+	return txn.PartlySynced
 }
 
 func (c *Coordinator) askToSync(ctx context.Context, broker metadata.BrokerID, s Syncs) error {

@@ -24,19 +24,23 @@ func TestOnlyCommitsOfMixedDurabilityAskForASync(t *testing.T) {
 		commit bool
 		want   []metadata.BrokerID // topic a is on broker 2, and b on 3
 	}{
-		"no fsync":         {nil, true, nil},
+		"no fsync":         {settings{brokers: "cache"}, true, nil},
 		"only fsync":       {settings{brokers: "fsync"}, true, nil},
-		"fsync by topic":   {settings{topicA: "fsync"}, true, []metadata.BrokerID{3}},
+		"fsync by topic":   {settings{brokers: "cache", topicA: "fsync"}, true, []metadata.BrokerID{3}},
 		"fsync by default": {settings{brokers: "fsync", topicA: "cache"}, true, []metadata.BrokerID{2}},
-		"an abort":         {settings{topicA: "fsync"}, false, nil},
+		"an abort":         {settings{brokers: "cache", topicA: "fsync"}, false, nil},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := newMetalog(t)
-			l.open(1, slices.Concat(l.topic("a", 2, 2), l.topic("b", 3, 3)))
+			partitions := slices.Concat(l.topic("a", 2, 2), l.topic("b", 3, 3))
 			for r, durability := range c.set {
 				l.setDurability(r, durability)
 			}
 			co, s := l.join(1, nil)
+			if err := s.set.Apply(t.Context(), s.Image(), metadata.Delta{}); err != nil {
+				t.Fatal(err)
+			}
+			l.open(1, partitions)
 			s.lead(1)
 			var asked []metadata.BrokerID
 			s.change(func() {

@@ -312,8 +312,7 @@ func (l *metalog) join(id metadata.BrokerID, with func(*Options)) (*Coordinator,
 		NodeID:   int32(id),
 		OnSynced: func(*commitlog.Log, int64) {},
 	})
-	cache := map[string]string{"karst.durability": "cache"} // the set is not told of syncs
-	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: cache})
+	set := replica.NewSet(replica.Options{BrokerID: id, Dirs: dirs, Static: logkit.Cached()})
 	s := &seat{log: l, id: id, deltas: make(logkit.Updates, 100_000), set: set}
 	o := Options{
 		BrokerID: id, Quorum: s, Set: s.set, IDs: s, Peers: s, Subscribe: func() replica.Subscription { return s.deltas },

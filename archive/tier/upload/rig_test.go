@@ -86,7 +86,8 @@ func (r *rig) start() {
 	owner := &Owner{Store: r.store, Image: r.image, Interval: interval, Logger: quiet}
 	r.set = replica.NewSet(replica.Options{
 		BrokerID: 1, Dirs: r.dirs, Logger: quiet, Owned: func() bool { return owner.Halted() == nil },
-		Static: map[string]string{"karst.flush.interval.ms": "0"}, // only uploads ask for a sync
+		// Only uploads ask for a sync.
+		Static: map[string]string{"karst.flush.interval.ms": "0", "karst.durability": "cache"},
 	})
 	r.elect()
 	if r.starts == 1 {

@@ -37,7 +37,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		quiet, im, feed := slog.New(slog.DiscardHandler), metadata.Empty(), make(logkit.Updates, 10)
 		r, dirs := &rig{t: t}, logkit.OpenDirs(t, storage.DirsOptions{})
 		t.Cleanup(func() { r.is(dirs.Close(), nil) })
-		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Logger: quiet})
+		set := replica.NewSet(replica.Options{BrokerID: 1, Dirs: dirs, Static: logkit.Cached(), Logger: quiet})
 		r.change = func(c metadata.Command) {
 			u := logkit.Apply(t, im, set, c)
 			im = u.Image

@@ -37,7 +37,7 @@ func withRig(t *testing.T, test func(*testing.T, *rig)) {
 		quiet := slog.New(slog.DiscardHandler)
 		r := &rig{t: t, im: metadata.Empty(), dirs: logkit.OpenDirs(t, storage.DirsOptions{})}
 		t.Cleanup(func() { r.is(r.dirs.Close(), nil) })
-		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Logger: quiet})
+		r.set = replica.NewSet(replica.Options{BrokerID: 1, Dirs: r.dirs, Static: logkit.Cached(), Logger: quiet})
 		r.register(1)
 		r.change(metadata.CreateTopic{ID: jobs, Name: "jobs", Partitions: [][]metadata.BrokerID{{1}}})
 		r.Store = New(Options{

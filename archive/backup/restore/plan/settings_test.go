@@ -18,7 +18,9 @@ func TestPromisesOfTheOldBrokersAreKeptOrNamed(t *testing.T) {
 	point.Defaults = map[string]string{
 		"karst.durability": "fsync", "max.compaction.lag.ms": "86400000", "segment.ms": "604800000",
 	}
-	im, p := restored(t, Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}})
+	in := Input{Source: Source{Point: point}, Request: private.RestoreRequest{Topic: "orders"}}
+	in.View.Static = map[string]string{"karst.durability": "cache"}
+	im, p := restored(t, in)
 	got := maps.Clone(im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: "orders"}))
 	delete(got, "karst.backup")
 	deadline := config.Stored{Value: "86400000", As: config.Inherited}.Text()

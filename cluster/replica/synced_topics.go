@@ -1,0 +1,136 @@
+package replica
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/cluster/durability"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/tick"
+)
+
+const (
+	// syncedTopicsPoll is how often the logs are checked before their topics are stored as synced.
+	syncedTopicsPoll = 10 * time.Millisecond
+	// syncedTopicsRetry is the pause after a failure to store the synced topics.
+	syncedTopicsRetry = time.Second
+)
+
+// syncedTopics keeps the stored set of synced topics up to date; see package durability.
+type syncedTopics struct {
+	tracker atomic.Pointer[durability.Tracker] // changes under Set.applying
+	changed chan struct{}
+	save    func(durability.Topics) error
+
+	mu struct {
+		sync.Mutex                   // held while save runs
+		stored     durability.Topics // includes all that this run may have on disk
+	}
+}
+
+// SyncedSince reports whether all records of a topic that were committed since the given metadata
+// index were on the disks of all in-sync replicas at that time.
+func (s *Set) SyncedSince(topic string, index uint64) bool {
+	return s.synced.tracker.Load().SyncedSince(topic, index)
+}
+
+// MayUseFsync reports whether a topic has karst.durability=fsync on any broker.
+func (s *Set) MayUseFsync(im *metadata.Image, topic string) bool {
+	if fsync := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"]; fsync != "" {
+		return fsync == "fsync"
+	}
+	usesFsync := s.usesFsync(im)
+	return usesFsync(s.self) || slices.ContainsFunc(im.Brokers(), func(b *metadata.Broker) bool { return usesFsync(b.ID) })
+}
+
+func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {
+	others := s.others.Get()
+	return func(id metadata.BrokerID) bool { return others.UsesFsync(im, id, s.self, s.static) }
+}
+
+// DefaultsReported applies a change of agree.Defaults.Runs in Options.Others.
+func (s *Set) DefaultsReported() {
+	s.applying.Lock()
+	defer s.applying.Unlock()
+	if im := s.Image(); im.Index() > 0 {
+		s.trackSyncedTopics(im, metadata.Delta{})
+	}
+}
+
+// trackSyncedTopics must run before the partitions get their roles and settings from im. If a topic
+// is no longer synced, it clears the stored set, which works on a full disk too. storeSyncedTopics
+// then stores the remaining topics.
+func (s *Set) trackSyncedTopics(im *metadata.Image, delta metadata.Delta) {
+	t := &s.synced
+	before := t.tracker.Load()
+	now := before.Next(im, delta, s.self, s.usesFsync(im))
+	if now == before {
+		return
+	}
+	t.tracker.Store(now)
+	defer tick.Wake(t.changed)
+	if now.Synced.Includes(before.Synced) {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !now.Synced.Includes(t.mu.stored) && t.save(durability.Topics{}) == nil {
+		t.mu.stored = durability.Topics{}
+	}
+}
+
+// storeSyncedTopics stores the synced topics after each change, until ctx ends.
+func (s *Set) storeSyncedTopics(ctx context.Context) {
+	t := &s.synced
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.changed:
+		}
+		s.applying.Lock() // wait until the logs are open and have their new settings
+		now := t.tracker.Load()
+		s.applying.Unlock()
+		if s.syncLogsOf(ctx, now.Synced) && t.store(now) != nil && tick.Sleep(ctx.Done(), syncedTopicsRetry) {
+			tick.Wake(t.changed)
+		}
+	}
+}
+
+// store saves the topics of now, unless they have changed again meanwhile.
+func (t *syncedTopics) store(now *durability.Tracker) error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.tracker.Load() != now {
+		return nil
+	}
+	err := t.save(now.Synced)
+	if err == nil || now.Synced.Includes(t.mu.stored) { // a write that has failed may still reach the disk
+		t.mu.stored = now.Synced
+	}
+	return err
+}
+
+// syncLogsOf syncs the records that the logs of the given topics have now, because they may have
+// been committed under karst.durability=cache. It returns false if ctx ends first.
+func (s *Set) syncLogsOf(ctx context.Context, topics durability.Topics) bool {
+	ends := map[*Partition]int64{}
+	for p := range s.partitions {
+		if p.log != nil && topics.Contains(p.Topic()) && p.log.SyncedEnd() < p.log.End() {
+			ends[p] = p.log.End()
+			s.env.requestSync(p.log)
+		}
+	}
+	for p, end := range ends {
+		for p.role.Load().err == nil && p.log.SyncedEnd() < min(end, p.log.End()) {
+			if !tick.Sleep(ctx.Done(), syncedTopicsPoll) {
+				return false
+			}
+			s.env.requestSync(p.log)
+		}
+	}
+	return true
+}
