@@ -125,6 +125,14 @@ type fetchRead struct {
 
 func (it *fetchItem) idle() bool { return it.fetchRead == nil }
 
+// dropRead releases the outcome of the last attempt.
+func (it *fetchItem) dropRead() {
+	if !it.idle() {
+		it.res.Slice.Release()
+		it.fetchRead = nil
+	}
+}
+
 // beginRead gives the item an outcome, unless it has one.
 func (f *fetch) beginRead(it *fetchItem) {
 	if it.idle() {
@@ -184,6 +192,9 @@ func (f *fetch) resume() {
 func (f *fetch) readAndAnswerOrPark() (reuse bool) {
 	f.wait.Unpark()
 	bytes, due, replay := f.readUnderReplayQuota()
+	if !f.timed && !replay.held && f.awaitPendingWrites() {
+		bytes, due, replay = f.readUnderReplayQuota()
+	}
 	if replay.held {
 		f.answerWithin(replay.pause)
 	}
@@ -435,13 +446,10 @@ func (f *fetch) waitForMoreBytes(missing int) {
 	f.wait.Arm(int64(missing), len(f.items))
 	for i := range f.items {
 		it := &f.items[i]
-		if !it.idle() {
-			it.res.Slice.Release()
-			if it.res.Pending != nil {
-				f.wait.FireAfter(it.res.Pending)
-			}
-			it.fetchRead = nil
+		if !it.idle() && it.res.Pending != nil {
+			f.wait.FireAfter(it.res.Pending)
 		}
+		it.dropRead()
 		it.part.Park(&f.wait, it.seen)
 		if _, epoch := it.part.Leader(); epoch != it.epoch {
 			f.wait.Fire()

@@ -64,11 +64,17 @@ func (h *offsetsAPI) apis() []protocol.API {
 func (h *offsetsAPI) listOffsets(c *protocol.Call, r *kmsg.ListOffsetsRequest) {
 	resp := kmsg.NewPtrListOffsetsResponse()
 	twice := map[fetchKey]int{}
+	var pending replica.PendingWrites
 	for i := range r.Topics {
 		for j := range r.Topics[i].Partitions {
-			twice[fetchKey{name: r.Topics[i].Topic, partition: r.Topics[i].Partitions[j].Partition}]++
+			topic, q := r.Topics[i].Topic, &r.Topics[i].Partitions[j]
+			twice[fetchKey{name: topic, partition: q.Partition}]++
+			if p, err := h.set.Get(topic, q.Partition); err == nil && q.Timestamp != tsEarliest {
+				pending.Add(p)
+			}
 		}
 	}
+	pending.Wait(c.Ctx())
 	var slow []offsetLookup
 	for i := range r.Topics {
 		t := &r.Topics[i]

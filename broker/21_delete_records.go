@@ -16,6 +16,15 @@ import (
 // DeleteRecords, key 21, versions 0-2 (KIP-107): advances log start offsets. Offset -1 is the high watermark; an offset
 // below the start changes nothing. The response waits for all live replicas and carries their lowest log start offset.
 func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsRequest) {
+	var pending replica.PendingWrites
+	for _, t := range r.Topics {
+		for _, q := range t.Partitions {
+			if p, err := h.set.Get(t.Topic, q.Partition); err == nil {
+				pending.Add(p)
+			}
+		}
+	}
+	pending.Wait(c.Ctx())
 	resp := kmsg.NewPtrDeleteRecordsResponse()
 	var left atomic.Int64
 	left.Store(1)

@@ -103,6 +103,9 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 	}
 	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
 		p.env.requestSync(p.log)
+		if !o.marker {
+			p.noteAckedUnsynced(a.Last + 1)
+		}
 	}
 	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)
 	return Appended{Appended: a, Epoch: r.meta.LeaderEpoch, Committed: committed}, nil

@@ -44,7 +44,7 @@ func (x *IdleReader) Read(p *Partition, from int64, current metadata.LeaderEpoch
 	if x.committed {
 		before = stable
 	}
-	if from < max(before, start) || from > p.log.End() {
+	if from < max(before, start) || from > p.log.End() || hw < p.ackedUnsynced.Load() {
 		return false
 	}
 	if r.leads && len(r.meta.Replicas) > 1 && (x.mayRedirect || !p.stillConfirmed(r, x.now)) {
