@@ -21,6 +21,7 @@ type truth struct {
 	current *replica // leads in the newest epoch
 	epoch   metadata.LeaderEpoch
 
+	cached  bool                 // a leader has used karst.durability=cache
 	minISR  int                  // lowest min.insync.replicas since all replicas were in sync
 	damaged map[*node]bool       // lost power or disk since they were in sync
 	victim  *node                // of damaged: its files were damaged, which it may not have noticed
@@ -354,7 +355,7 @@ func (w *World) afterLoss(n *node, wiped bool) {
 			continue
 		}
 		t := w.truthOf(p)
-		if !wiped && isFsync(im, p.name) && (t.victim == nil || !n.inDoubt()) {
+		if !wiped && !t.cached && im.TopicUsesFsync(p.name, w.o.Fsync) && (t.victim == nil || !n.inDoubt()) {
 			continue // committed records were synced
 		}
 		if c := w.copies[p]; c != nil {
@@ -484,10 +485,6 @@ func (w *World) noteResynced() {
 			}
 		}
 	}
-}
-
-func isFsync(im *metadata.Image, topic string) bool {
-	return im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"] == "fsync"
 }
 
 func minInsync(im *metadata.Image, topic string) int {

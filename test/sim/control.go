@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
@@ -325,6 +326,7 @@ func (n *node) register(proof metadata.Proof) {
 			c.Proof = metadata.ProofNone
 		}
 	}
+	c, _ = durability.Claim(n.w.newest(), c, n.kept.synced)
 	n.propose([]metadata.Command{c}, func(errs []error, err error) {
 		if err == nil && errs[0] == nil {
 			n.confirmed = true
@@ -352,6 +354,7 @@ func (n *node) imageChanged() {
 	if !ok || self.Incarnation != n.incarnation {
 		return
 	}
+	n.trackSyncedTopics()
 	present := map[part]bool{}
 	for t := range n.image.Topics() {
 		for i := range t.Partitions {
@@ -381,8 +384,8 @@ func (n *node) serve(p part, m *metadata.Partition) {
 		if n.life > 1 {
 			r.tail = partition.UnverifiedTail()
 		}
-		r.fsync = isFsync(n.image, p.name)
 	}
+	r.fsync = n.usesFsync(p.name)
 	r.takeCopyState(m)
 	archiver{r}.takePointer()
 	r.become(n.viewOf(p, m))

@@ -85,7 +85,7 @@ func (r *replica) ask(leader *node) {
 	r.inFlight = id
 	q := &followerFetch{FetchRequest: f.NextFetch(state), grant: r.receiver.Grant(id, int32(4*r.n.w.o.FetchBytes))}
 	q.Fetch = partition.Fetch{
-		Member: r.n.self(), End: q.From, Counted: r.counted(), LogStart: state.Start, HighWatermark: state.HighWatermark,
+		Member: r.n.self(), End: q.From, LogStart: state.Start, HighWatermark: state.HighWatermark,
 		Synced: r.log.SyncedEnd(), Session: partition.Contact{Sent: r.n.mono(), Received: r.n.mono()},
 		AgreedStart: r.agreedStart(),
 	}
@@ -161,6 +161,11 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 	if r.leader == nil || r.feeds[q.Broker] != to {
 		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
 		return
+	}
+	if q.Counted = q.End; r.fsync {
+		q.Counted = q.Synced
+	} else {
+		r.n.w.truthOf(r.part).cached = true
 	}
 	log := partition.LeaderLog{Start: r.log.Start(), LocalStart: r.log.LocalStart(), End: r.log.End(), EndOf: r.endOf}
 	log.EpochAt = func(offset int64) metadata.LeaderEpoch { return metadata.LeaderEpoch(r.log.EpochAt(offset)) }
@@ -284,7 +289,7 @@ func (r *replica) do(a partition.Action, p []byte) bool {
 			}
 		}
 		joins := !slices.Contains(r.view.ISR, r.n.id) && r.log.SyncedEnd() < r.log.End()
-		if err == nil && (r.fsync && len(p) > 0 || joins) {
+		if err == nil && ((r.fsync || r.leaderAsksForSyncs()) && len(p) > 0 || joins) {
 			r.requestSync()
 		}
 		if err == nil && r.follower.CaughtUp(a, len(p), r.state()) {

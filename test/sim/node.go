@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/agree"
+	"github.com/karstlog/karst/cluster/durability"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/partition"
 	"github.com/karstlog/karst/internal/uuid"
@@ -69,6 +70,7 @@ type node struct {
 	controller  *activeController
 	watcher     *watcher // nil in a world without racks
 	keeper      txn.Keeper
+	synced      syncedTopics
 	agreement   *agreement // nil in a world without an odd broker
 }
 
@@ -84,6 +86,7 @@ type kept struct {
 	formerEnds map[part]partition.EpochEnd // of those, as far as a clean stop has recorded them
 	aside      []int64                     // the values in its strays
 	agreed     agree.Message
+	synced     durability.Topics
 }
 
 // checkpoint is what the offset checkpoint files say about a log.
@@ -185,6 +188,7 @@ func (n *node) start() {
 	n.raftTerm, n.raftLeader, n.leadTerm, n.leads = 0, nil, 0, false
 	n.waiters = map[uint64]func([]error, error){}
 	n.incarnation, n.confirmed = n.w.newID(), false
+	n.chooseDurability()
 	n.cache = commitlog.NewFileCache(64)
 	n.openJournal()
 	n.replicas = map[part]*replica{}
@@ -327,6 +331,7 @@ func (n *node) tick() {
 		r.replaceRepaired()
 	}
 	n.resign()
+	n.storeSyncedTopics()
 	if n.w.o.TxnProducers > 0 && n.w.chance(0.4) {
 		n.txns().tendKept()
 	}

@@ -32,6 +32,8 @@ type Options struct {
 	Journal              bool // small syncs go to the brokers' journals
 	WorseDisks           bool // see worse_disks.go
 	OddBroker            bool // see age.go
+	Fsync                bool // the brokers' default is karst.durability=fsync; Draw leaves it at cache
+	MixedDurability      bool // each run of a broker draws that default, and topics change theirs
 
 	TxnProducers    int     // transactional ids; every second one bumps its epoch with each transaction
 	CutAfterEnd     float64 // share of the transactions after whose end all brokers lose power
@@ -45,7 +47,7 @@ type Options struct {
 // TopicOptions describe a topic.
 type TopicOptions struct {
 	Partitions, Replicas, MinInsync int
-	Fsync                           bool // karst.durability: only what is synced counts
+	Fsync                           bool // karst.durability=fsync, whatever the brokers' default is
 	Compact                         bool
 }
 
@@ -226,6 +228,6 @@ func (w *World) topicOf(p part) TopicOptions {
 
 // String summarizes the options.
 func (o Options) String() string {
-	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s",
-		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, o.MaxLag)
+	return fmt.Sprintf("seed %d: %d brokers, topics %v, %d producers, %d consumers, %s of %v every %s, lag %s, fsync %t",
+		o.Seed, o.Brokers, o.Topics, o.Producers, o.Consumers, o.Chaos, o.Faults, o.FaultEvery, o.MaxLag, o.Fsync)
 }

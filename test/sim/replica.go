@@ -288,11 +288,12 @@ func (r *replica) tick() {
 	}
 }
 
-// counted is the end that counts for the high watermark.
+// counted is the end of a leader's log that counts for the high watermark.
 func (r *replica) counted() int64 {
 	if r.fsync {
 		return r.log.SyncedEnd()
 	}
+	r.n.w.truthOf(r.part).cached = true
 	return r.log.End()
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/test/check"
 )
 
@@ -78,7 +79,7 @@ func newWorld(o Options, say io.Writer) *World {
 		o: o, rng: rand.New(rand.NewPCG(o.Seed, 2)), say: say, trace: o.Seed, truths: map[part]*truth{}, excused: map[int64]bool{},
 		recorder: check.NewRecorder(nil), images: []*metadata.Image{metadata.Empty()},
 		transactions: map[int64]*transaction{}, commits: map[metadata.PrepareTxn]*transaction{},
-		copies: map[part]*copyTruth{},
+		copies: map[part]*copyTruth{}, defaults: map[uuid.UUID]brokerDefault{},
 	}
 	w.net, w.chaos = newNetwork(w), injector{w}
 	w.raft = &raft{w: w, lostSince: -1}
@@ -144,6 +145,9 @@ func (w *World) begin() {
 		w.startTxnProducer("x"+strconv.Itoa(i), i%2 == 1)
 	}
 	w.o.Chaos += w.now
+	if w.o.MixedDurability {
+		w.changeDurability()
+	}
 	if w.ledger != nil && w.chance(0.3) {
 		w.operate()
 	}
@@ -168,7 +172,7 @@ func (w *World) createTopic(name string, o TopicOptions) {
 	for i := range o.Partitions {
 		partitions = append(partitions, w.place(i, o.Replicas))
 	}
-	configs := map[string]string{"karst.durability": "cache"}
+	configs := map[string]string{}
 	if o.MinInsync > 0 {
 		configs["min.insync.replicas"] = strconv.Itoa(o.MinInsync)
 	}

@@ -13,16 +13,18 @@ func scenario(t *testing.T, n int, draw func(seed uint64) Options) (sum Result) 
 	t.Helper()
 	testkit.Slow(t)
 	if *one != 0 {
-		if sum = Run(draw(*one), os.Stdout); sum.Err != nil {
-			t.Fatal(sum.Err)
+		for _, o := range withEachDurability(draw(*one)) {
+			if sum = Run(o, os.Stdout); sum.Err != nil {
+				t.Fatal(sum.Err)
+			}
 		}
 		return sum
 	}
-	all := make([]uint64, n**more)
-	for i := range all {
-		all[i] = *first + uint64(i)
+	var all []Options
+	for i := range uint64(n * *more) {
+		all = append(all, withEachDurability(draw(*first+i))...)
 	}
-	return runAll(t, all, draw)
+	return runAll(t, all)
 }
 
 // powerCuts makes worlds of one broker or three in which power cuts follow each other closely.
@@ -68,7 +70,7 @@ func TestCompactedTransactionsSurvivePowerCuts(t *testing.T) {
 	// Only about one world in a thousand shows a replay that begins before a removed marker. If its
 	// mutant survives a change of the simulator, -more finds another.
 	if *one == 0 {
-		runAll(t, []uint64{2326}, draw)
+		runAll(t, []Options{draw(2326)})
 	}
 }
 

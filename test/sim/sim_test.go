@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -26,12 +27,20 @@ var regressions = []uint64{
 	8000149, 10000062, 24000465, 25000070, 26000731, 27000300, 64000476, 128000230, 128000379,
 }
 
+// drawWithDurability gives three of four worlds the default karst.durability=fsync. The regressions
+// keep cache, with which they were found.
+func drawWithDurability(seed uint64) Options {
+	o := Draw(seed)
+	o.Fsync = seed%4 != 0 && !slices.Contains(regressions, seed)
+	return o
+}
+
 // TestSimulation runs many seeds, and a part as many with transactions, compaction, both,
 // a source, a store, a journal and racks. A failure names its seed:
 // go test ./test/sim -run TestSimulation -seed=N tells all.
 func TestSimulation(t *testing.T) {
 	if *one != 0 {
-		r := Run(Draw(*one), os.Stdout)
+		r := Run(drawWithDurability(*one), os.Stdout)
 		t.Logf("%s: %d events, trace %x, %d acknowledged", r.Options, r.Events, r.Trace, r.Acked)
 		if r.Err != nil {
 			t.Fatalf("seed %d: %v", *one, r.Err)
@@ -64,7 +73,11 @@ func TestSimulation(t *testing.T) {
 		}
 	}
 	began := time.Now()
-	sum := runAll(t, all, Draw)
+	var worlds []Options
+	for _, seed := range all {
+		worlds = append(worlds, drawWithDurability(seed))
+	}
+	sum := runAll(t, worlds)
 	took := time.Since(began)
 	t.Logf("%d seeds in %s, %.1f simulated hours, %d faults, %d events, %.0f a second", len(all),
 		took.Round(time.Second), sum.Simulated.Hours(), sum.Faults, sum.Events, float64(sum.Events)/took.Seconds())
@@ -74,8 +87,8 @@ func TestSimulation(t *testing.T) {
 	t.Logf("archives: %+v", sum.ArchiveCounts)
 }
 
-// runAll runs seeds on all processors; each world by itself is on one goroutine.
-func runAll(t *testing.T, all []uint64, draw func(uint64) Options) (sum Result) {
+// runAll runs worlds on all processors; each world by itself is on one goroutine.
+func runAll(t *testing.T, all []Options) (sum Result) {
 	var mu sync.Mutex
 	var next, broken atomic.Int64
 	var workers sync.WaitGroup
@@ -86,14 +99,14 @@ func runAll(t *testing.T, all []uint64, draw func(uint64) Options) (sum Result) 
 				if i >= len(all) || broken.Load() >= 10 {
 					return
 				}
-				r := Run(draw(all[i]), nil)
+				r := Run(all[i], nil)
 				if r.Err != nil {
 					broken.Add(1)
-					t.Errorf("seed %d: %v\n%s", all[i], r.Err, r.Options)
+					t.Errorf("seed %d: %v\n%s", all[i].Seed, r.Err, r.Options)
 				}
 				if i%100 == 0 { // a seed replays bit for bit
-					if again := Run(draw(all[i]), io.Discard); again.Trace != r.Trace {
-						t.Errorf("seed %d: two runs have traces %x and %x", all[i], r.Trace, again.Trace)
+					if again := Run(all[i], io.Discard); again.Trace != r.Trace {
+						t.Errorf("seed %d: two runs have traces %x and %x", all[i].Seed, r.Trace, again.Trace)
 					}
 				}
 				mu.Lock()
@@ -132,6 +145,17 @@ func (r *Result) add(o Result) {
 	r.Simulated += o.Simulated
 }
 
+// withEachDurability returns a world whose brokers use cache, and for every second seed the same world
+// with fsync. Most faults can do more harm under cache.
+func withEachDurability(o Options) []Options {
+	if o.Seed%2 == 0 || o.MixedDurability {
+		return []Options{o}
+	}
+	synced := o
+	synced.Fsync = true
+	return []Options{o, synced}
+}
+
 // biased runs worlds in which a few faults happen again and again.
 func biased(t *testing.T, n int, change func(Options) Options) {
 	t.Helper()
@@ -142,9 +166,10 @@ func biased(t *testing.T, n int, change func(Options) Options) {
 		from, n, say = *one, 1, os.Stdout
 	}
 	for i := range n {
-		o := change(Draw(from + uint64(i)))
-		if r := Run(o, say); r.Err != nil {
-			t.Fatalf("seed %d: %v\n%s", o.Seed, r.Err, o)
+		for _, o := range withEachDurability(change(Draw(from + uint64(i)))) {
+			if r := Run(o, say); r.Err != nil {
+				t.Fatalf("seed %d: %v\n%s", o.Seed, r.Err, o)
+			}
 		}
 	}
 }

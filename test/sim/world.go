@@ -63,7 +63,8 @@ type World struct {
 	passes       int64 // of compaction
 	recopies     int64 // of followers that had missed removals
 
-	copies               map[part]*copyTruth // in a world with a source
+	defaults             map[uuid.UUID]brokerDefault // by incarnation
+	copies               map[part]*copyTruth         // in a world with a source
 	rewinds, comparisons int64
 	store                *store // nil without one
 
