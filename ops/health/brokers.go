@@ -226,8 +226,8 @@ func (s *Snapshot) adviceToElectWithout(id int32, removal removals) string {
 	}
 	return "If the leaderless partitions have live replicas, you can run `kctl partition elect --unclean --all` to " +
 		"restore service without the broker. This loses the records that exist only on offline brokers. After a " +
-		"power loss, you normally lose at most the last second of writes, provided that the live replicas were in " +
-		"sync. The offline broker remains a member of the cluster and can rejoin later. "
+		"power loss, replicas that were in sync have all acknowledged records, except for about the last second " +
+		"in topics with karst.durability=cache. The offline broker remains a member of the cluster and can rejoin later. "
 }
 
 func lagsInMetadata(n private.Node, first *Snapshot) bool { return n.Applied < first.Applied }

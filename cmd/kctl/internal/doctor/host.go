@@ -158,7 +158,7 @@ func judgeMount(dir string, m mount) []health.Finding {
 	return nil
 }
 
-// slowSync is the p99 fsync latency that is too slow for karst.durability=fsync.
+// slowSync is the p99 fsync latency that noticeably delays acknowledgements.
 const slowSync = 50 * time.Millisecond
 
 func checkSync(x *machine) []health.Finding {
@@ -182,7 +182,7 @@ func judgeSyncs(dir string, took []time.Duration) []health.Finding {
 			Evidence: fmt.Sprintf("fsync is slow: for a 4 KiB write, the p99 latency is %s and the median is %s",
 				p99.Round(time.Millisecond), took[len(took)/2].Round(time.Millisecond)),
 			Fix: "use a disk with a power-loss-protected write cache, and check for other processes that write to " +
-				"the same disk",
+				"the same disk. By default, every write with acks=all waits for a sync",
 		},
 	}
 }

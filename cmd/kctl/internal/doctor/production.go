@@ -21,9 +21,8 @@ func uncheckableItems(x *machine) (out []health.Finding) {
 	add("limits", "how many connections and how much throughput each client needs",
 		"set max.connections, and configure client quotas")
 	add("durability", "producer settings, or how much data you can afford to lose in a power failure",
-		"configure producers with acks=all and the short timeouts recommended in docs/production.md. Set "+
-			"karst.durability=fsync on topics that must not lose records even if all brokers lose power at the same "+
-			"time")
+		"configure producers with acks=all and the short timeouts recommended in docs/production.md. Use "+
+			"karst.durability=cache only for topics that may lose acknowledged records in a power failure")
 	add("backups", "whether you could restore a backup after losing this cluster",
 		"keep a copy of karst.store.key outside the cluster, and test a restore as described in docs/backup.md")
 	add("security", "firewalls, disk encryption, or which permissions each user needs",
