@@ -76,7 +76,8 @@ func (s Topics) withSettingsOf(im *metadata.Image, topics []string) (_ Topics, c
 			s.Explicit, changed = map[string]bool{}, true
 			maps.Copy(s.Explicit, shared)
 		}
-		if delete(s.Explicit, topic); explicit {
+		delete(s.Explicit, topic)
+		if explicit {
 			s.Explicit[topic] = fsync
 		}
 	}

@@ -39,11 +39,13 @@ func (s *Set) SyncedSince(topic string, index uint64) bool {
 
 // MayUseFsync reports whether a topic has karst.durability=fsync on any broker.
 func (s *Set) MayUseFsync(im *metadata.Image, topic string) bool {
-	if fsync := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"]; fsync != "" {
-		return fsync == "fsync"
+	own := im.Configs(metadata.Resource{Type: metadata.ResourceTopic, Name: topic})["karst.durability"]
+	if own != "" {
+		return own == "fsync"
 	}
 	usesFsync := s.usesFsync(im)
-	return usesFsync(s.self) || slices.ContainsFunc(im.Brokers(), func(b *metadata.Broker) bool { return usesFsync(b.ID) })
+	return usesFsync(s.self) ||
+		slices.ContainsFunc(im.Brokers(), func(b *metadata.Broker) bool { return usesFsync(b.ID) })
 }
 
 func (s *Set) usesFsync(im *metadata.Image) func(metadata.BrokerID) bool {

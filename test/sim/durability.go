@@ -48,7 +48,8 @@ func (n *node) trackSyncedTopics() {
 		}
 		return n.w.defaults[run].fsync && (id == n.id || n.w.defaults[run].knownAt <= n.w.now)
 	})
-	if s.image = n.image; next == s.tracker {
+	s.image = n.image
+	if next == s.tracker {
 		return
 	}
 	s.tracker, s.ends = next, map[*replica]int64{}
@@ -63,7 +64,8 @@ func (n *node) storeSyncedTopics() {
 	if s.tracker == nil {
 		return
 	}
-	if n.trackSyncedTopics(); s.ends == nil {
+	n.trackSyncedTopics()
+	if s.ends == nil {
 		return
 	}
 	done := true
@@ -87,7 +89,8 @@ func (w *World) changeDurability() {
 	if w.healed {
 		return
 	}
-	c := metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: w.parts[w.rng.IntN(len(w.parts))].name}}
+	topic := w.parts[w.rng.IntN(len(w.parts))].name
+	c := metadata.SetConfigs{Resource: metadata.Resource{Type: metadata.ResourceTopic, Name: topic}}
 	if value := []string{"", "", "cache", "fsync"}[w.rng.IntN(4)]; value == "" {
 		c.Delete = []string{"karst.durability"}
 	} else {

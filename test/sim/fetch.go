@@ -162,7 +162,8 @@ func (r *replica) serve(to *feed, q *followerFetch, waited bool) {
 		q.refuse(partition.FetchResponse{Failure: partition.Elsewhere})
 		return
 	}
-	if q.Counted = q.End; r.fsync {
+	q.Counted = q.End
+	if r.fsync {
 		q.Counted = q.Synced
 	} else {
 		r.n.w.truthOf(r.part).cached = true
