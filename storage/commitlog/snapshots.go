@@ -174,7 +174,8 @@ func (d *partitionDir) newestSnapshot(segs []*segment, snapshots []int64, atMost
 		}
 		ps, earlier, ok := producer.DecodeSnapshot(p, d.log.config.Load().MaxProducers)
 		if !ok {
-			d.log.o.Logger.Warn("producer state snapshot is corrupt; using an older snapshot", "file", d.snapshotPath(at))
+			d.log.o.Logger.Info("cannot decode a producer state snapshot, which is normal after a power loss; "+
+				"using an older snapshot", "file", d.snapshotPath(at))
 			continue
 		}
 		// Compaction may have removed the marker of a transaction that is open in the snapshot.
