@@ -20,7 +20,7 @@ export RAPID_SEED ?= 1
 
 .PHONY: all build man run cluster dist check lint fuzz race race-clusters race-full race-quick race-costly
 .PHONY: test test-all test-slow test-brokers test-releases test-upgrade test-unraced
-.PHONY: stories sim groupsim mutants crash powercuts kills disks crowd chaos netchaos clustertest groupload memoryload
+.PHONY: stories sim groupsim mutants crash powercuts blackouts kills disks crowd chaos netchaos clustertest groupload memoryload
 .PHONY: compare consoleload ostest bench scale interop clients packagingtest generate clean
 .PHONY: life wronglife zones zonespage govulncheck systemdtest kubernetestest dockertest apache
 
@@ -171,12 +171,18 @@ groupsim: ## simulate consumer, share and streams groups with SEEDS seeds
 mutants: ## run the mutation tests: each injected bug must make a test fail
 	@go run ./test/mutants
 
-crash: powercuts kills ## check that no acknowledged write is lost after power loss or kill -9
+crash: powercuts blackouts kills ## check that no acknowledged write is lost after power loss or kill -9
 
 powercuts: ## repeatedly simulate power loss on an in-memory disk
 	go test -count=1 -timeout 50m -run 'TestPowerCutLeavesASyncedPrefix|TestLogEqualsItsModel|TestCompactionShowsTheFinalState' ./storage/commitlog -rapid.checks=2000
 	go test -count=1 -timeout 50m -run TestJournalSurvivesACrashAtEveryOperation/power ./storage -args -slow-logs=1000
 	go test -count=1 -timeout 50m -run TestSlowPartitionsSurvivePowerCuts ./test/sim -args -slow-partitions=1000
+
+# The brokers' logs of the last run stay in build/blackouts.
+blackouts: build ## cut the power of one and three brokers CUTS times, and during an upgrade; FIRST=n selects other seeds; requires root
+	@rm -rf build/blackouts && mkdir -p build/blackouts
+	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 60m -v -parallel 3 -artifacts -outputdir $(CURDIR)/build/blackouts \
+		-run 'PowerLoss|Upgrade' ./test/crash -cuts=$(or $(CUTS),100) -first=$(or $(FIRST),1)
 
 kills: build ## repeatedly kill -9 brokers under load
 	KCTL="$(CURDIR)/bin/kctl" go test -count=1 -timeout 20m -v -run TestKill ./test/crash -args -rounds=50

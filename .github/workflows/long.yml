@@ -11,7 +11,7 @@ jobs:
       fail-fast: false
       matrix:
         part:
-          [faults, releases, race, stories, sim, queue, mutants, fuzz, packaging, systemd, kubernetes, docker,
+          [faults, power, releases, race, stories, sim, queue, mutants, fuzz, packaging, systemd, kubernetes, docker,
            life, wronglife, zones, kafka, apache, iceberg, cdc, laptop, nonlinux]
     runs-on: ubuntu-24.04
     timeout-minutes: 90

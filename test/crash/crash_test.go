@@ -1,5 +1,5 @@
-// Package crash kills a broker process under load, again and again, and then looks for every record that was
-// acknowledged.
+// Package crash kills broker processes under load or cuts their power, again and again, and then
+// looks for everything that was acknowledged.
 package crash
 
 import (
@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/test/internal/blockdev"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -29,7 +30,10 @@ const (
 	partitions = 4
 )
 
-func TestMain(m *testing.M) { os.Exit(proc.Main(m)) }
+func TestMain(m *testing.M) {
+	blockdev.ServeIfChild()
+	os.Exit(proc.Main(m))
+}
 
 func TestKillUnderLoadLosesNothingAcknowledged(t *testing.T) {
 	testkit.Slow(t)

@@ -80,7 +80,7 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 		command = append(command, "-tags=virtualclock", "-ldflags=-w -checklinkname=0")
 	}
 	err := b.link(binary, t.pkg, command...)
-	if err == nil && t.pkg == processTests {
+	if err == nil && startsProcesses(t.pkg) {
 		err = b.link(b.path("kctl"), "./cmd/kctl", "build")
 	}
 	if err != nil {
@@ -103,8 +103,8 @@ func (b *build) catch(c check, passes map[tests]bool) (string, error) {
 	return string(found[1]) + string(found[2]), nil
 }
 
-// processTests start brokers as processes, so the mutants must be in that binary too.
-const processTests = "./test/process"
+// startsProcesses reports whether a package's tests run kctl, which then needs the mutants too.
+func startsProcesses(pkg string) bool { return pkg == "./test/process" || pkg == "./test/crash" }
 
 // stories exist only with the flags of `make stories`.
 const stories = "./test/stories"
@@ -128,7 +128,7 @@ func (b *build) run(binary string, t tests, mutant string) ([]byte, error) {
 	// A property test must not save a failure that was wanted: the next run would replay it. Nor
 	// need it shrink one.
 	cmd.Env = append(os.Environ(), switchVariable+"="+mutant, "RAPID_NOFAILFILE=true", "RAPID_SHRINKTIME=0s")
-	if t.pkg == processTests {
+	if startsProcesses(t.pkg) {
 		cmd.Env = append(cmd.Env, "KCTL="+b.path("kctl"))
 	}
 	return cmd.CombinedOutput()

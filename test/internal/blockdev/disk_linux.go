@@ -31,7 +31,7 @@ func (s *Server) AddDisk(size int64) *Disk {
 		"-E", "nodiscard,assume_storage_prezeroed=1", d.Path)
 	d.mount()
 	s.t.Cleanup(func() {
-		d.Release()
+		s.EndFailures()
 		s.must(unix.Unmount(d.Dir, unix.MNT_DETACH))
 	})
 	return d
@@ -54,6 +54,9 @@ func (s *Server) Arm(at Trigger, disks ...*Disk) { s.call("Arm", Failure{ids(dis
 
 // Disarm cancels Arm, unless power has already failed.
 func (s *Server) Disarm() { s.call("Disarm", none{}, nil) }
+
+// EndFailures is Disarm, and Release for every disk.
+func (s *Server) EndFailures() { s.call("EndFailures", none{}, nil) }
 
 // Failed reports whether the disk has lost power.
 func (d *Disk) Failed() (failed bool) {

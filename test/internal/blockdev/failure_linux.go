@@ -78,6 +78,17 @@ func (s *devices) Release(id int, _ *none) error {
 	return nil
 }
 
+func (s *devices) EndFailures(none, *none) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.armed = nil
+	for _, f := range s.files {
+		f.held = false
+	}
+	s.changed.Broadcast()
+	return nil
+}
+
 func (s *devices) Restore(r Restoration, d *Damage) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

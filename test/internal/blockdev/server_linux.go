@@ -40,6 +40,7 @@ func serve(dir string) error {
 	}
 	_, err := fs.Mount(dir, s.root, &fs.Options{
 		DirectMount: true, MaxWrite: 1 << 20, MaxBackground: 128, ExtraCapabilities: fuse.CAP_ASYNC_DIO,
+		DisableSplice: true, // the largest reads do not fit a pipe
 	})
 	if err != nil {
 		return err
@@ -108,7 +109,18 @@ func (f *file) admit(size int) {
 	f.waitWhileHeldLocked()
 }
 
+// maxHold limits how long a request hangs. No signal can end a test that waits for its own held
+// device, so the server then exits, which fails all requests.
+const maxHold = 2 * time.Minute
+
 func (f *file) waitWhileHeldLocked() {
+	if !f.held {
+		return
+	}
+	defer time.AfterFunc(maxHold, func() {
+		fmt.Fprintln(os.Stderr, "a block device has not been released for", maxHold)
+		os.Exit(1)
+	}).Stop()
 	for f.held {
 		f.changed.Wait()
 	}

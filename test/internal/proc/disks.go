@@ -7,6 +7,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -49,11 +50,21 @@ func (b *Broker) replace(dir, with string) {
 	}
 }
 
+// LogDir returns the log directory of a broker that has only one.
+func (b *Broker) LogDir() string {
+	for _, setting := range slices.Backward(b.o.Settings) {
+		if dir, ok := strings.CutPrefix(setting, "log.dirs="); ok {
+			return dir
+		}
+	}
+	return filepath.Join(b.Data, "log")
+}
+
 // Reboot makes a killed broker find at its next start that the machine has booted since. It changes
 // the boot id that the last run has recorded, because changing the kernel's needs root.
 func (b *Broker) Reboot() {
 	b.t.Helper()
-	dir := filepath.Join(b.Data, "log")
+	dir := b.LogDir()
 	run, err := dirstate.ReadStart(vfs.OS(), dir)
 	if run == nil {
 		b.t.Fatalf("%s records no run: %v", dir, err)
