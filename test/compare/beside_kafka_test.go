@@ -93,8 +93,8 @@ func TestBesideKafkaAndARelease(t *testing.T) {
 	t.Logf("machine:\n%s", machine)
 	publish(t, "machine", machine)
 	n := newPair(t)
+	t.Run("pairings", func(t *testing.T) { c.measurePairings(t, n) })
 	t.Run("start", c.measureStart)
-	t.Run("fsync", func(t *testing.T) { c.measureFsync(t, n) })
 	t.Run("disk", measureDisk)
 	t.Run("one", func(t *testing.T) { c.measureParts(t, n, 1, partsOfOne) })
 	t.Run("three", func(t *testing.T) { c.measureParts(t, n, 3, partsOfThree) })
@@ -118,7 +118,7 @@ func (c comparison) clusters(t *testing.T, s site, brokers int) map[int]target {
 	for side, kind := range c.kinds {
 		if kind != nil {
 			on := kind.cluster(t, s, brokers)
-			on.rounds = roundsOf(side, *benchRounds)
+			on.kind, on.rounds = kind, roundsOf(side, *benchRounds)
 			targets[side] = on
 		}
 	}
@@ -139,11 +139,7 @@ func (c comparison) measureParts(t *testing.T, n *lan, brokers int, parts []part
 	for _, p := range parts {
 		t.Run(p.block, func(t *testing.T) {
 			all, rounds := p.workloads(t), min(*benchRounds, cmp.Or(p.maxRounds, *benchRounds))
-			for i := 0; *benchKafka && *benchWarm && i < p.warmUps; i++ {
-				for _, w := range all {
-					t.Logf("warm-up, %s: %v", w.name, w.run(t, targets[sideRival]))
-				}
-			}
+			warmUpKafka(t, targets[sideRival], all, p.warmUps)
 			results := c.inRounds(t, rounds, all, func(w workload, side int) sample { return w.run(t, targets[side]) })
 			if p.logOnly {
 				c.judge(t, results)
@@ -151,6 +147,15 @@ func (c comparison) measureParts(t *testing.T, n *lan, brokers int, parts []part
 				c.conclude(t, p.block, results)
 			}
 		})
+	}
+}
+
+// warmUpKafka runs each workload the given number of times, unless the flags say otherwise.
+func warmUpKafka(t *testing.T, kafka target, all []workload, times int) {
+	for i := 0; *benchKafka && *benchWarm && i < times; i++ {
+		for _, w := range all {
+			t.Logf("warm-up, %s: %v", w.name, w.run(t, kafka))
+		}
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"html"
 	"math"
+	"slices"
 	"strings"
 )
 
@@ -21,7 +22,7 @@ text { fill: #1f2328; fill: var(--ink) }
 .line { stroke: #1f2328; stroke: var(--ink) }
 </style>
 <rect class="paper" width="%[1]d" height="%[2]d" rx="6"/>
-<text x="16" y="26" font-weight="600">One broker, times better than Kafka 4.4: the median and the range of the rounds</text>
+<text x="16" y="26" font-weight="600">One broker, neither syncs: times better than Kafka 4.4, as the median and the range of the rounds</text>
 <rect class="rate" x="16" y="39" width="12" height="12"/><text x="34" y="50">more per second</text>
 <rect class="cost" x="160" y="39" width="12" height="12"/><text x="178" y="50">less CPU for the same work</text>
 `
@@ -31,9 +32,10 @@ const (
 	chartTop, chartBar, chartGap      = 70, 16, 12
 )
 
-// chart draws a bar for each row, from Kafka's line on an axis that doubles. Rows of one
-// workload stand together.
+// chart draws a bar for each row that has a ratio, from Kafka's line on an axis that doubles. Rows
+// of one workload stand together.
 func chart(rows []row) string {
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.low == 0 || math.IsNaN(r.low) })
 	first, last, bottom := -1.0, 2.0, chartTop // powers of two
 	tops := make([]int, len(rows))
 	for i, r := range rows {

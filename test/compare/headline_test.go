@@ -8,45 +8,48 @@ import (
 	"github.com/karstlog/karst/test/internal/perfpage"
 )
 
-// The labels by which the README's table finds these rows on the page.
-const (
-	sustainedWithClient = "sustained: produce 1 KiB with franz-go, acks=all"
-	rawDiskRate         = "sequential writes with `O_DIRECT`"
-)
-
-// headlineRows are the rows of the page that the README repeats, in plainer words.
-var headlineRows = []struct{ label, block, workload, figure string }{
-	{"Sustained produce throughput, in 1 KiB records per second", "sustained", sustainedWithClient, "records/s"},
-	{"The same throughput in MB/s", "sustained", sustainedWithClient, "MB/s"},
-	{"Broker CPU time per GiB produced", "sustained", sustainedWithClient, "CPU per GiB"},
-	{"Broker memory under that load", "sustained", sustainedWithClient, "memory"},
-	{"Consume throughput, in 1 KiB records per second", "workloads", "consume 1 KiB from the page cache", "records/s"},
-	{"Time from launch to the first acknowledged record", "start", "start to the first acknowledged record", "time"},
+// headlineRows are the rows of the table of pairings that the README repeats, in plainer words.
+var headlineRows = []struct{ label, workload, figure string }{
+	{"1 KiB records produced per second", pairedLargeRecords, "records/s"},
+	{"Broker CPU time per GiB under that load", pairedLargeRecords, "CPU per GiB"},
+	{"Broker memory under that load", pairedLargeRecords, "memory"},
+	{"100-byte records produced per second, to 100 partitions", pairedSmallRecords, "records/s"},
+	{"Transactions per second, from 16 producers", pairedTransactions, "commits/s"},
+	{"Median latency of a small write to three brokers", pairedSmallWrite, "p50"},
 }
 
-// headline is the README's table.
+const headlineStart = "Time from launch to the first acknowledged record"
+
+// headline is the README's table. It has a column for each pairing, and omits a row unless the page
+// has all its values.
 func headline(page string) string {
-	lines := [][]string{{"measurement", "Karst", "Kafka 4.4"}}
+	pairings := []string{bothDefaults, bothSync, neitherSyncs}
+	lines := [][]string{append([]string{"Karst / Kafka 4.4"}, pairings...)}
 	for _, want := range headlineRows {
-		for _, r := range rowsOf(page, want.block) {
-			if r.workload == want.workload && r.figure == want.figure {
-				lines = append(lines, []string{want.label, r.ours, r.kafka})
+		line := []string{want.label}
+		for _, pairing := range pairings {
+			for _, r := range rowsOf(page, "pairings") {
+				if r.workload == pairedName(pairing, want.workload) && r.figure == want.figure {
+					line = append(line, r.ours+" / "+r.kafka)
+				}
 			}
+		}
+		if len(line) == len(lines[0]) {
+			lines = append(lines, line)
+		}
+	}
+	for _, r := range rowsOf(page, "start") {
+		if r.figure == "time" {
+			lines = append(lines, []string{headlineStart, "", "", r.ours + " / " + r.kafka})
 		}
 	}
 	for _, cells := range perfpage.Table(page, "zones-stalls") {
 		if cells[0] == "A zone is killed." {
-			ours, kafka := longerRun(cells[1]), longerRun(cells[len(cells)-1])
-			lines = append(lines, []string{"Client stall when one of three brokers is killed", ours + " s", kafka + " s"})
+			stalls := longerRun(cells[1]) + " s / " + longerRun(cells[len(cells)-1]) + " s"
+			lines = append(lines, []string{"Client stall when one of three brokers is killed", "", "", stalls})
 		}
 	}
-	text := perfpage.Markdown(lines)
-	for _, cells := range perfpage.Table(page, "disk") {
-		if cells[0] == rawDiskRate {
-			text += "\nWithout a broker, the same disk writes " + cells[1] + ".\n"
-		}
-	}
-	return text
+	return perfpage.Markdown(lines)
 }
 
 // longerRun returns "> 60" for the cell "31.2 (10.5) / > 60 (11.3)".

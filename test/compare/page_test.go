@@ -60,10 +60,7 @@ func rowsOf(page string, blocks ...string) (rows []row) {
 			}
 			workload = cmp.Or(cells[0], workload)
 			low, high, _ := strings.Cut(cells[5], "–")
-			r := row{workload, cells[1], cells[2], cells[3], number(low), number(cells[4]), number(high)}
-			if r.low > 0 {
-				rows = append(rows, r)
-			}
+			rows = append(rows, row{workload, cells[1], cells[2], cells[3], number(low), number(cells[4]), number(high)})
 		}
 	}
 	return rows

@@ -77,8 +77,27 @@ func TestHeadlineFindsEachOfItsRowsOnThePage(t *testing.T) {
 			t.Errorf("the page lacks %+v", r)
 		}
 	}
-	if !strings.Contains(got, "the same disk writes") {
-		t.Errorf("the page lacks the row %q", rawDiskRate)
+	if !strings.Contains(got, headlineStart) {
+		t.Error("the page lacks the startup time")
+	}
+}
+
+func TestDefaultsPairKarstWithSyncsAndKafkaWithout(t *testing.T) {
+	measured := func(pairing, figure string, karst, kafka float64) result {
+		return result{pairedName(pairing, pairedLargeRecords), gauge{name: figure}, []float64{karst}, []float64{kafka}, nil}
+	}
+	got := headline(block("pairings", allPairings([]result{
+		measured(bothSync, "records/s", 10, 20), measured(bothSync, "memory", 11, 21),
+		measured(neitherSyncs, "records/s", 30, 40), measured(neitherSyncs, "memory", 31, 41),
+	})...))
+	for _, want := range []string{
+		"| both defaults | both sync | neither syncs |\n",
+		"per second | 10.0 / 40.0 | 10.0 / 20.0 | 30.0 / 40.0 |\n",
+		"memory under that load | 11.0 / 41.0 | 11.0 / 21.0 | 31.0 / 41.0 |\n",
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("%q is not in\n%s", want, got)
+		}
 	}
 }
 
@@ -87,7 +106,7 @@ func TestHeadlineHasTheLongerStall(t *testing.T) {
 | stall | 3 brokers | 9 brokers | Kafka |
 | A zone is killed. | 10.1 (4.4) / 9.5 | 20.0 / 1.0 | 31.2 (10.5) / > 60 (11.3) |
 ` + perfpage.End
-	if got := headline(page); !strings.HasSuffix(got, "killed | 10.1 s | > 60 s |\n") {
+	if got := headline(page); !strings.HasSuffix(got, "killed | | | 10.1 s / > 60 s |\n") {
 		t.Error(got)
 	}
 }

@@ -4,11 +4,9 @@ package compare
 
 import (
 	"bytes"
-	"context"
 	"flag"
 	"fmt"
 	"os"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,17 +14,14 @@ import (
 	"syscall"
 	"testing"
 	"time"
-
-	"github.com/twmb/franz-go/pkg/kgo"
 )
 
 var (
 	slowPartitions = flag.Int("slow-partitions", 1000, "partitions that share 2,000 records a second")
 	slowTime       = flag.Duration("slow-time", 35*time.Second, "of a round; Linux writes back after 30 to 35 s")
-	fsyncTime      = flag.Duration("fsync-time", 5*time.Second, "measured time of a run with one durability")
 )
 
-const slowTopic, slowRate = "slow", 2000
+const slowRate = 2000
 
 func slowName() string {
 	return fmt.Sprintf("%s records/s over %s partitions, 3 consumers",
@@ -130,69 +125,4 @@ func trickle(t *testing.T, c target, topic string, lines [][]byte) (rounds []sam
 	must(t, writer.Wait())
 	await(t, "the readers have all records", func() bool { return allHaveRead(sent - sentBefore + slowRate/2) })
 	return rounds[1:]
-}
-
-// measureFsync compares the two values of karst.durability, each on a broker of its own. The
-// earlier binary has fsync.
-func (c comparison) measureFsync(t *testing.T, n *lan) {
-	c.names[sideOurs], c.names[sideRival] = "`fsync`", "`cache`"
-	c.kinds[sideRival] = c.kinds[sideOurs]
-	targets := c.clusters(t, site{lan: n}, 1)
-	for side, on := range targets {
-		on.create(t, slowTopic, *slowPartitions, "karst.durability="+[]string{"fsync", "cache", "fsync"}[side])
-	}
-	w := workload{
-		name:   fmt.Sprintf("%s single records/s over %s partitions", thousands(slowRate), thousands(int64(*slowPartitions))),
-		gauges: []gauge{{name: "acknowledgement p99", unit: "ms", within: 5}, {name: "CPU", unit: "cores", goal: 2}},
-	}
-	c.conclude(t, "fsync", c.inRounds(t, *benchRounds, []workload{w}, func(_ workload, side int) sample {
-		return timeAcknowledgements(t, targets[side])
-	}))
-}
-
-// timeAcknowledgements has franz-go write records of 400 bytes to each partition in turn, without
-// linger, and read them. A latency counts from when the record was due, so that a stall counts for
-// every record that it holds up.
-func timeAcknowledgements(t *testing.T, c target) sample {
-	const leadIn = slowRate // records
-	consumer := c.connect(t, kgo.ConsumeTopics(slowTopic), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()),
-		kgo.FetchMaxWait(500*time.Millisecond))
-	defer consumer.Close()
-	producer := c.connect(t, kgo.DefaultProduceTopic(slowTopic), kgo.ProducerLinger(0),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RecordPartitioner(kgo.RoundRobinPartitioner()))
-	defer producer.Close()
-	ctx, stop := context.WithCancel(t.Context())
-	var reading sync.WaitGroup
-	defer reading.Wait()
-	defer stop()
-	read := 0
-	reading.Go(func() {
-		for ctx.Err() == nil {
-			read += consumer.PollFetches(ctx).NumRecords()
-		}
-	})
-	latencies, value := make([]float64, leadIn+int(fsyncTime.Seconds()*slowRate)), make([]byte, 400)
-	began, cpu := time.Now(), 0.0
-	for i := range latencies {
-		due := began.Add(time.Duration(i) * time.Second / slowRate)
-		time.Sleep(time.Until(due))
-		if i == leadIn {
-			cpu = c.cpuSeconds(t)
-		}
-		producer.Produce(t.Context(), &kgo.Record{Value: value}, func(_ *kgo.Record, err error) {
-			latencies[i] = millis(time.Since(due))
-			if err != nil {
-				t.Error(err)
-			}
-		})
-	}
-	must(t, producer.Flush(ctx))
-	cpu = c.cpuSeconds(t) - cpu
-	stop()
-	reading.Wait()
-	if read == 0 {
-		t.Fatal("the consumer has read nothing")
-	}
-	counted := slices.Sorted(slices.Values(latencies[leadIn:]))
-	return sample{"acknowledgement p99": counted[len(counted)*99/100], "CPU": cpu / fsyncTime.Seconds()}
 }

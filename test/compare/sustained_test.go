@@ -31,7 +31,7 @@ var valueRateGauge = gauge{name: "MB/s"}
 func sustainedWorkloads(*testing.T) []workload {
 	span := fmt.Sprint(" --warm-up ", *benchLeadIn, " --duration ", *benchLong)
 	return []workload{
-		withValueRate(benched(sustainedWithClient, 6, "produce --batch-size 16KiB"+span,
+		withValueRate(benched("sustained: produce 1 KiB with franz-go, acks=all", 6, "produce --batch-size 16KiB"+span,
 			recordsGauge(0), valueRateGauge, cpuGauge(0), memoryGauge)),
 		withValueRate(benched("sustained: produce 1 KiB prebuilt batches, acks=1", 6, "produce --raw --acks 1"+span,
 			recordsGauge(0), valueRateGauge, cpuGauge(0), p99Gauge(0))),
@@ -58,7 +58,7 @@ func measureDisk(t *testing.T) {
 	low, mid, high := spreadOf(rates)
 	table := perfpage.Markdown([][]string{
 		{"measurement", "median", "range"},
-		{rawDiskRate, quantity(mid, "MB/s"), digits(low) + "–" + digits(high)},
+		{"sequential writes with `O_DIRECT`", quantity(mid, "MB/s"), digits(low) + "–" + digits(high)},
 	})
 	t.Logf("results:\n%s", table)
 	publish(t, "disk", table+footer(t, len(rates)))

@@ -29,6 +29,7 @@ import (
 type target struct {
 	addr, tlsAddr string
 	site          // without a lan: loopback
+	kind          targetKind
 	processes     []process
 	dirs          []string
 	rounds        int     // in which it takes part
@@ -55,13 +56,31 @@ func (s site) dir(t *testing.T) string {
 	return t.TempDir()
 }
 
-// targetKind starts clusters of one program.
+// targetKind starts clusters of one program. They do not sync a write before they acknowledge it
+// until setSyncing is called.
 type targetKind interface {
 	cluster(t *testing.T, s site, brokers int) target
 	// empty prepares one broker without data on loopback, which launch starts.
 	empty(t *testing.T) (addr string, launch func() process)
-	// syncSetting makes a topic sync its records before it acknowledges them.
-	syncSetting() string
+	// syncSetting returns the broker setting that decides whether acknowledgements wait for a sync.
+	syncSetting() (name, on, off string)
+}
+
+// withoutSyncs gives every release of Karst the guarantee of Kafka's default settings.
+const withoutSyncs = "karst.durability=cache"
+
+// setSyncing changes the syncSetting of the whole cluster. Brokers apply metadata in order, so the
+// change is in effect when the next topic has been created.
+func (c target) setSyncing(t *testing.T, syncs bool) {
+	name, value, off := c.kind.syncSetting()
+	if !syncs {
+		value = off
+	}
+	client := c.connect(t)
+	defer client.Close()
+	altered, err := kadm.NewClient(client).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: name, Value: &value}})
+	must(t, err)
+	must(t, altered[0].Err)
 }
 
 // targetSettings are all that both programs do not run with as shipped: deleted topics leave the
@@ -101,7 +120,7 @@ func karstFromDisk(t *testing.T, path string) targetKarst {
 	return targetKarst(path)
 }
 
-func (targetKarst) syncSetting() string { return "karst.durability=fsync" }
+func (targetKarst) syncSetting() (name, on, off string) { return "karst.durability", "fsync", "cache" }
 
 func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
 	c, hosts := target{site: s}, s.lan.take(t, brokers)
@@ -113,7 +132,7 @@ func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
 	for i, b := range started.Brokers {
 		listeners, pem, settings := c.admit(t, hosts[i].Host)
 		b.Listeners = listeners
-		b.AddSettings(settings...)
+		b.AddSettings(append(settings, withoutSyncs)...)
 		c.dirs = append(c.dirs, filepath.Join(b.Data, "log"))
 		if s.apart {
 			c.dirs[i] = s.dir(t)
@@ -131,7 +150,7 @@ func (binary targetKarst) cluster(t *testing.T, s site, brokers int) target {
 }
 
 func (binary targetKarst) empty(t *testing.T) (string, func() process) {
-	b := proc.New(t, proc.Options{Binary: string(binary)})
+	b := proc.New(t, proc.Options{Binary: string(binary), Settings: []string{withoutSyncs}})
 	return b.Addr, func() process {
 		b.Launch()
 		return process(b.PID())
@@ -171,7 +190,9 @@ inter.broker.listener.name=SSL
 ssl.truststore.type=PEM
 ssl.truststore.location=`
 
-func (targetKafka) syncSetting() string { return "flush.messages=1" }
+func (targetKafka) syncSetting() (name, on, off string) {
+	return "log.flush.interval.messages", "1", "9223372036854775807"
+}
 
 func (targetKafka) cluster(t *testing.T, s site, brokers int) target {
 	c, hosts := target{site: s}, s.lan.take(t, brokers)

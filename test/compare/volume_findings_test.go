@@ -17,14 +17,15 @@ import (
 
 // These tests measure nothing. They stand here because they need the model of a volume.
 
-// lastOnVolume starts a cluster with the topic "t", whose last broker has a volume.
+// lastOnVolume starts a cluster with the topic "t", whose last broker has a volume. It uses
+// karst.durability=cache, so that producers can build up a backlog.
 func lastOnVolume(t *testing.T, brokers int) (*proc.Cluster, *volumes, target) {
 	v := &volumes{format: "ext4"}
 	c := proc.NewClusterOf(t, brokers, func(id int) proc.Options {
 		if id == brokers {
-			return proc.Options{Data: v.add(t)}
+			return proc.Options{Data: v.add(t), Settings: []string{withoutSyncs}}
 		}
-		return proc.Options{Data: proc.DirInMemory(t)}
+		return proc.Options{Data: proc.DirInMemory(t), Settings: []string{withoutSyncs}}
 	})
 	t.Cleanup(func() { v.limit(t, volumeModel{}) })
 	c.Start()

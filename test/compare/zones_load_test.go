@@ -31,7 +31,6 @@ const writers = 8
 type zoneLoad struct {
 	target
 	roundTrip     time.Duration
-	settings      []string // of all topics
 	topic         string   // for small records
 	transactional []string // an id for each writer
 }
@@ -42,7 +41,7 @@ func (l zoneLoad) placed(t *testing.T) zoneLoad {
 	controller := l.controller(t)
 	l.replicas = []int32{controller%3 + 1, (controller+1)%3 + 1, controller}
 	l.topic, l.transactional = newTopicName(), nil
-	l.create(t, l.topic, writers, l.settings...)
+	l.create(t, l.topic, writers)
 	client := l.connect(t)
 	defer client.Close()
 	tried := 0
@@ -201,5 +200,5 @@ func (l zoneLoad) duringBulk(t *testing.T, partitions int, measure func(acknowle
 		await(t, "bulk flows", func() bool { return acknowledged.Load() > 0 || ctx.Err() != nil })
 		time.Sleep(200*time.Millisecond + 10*l.roundTrip)
 		return measure(&acknowledged)
-	}, l.settings...)(t, l.target)
+	})(t, l.target)
 }

@@ -58,13 +58,18 @@ var zoneVariants = []zoneVariant{
 	},
 }
 
-// measureZones writes its table only if it has measured all rows.
+// measureZones writes its table only if it has measured all rows. That table is for the pairing
+// neitherSyncs, so the variant with syncs is only logged.
 func (c comparison) measureZones(t *testing.T) {
 	// This process is also the network, whose packets must not wait for a client's goroutine.
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(runtime.NumCPU() + 6))
 	var results []result
 	rows := 0
 	for _, v := range zoneVariants {
+		if v.fsync {
+			t.Run(v.test, func(t *testing.T) { c.judge(t, c.measureVariant(t, v)) })
+			continue
+		}
 		rows += len(v.distances) * (1 + len(v.rows))
 		t.Run(v.test, func(t *testing.T) { results = append(results, c.measureVariant(t, v)...) })
 	}
@@ -78,11 +83,10 @@ func (c comparison) measureZones(t *testing.T) {
 func (c comparison) measureVariant(t *testing.T, v zoneVariant) (results []result) {
 	z, loads := newZones(t), map[int]zoneLoad{}
 	for side, on := range c.clusters(t, site{lan: &z.lan, zones: true, tls: v.tls, inMemory: !v.fsync}, len(z.hosts)) {
-		l := zoneLoad{target: on}
 		if v.fsync {
-			l.settings = []string{c.kinds[side].syncSetting()}
+			on.setSyncing(t, true)
 		}
-		loads[side] = l
+		loads[side] = zoneLoad{target: on}
 	}
 	if kafka, ok := loads[sideRival]; ok && *benchWarm {
 		kafka.placed(t).warmUp(t)
