@@ -96,6 +96,32 @@ func (l *aheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
 	return l.get("t", 0).log.End()
 }
 
+func (l *aheadLeader) sync() {
+	if err := l.get("t", 0).log.Sync(); err != nil {
+		l.t.Fatal(err)
+	}
+}
+
+// The topic has karst.durability=fsync, so the leader has no use for an earlier acknowledgement.
+func TestSmallWriteIsAcknowledgedByTheReportOfItsSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		l.send(l.main, l.grant.Run, 0, 0)
+		l.send(l.main, l.grant.Run, 1, 0)
+		l.sync()
+		if offset := l.nextGrant(); offset != 2 {
+			t.Errorf("the first request fetches from offset %d", offset)
+		}
+		l.discardRequests()
+		for offset := range int64(protocol.FetchesAhead) { // without a sync, the leader must not run out of fetches
+			l.send(l.main, l.grant.Run, 2+offset, 0)
+		}
+		if offset := l.nextGrant(); offset <= 2 {
+			t.Errorf("the next request fetches from offset %d", offset)
+		}
+	})
+}
+
 func TestBulkResponseWaitsForTheSmallOnesBeforeIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
@@ -165,6 +191,7 @@ func TestThrottledFollowerLetsNothingBeSentAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
 		l.send(l.main, l.grant.Run, 0, 0)
+		l.sync()
 		l.nextGrant()
 		if l.grant.Ahead == 0 {
 			t.Fatal("a follower without a throttle grants nothing")

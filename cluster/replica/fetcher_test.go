@@ -224,7 +224,7 @@ func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
 			t.Fatal("the request is empty")
 		}
 		res.Position = protocol.FetchPosition{Run: s.main.req.Topics[0].Partitions[0].Grant.Run, From: 10}
-		s.handlePartition(res)
+		s.handlePartition(d, res)
 	})
 	if allocations > 0 || p.log.Start() != 5 {
 		t.Errorf("%v allocations, and the log starts at %d", allocations, p.log.Start())
