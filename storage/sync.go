@@ -80,14 +80,16 @@ func (s *slot) requestSync() {
 func (sc *syncScheduler) flush(slots []*slot, many bool) {
 	var small, others []*slot
 	for _, s := range slots {
-		if l := sc.table.logOf(s); s.uncovered() <= largeSyncBytes && (many || l != nil && l.Config().Fsync) {
+		switch l := sc.table.logOf(s); {
+		case l == nil || l.OldestUnsynced().IsZero() && l.SyncedEnd() == l.End():
+		case s.uncovered() <= largeSyncBytes && (many || l.Config().Fsync):
 			small = append(small, s)
-		} else {
+		default:
 			others = append(others, s)
 		}
 	}
 	if len(small) > 0 && !sc.dir.journal.offer(false, small...) {
-		others = slots
+		others = append(others, small...)
 	}
 	sc.toWorkers(slices.DeleteFunc(others, func(s *slot) bool { return !s.markSyncWanted() })...)
 }

@@ -104,9 +104,20 @@ func (sc *syncScheduler) flushDue(due *dueHeap, now time.Time) time.Duration {
 // never is a practically infinite duration.
 const never = 100 * 365 * 24 * time.Hour
 
-// flushAfter returns how long after its first unsynced write a log is synced: half of the topic's
-// flush.ms, or if that is not set, half of karst.flush.interval.ms.
+// fsyncFlushAfter is how long a log with karst.durability=fsync keeps a write that nobody waits for.
+const fsyncFlushAfter = 100 * time.Millisecond
+
+// flushAfter returns how long after its first unsynced write a log is synced.
 func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
+	if l := sc.table.logOf(s); l != nil && l.Config().Fsync {
+		return min(sc.flushInterval(s)/2, fsyncFlushAfter)
+	}
+	return sc.flushInterval(s) / 2
+}
+
+// flushInterval returns how old a log's unsynced writes may get: the topic's flush.ms, or if that is
+// not set, karst.flush.interval.ms.
+func (sc *syncScheduler) flushInterval(s *slot) time.Duration {
 	interval := sc.limits.Load().FlushInterval
 	if l, ok := sc.table.get(s.tp); ok {
 		if c := l.Config().FlushInterval; c > 0 && c < never {
@@ -116,7 +127,7 @@ func (sc *syncScheduler) flushAfter(s *slot) time.Duration {
 	if interval <= 0 {
 		return never
 	}
-	return interval / 2
+	return interval
 }
 
 type dueSlot struct {

@@ -25,7 +25,7 @@ func (dir *directory) syncOverdue() (worst time.Duration) {
 			continue
 		}
 		if at := l.OldestUnsynced(); !at.IsZero() && now.Sub(at) > worst {
-			worst = max(worst, now.Sub(at)-2*dir.syncs.flushAfter(slots[i]))
+			worst = max(worst, now.Sub(at)-dir.syncs.flushInterval(slots[i]))
 		}
 	}
 	return worst
