@@ -75,3 +75,17 @@ func TestACopyPausesUntilItsSyncBegins(t *testing.T) {
 		}
 	})
 }
+
+func TestFsyncLogIsFlushedSoonWhateverTheInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, 1)
+		r.o.FlushInterval = 0
+		_, l, stop := r.runWithJournal(1 << 30)
+		defer stop()
+		r.fill(l, 1)
+		after(fsyncFlushAfter)
+		if l.SyncedEnd() != 2 {
+			t.Errorf("synced up to %d", l.SyncedEnd())
+		}
+	})
+}

@@ -102,9 +102,11 @@ func (p *Partition) append(r *role, b batch.Batch, o AppendOptions) (Appended, e
 		p.appended.Add(int64(len(b)))
 	}
 	if o.Acks != -1 && p.Settings().Log.Fsync { // no Await follows, and readers see only what is synced
-		p.env.requestSync(p.log)
 		if !o.marker {
 			p.noteAckedUnsynced(a.Last + 1)
+		}
+		if o.marker || len(r.meta.Replicas) > 1 || p.hasParkedFetch() {
+			p.env.requestSync(p.log)
 		}
 	}
 	committed := p.advanceWatermark(r.meta.LeaderEpoch, a.Last+1, o.Wakes)

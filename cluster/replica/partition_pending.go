@@ -9,6 +9,9 @@ import (
 // visible only after it. On a Kafka leader without followers, it is visible at once. Clients rely
 // on that when they produce and then ask for the end of the log. Such requests therefore wait for
 // the sync. If the leader has in-sync followers, Kafka gives no such guarantee, and nothing waits.
+//
+// On a partition with one replica, such a write requests its sync only if a fetch is waiting.
+// Otherwise the log's periodic flush covers many writes at a time, which is much cheaper.
 
 // pendingWritesLimit bounds that wait, so that a stalled disk does not block reads.
 const pendingWritesLimit = time.Second
@@ -64,5 +67,18 @@ func (p *Partition) noteAckedUnsynced(end int64) {
 		if old >= end || p.ackedUnsynced.CompareAndSwap(old, end) {
 			return
 		}
+	}
+}
+
+func (p *Partition) hasParkedFetch() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.mu.parked.head != nil
+}
+
+// syncAckedWrites requests the sync that an append has left to the periodic flush.
+func (p *Partition) syncAckedWrites() {
+	if end := p.ackedUnsynced.Load(); end > 0 && p.log.SyncedEnd() < min(end, p.log.End()) {
+		p.env.requestSync(p.log)
 	}
 }

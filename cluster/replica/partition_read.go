@@ -362,6 +362,7 @@ func (p *Partition) Park(w *Waiter, seen int64) {
 		enough = w.need.Add(-fresh) <= 0 || enough
 	}
 	p.mu.Unlock()
+	p.syncAckedWrites()
 	if enough {
 		w.Fire()
 	}

@@ -130,10 +130,22 @@ func TestWithFsyncNothingIsCommittedBeforeTheSync(t *testing.T) {
 	}
 }
 
-func TestWithFsyncAnAppendThatNobodyAwaitsIsSyncedToo(t *testing.T) {
+func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 	b := newBench(t, true)
-	if _, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime}); err != nil || b.syncs.Load() != 1 {
-		t.Errorf("%v, %d syncs were asked for; want one", err, b.syncs.Load())
+	write := func() {
+		if _, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	park := func() {
+		w := &Waiter{Wake: func() {}}
+		w.Arm(1, 1)
+		b.Park(w, b.Readable())
+	}
+	for want, step := range []func(){write, park, write} {
+		if step(); b.syncs.Load() != int32(want) {
+			t.Fatalf("%d syncs were requested after step %d", b.syncs.Load(), want)
+		}
 	}
 }
 
