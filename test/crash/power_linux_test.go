@@ -118,7 +118,8 @@ func newTally(t *testing.T) *tally {
 func (c *tally) add(name string, occurred bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.attempted[name]++; occurred {
+	c.attempted[name]++
+	if occurred {
 		c.occurred[name]++
 	}
 }
@@ -132,7 +133,8 @@ func (s *site) cutAtSyncOf(pattern string, machines []*machine) (torn bool) {
 	testkit.Eventually(s.t, "a sync of "+pattern, func() bool {
 		// The files may have changed. They can be examined only while power cannot fail.
 		if polls++; polls%10 == 1 {
-			if s.devices.Disarm(); !disk.Failed() {
+			s.devices.Disarm()
+			if !disk.Failed() {
 				extents = disk.Extents(pattern)
 				s.devices.Arm(blockdev.Trigger{Sectors: 2, Extents: extents}, disksOf(machines)...)
 			}
@@ -151,7 +153,8 @@ func (s *site) cutStartup(at blockdev.Trigger, machines []*machine) bool {
 	s.devices.Arm(at, disksOf(machines)...)
 	s.launch()
 	m.Await("serve clients or lose power", func() bool { return m.disk.Failed() || m.Served() })
-	if s.devices.Disarm(); !m.disk.Failed() {
+	s.devices.Disarm()
+	if !m.disk.Failed() {
 		return false
 	}
 	s.cut(at.Extents, machines...)

@@ -72,7 +72,8 @@ func newMedium(cached bool) *medium { return &medium{pages: pages{}, cached: cac
 func (m *medium) write(p []byte, at int64) {
 	for i := 0; m.cached && i < len(p); i += SectorSize {
 		c := change{at: at + int64(i), after: [SectorSize]byte(p[i:])}
-		if m.pages.read(c.before[:], c.at); c.before != c.after {
+		m.pages.read(c.before[:], c.at)
+		if c.before != c.after {
 			m.volatile = append(m.volatile, c)
 		}
 	}
@@ -119,7 +120,8 @@ func (m *medium) restore(l Loss) (d Damage) {
 		keep[i] = random.Float64() < l.Keep
 	}
 	torn := m.volatileData(l.Tear)
-	if order := random.Perm(len(torn)); len(torn) >= 2 {
+	order := random.Perm(len(torn))
+	if len(torn) >= 2 {
 		keep[torn[order[0]]], keep[torn[order[1]]] = true, false
 	}
 	for i, c := range m.volatile {
