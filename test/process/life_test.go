@@ -251,7 +251,7 @@ func TestOtherDirectoriesServeWithoutTheEmptyOne(t *testing.T) {
 
 // A marker of a clean stop that a later run should have removed says nothing about what that run wrote.
 func TestStaleCleanMarkerSkipsNoRecovery(t *testing.T) {
-	b := proc.New(t, proc.Options{Settings: []string{"karst.flush.interval.ms=3600000"}})
+	b := proc.New(t, proc.Options{Settings: []string{"karst.durability=cache", "karst.flush.interval.ms=3600000"}})
 	b.Start()
 	cl := client(t, b.Addr)
 	create(t, cl, "marked", 1)

@@ -26,7 +26,7 @@ func TestOSOneRestartAfterFailedWriteBacks(t *testing.T) {
 			failWriteBacks(t, end, true)
 		})
 		t.Run("cache "+end.String(), func(t *testing.T) {
-			failWriteBacks(t, end, false, "karst.flush.interval.ms=600000")
+			failWriteBacks(t, end, false, "karst.durability=cache", "karst.flush.interval.ms=600000")
 		})
 	}
 }
