@@ -81,7 +81,8 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 			since = now
 			tick.Wake(js.wakePreparer) // it may have stopped at journalMaxBytes
 		}
-		if poll = nil; js.Files().Length > 0 {
+		poll = nil
+		if js.Files().Length > 0 {
 			poll = time.After(tick.Until(js.o.Mono(), time.Second))
 		}
 	}

@@ -143,7 +143,8 @@ func TestWithFsyncAWriteWithAcks1IsSyncedOnceAFetchWaits(t *testing.T) {
 		b.Park(w, b.Readable())
 	}
 	for want, step := range []func(){write, park, write} {
-		if step(); b.syncs.Load() != int32(want) {
+		step()
+		if b.syncs.Load() != int32(want) {
 			t.Fatalf("%d syncs were requested after step %d", b.syncs.Load(), want)
 		}
 	}

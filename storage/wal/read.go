@@ -121,7 +121,8 @@ func (r *reader) visitCommits(visit func(commit []byte) error) error {
 		} else if err != nil {
 			return err
 		}
-		if first = end; r.format == Pipelined {
+		first = end
+		if r.format == Pipelined {
 			first = int(roundUp(int64(end), BlockSize/SectorSize))
 		}
 	}
