@@ -33,9 +33,8 @@ type segment struct {
 	mu   sync.Mutex // held while the on-disk index is loaded, and while index files are written
 	// closedMax is the largest timestamp of a closed segment, once it is known. mem takes precedence.
 	closedMax atomic.Pointer[files.TimeEntry]
-	peeks     atomic.Int32 // searches that have not loaded the index
-
-	recent atomic.Pointer[recentAppends] // nil until this process appends to the segment
+	recent    atomic.Pointer[recentAppends] // nil until this process appends to the segment
+	peeks     atomic.Int32                  // searches that have not loaded the index
 
 	unsynced      atomic.Bool  // the .log file has unsynced bytes
 	unsyncedBytes atomic.Int64 // an estimate of how many bytes are unsynced
