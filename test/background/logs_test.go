@@ -36,7 +36,7 @@ func (s *site) failsUntilMended(clients effect) {
 
 func syncFails(s *site) {
 	s.start(1)
-	s.createTopic("t", "segment.ms=1")
+	s.createTopic("t", "segment.ms=1", "karst.durability=cache") // otherwise the producer waits for the sync
 	s.segments("t", 1)
 	s.breakDisk(vfs.SyncDir, "/t-0")
 	s.segments("t", 3)
