@@ -162,7 +162,8 @@ func TestConsoleChangesTopics(t *testing.T) {
 	u.await(200, "/?format=json", `"partitions":2,`)
 	u.post(400, page, "do=Clone topic&topic=t")
 	u.post(200, page, "do=Clone topic&topic=twin")
-	u.await(200, "/topic/settings?name=twin&format=csv", "source\nretention.ms,77777777,dynamic topic\nsegment.ms,88888888")
+	u.await(200, "/topic/settings?name=twin&format=csv",
+		"source\nkarst.durability,cache,static broker\nretention.ms,77777777,dynamic topic\nsegment.ms,88888888")
 	u.await(200, "/topics?format=csv", "twin,healthy,2,1,0,")
 	u.expect(400, "/topic/tail?name=t&format=json", "")
 	for _, value := range []string{"value=gone", "kind=hex&value=ff 00&headers=a=b", "key=k&kind=null (tombstone)"} {

@@ -41,11 +41,12 @@ func TestSyncInStepsSurvivesAPowerCut(t *testing.T) {
 		bytes, steps int // steps are write-backs and syncs
 		change       func(*Options)
 	}{
-		"small":       {1000, 1, inSteps},
-		"large":       {45_000, 5 + 4, inSteps},
-		"far behind":  {950_000, 96 + 15, inSteps},
-		"fsync":       {45_000, 1, with(func(c *Config) { c.Fsync = true })},
-		"unsupported": {45_000, 5 + 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
+		"small":          {1000, 1, inSteps},
+		"large":          {45_000, 5 + 4, inSteps},
+		"far behind":     {950_000, 96 + 15, inSteps},
+		"fsync":          {45_000, 5 + 4, with(func(c *Config) { c.Fsync = true })},
+		"flush.messages": {45_000, 1, with(func(c *Config) { c.FlushMessages = 1000 })},
+		"unsupported":    {45_000, 5 + 1, func(o *Options) { o.FS = wholeSyncsOnly{o.FS} }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(10) {

@@ -22,6 +22,7 @@ func TestFollowerWithOtherRecordsOfTheSameEpochIsCopiedAgain(t *testing.T) {
 	s.leaveAlone(1)
 	s.Broker(2).Kill()
 	s.Broker(3).Kill()
+	s.Broker(3).ReplayJournal()
 	rewriteLastRecord(t, filepath.Join(s.partitionDir(), "00000000000000000000.log"), "precious", "replaced")
 	s.MustKctl("cluster", "recover", "--data", s.Broker(3).Data, "--yes")
 	for i, b := range s.Brokers[:2] {

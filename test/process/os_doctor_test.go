@@ -3,7 +3,6 @@
 package process
 
 import (
-	"path/filepath"
 	"strings"
 	"testing"
 
@@ -18,8 +17,8 @@ func TestOSDoctorNamesAnOfflineDirectory(t *testing.T) {
 	cl := client(t, c.Broker(1).Addr)
 	produce(t, cl, "t", 0, 10, 20)
 	b := c.Broker(2)
-	logs := filepath.Join(b.Data, "log")
-	s := attach(t, b, "-P", filepath.Join(logs, "t-0", "00000000000000000000.log"), "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO")
+	b.AwaitJournal(func() { produce(t, cl, "t", 0, 1, 20) })
+	logs, s := b.LogDir(), failSyncs(t, b, "t")
 	produce(t, cl, "t", 10, 20, 20)
 	b.Await("take the directory offline", func() bool { return strings.Contains(b.Log(), "input/output error") })
 	s.detach()

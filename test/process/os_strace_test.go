@@ -163,25 +163,39 @@ func TestOSSendfileForLargeSpansAndCopiesForSmall(t *testing.T) {
 	}
 }
 
+// failSyncs makes the syncs of a topic's first segment fail, and those of the journal, which must be
+// in use.
+func failSyncs(t *testing.T, b *proc.Broker, topic string) *strace {
+	paths, err := filepath.Glob(filepath.Join(b.LogDir(), "karst.journal-*"))
+	noErrors(t, err)
+	args := []string{"-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO"}
+	for _, path := range append(paths, filepath.Join(b.LogDir(), topic+"-0", "00000000000000000000.log")) {
+		args = append(args, "-P", path)
+	}
+	return attach(t, b, args...)
+}
+
 // The first sync that fails takes the directory offline until a restart: nothing that was not synced is acknowledged, and
 // a second sync, which might succeed without the data, is not tried.
 func TestOSFailedSyncTakesTheDirectoryOffline(t *testing.T) {
 	testkit.NeedsRoot(t)
+	t.Run("journal", func(t *testing.T) { failSyncOfARecord(t, 100) })
+	t.Run("segment", func(t *testing.T) { failSyncOfARecord(t, 500_000) })
+}
+
+func failSyncOfARecord(t *testing.T, size int) {
 	b := proc.New(t, proc.Options{})
 	b.Start()
 	cl := client(t, b.Addr)
-	create(t, cl, "synced", 1, "karst.durability", "fsync")
+	create(t, cl, "synced", 1)
 	w := dial(t, b.Addr)
 	acked := uint64(0)
-	for ; acked < 50; acked++ {
-		if err := w.produce("synced", oneRecord(value(acked, 100))); err != nil {
-			t.Fatal(err)
-		}
-	}
-	logs := filepath.Join(b.Data, "log")
-	segment := filepath.Join(logs, "synced-0", "00000000000000000000.log")
-	s := attach(t, b, "-P", segment, "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO")
-	if err := w.produce("synced", oneRecord(value(acked, 100))); err != kerr.KafkaStorageError {
+	b.AwaitJournal(func() {
+		noErrors(t, w.produce("synced", oneRecord(value(acked, 100))))
+		acked++
+	})
+	logs, s := b.LogDir(), failSyncs(t, b, "synced")
+	if err := w.produce("synced", oneRecord(value(acked, size))); err != kerr.KafkaStorageError {
 		t.Fatalf("a record whose sync failed: %v, want KAFKA_STORAGE_ERROR", err)
 	}
 	s.detach() // the disk works again; nobody asks it

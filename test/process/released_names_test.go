@@ -25,7 +25,8 @@ func TestReleasedNamesStillExist(t *testing.T) {
 			t.Errorf("the test does not find %q in the released binary", sample)
 		}
 	}
-	delete(old, "metric karst_request_bytes counter") // both removals are in the changelog
+	delete(old, "setting broker karst.journal.min.partitions") // these removals are in the changelog
+	delete(old, "metric karst_request_bytes counter")
 	delete(old, "metric karst_internal_request_bytes counter")
 	for name := range old {
 		if !current[name] {

@@ -104,6 +104,7 @@ func (s worseDisk) rot(path, value string) {
 // that it had any. It then writes x.
 func (s worseDisk) emptyWithoutATrace() {
 	s.Broker(3).Kill()
+	s.Broker(3).ReplayJournal()
 	s.MustShell(fmt.Sprintf("cd '%s' && rm *-checkpoint && : >t-0/00000000000000000000.log", s.logDir()))
 	s.Broker(3).Start()
 	s.write("t", "x")
@@ -284,7 +285,7 @@ func TestFormerReplicaKeepsWhatAnUnknowingLeaderLacks(t *testing.T) {
 
 func TestDamagedJournalOfAReplicaLosesNothing(t *testing.T) {
 	s := worseDisk{losing(t, 3)}
-	s.place("first", "3")
+	s.place("first", "3,1,2")
 	s.place("t", "3,1,2", "min.insync.replicas=2")
 	values := "a b"
 	for _, repairs := range []int{0, 2} {
