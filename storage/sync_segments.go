@@ -81,12 +81,6 @@ func (q *syncQueue) withdraw(s *slot) bool {
 	return true
 }
 
-func (q *syncQueue) empty() bool {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	return len(q.mu.waiting) == 0
-}
-
 // takeAll empties the queue, so that one sync of the whole file system can serve all waiting logs.
 // It does so only if their number reaches the threshold many, and no such sync is running. The
 // caller calls endSharedSync when it is done.

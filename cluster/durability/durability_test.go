@@ -76,7 +76,9 @@ func TestTopicIsSyncedOnlySinceItsChangeToFsync(t *testing.T) {
 }
 
 func TestClaim(t *testing.T) {
-	only := func(byDefault bool, topic string) Topics { return Topics{byDefault, map[string]bool{topic: !byDefault}} }
+	only := func(byDefault bool, topic string) Topics {
+		return Topics{byDefault, map[string]bool{topic: !byDefault}}
+	}
 	for name, x := range map[string]struct {
 		own             map[string]string // of topic a
 		stored          Topics
