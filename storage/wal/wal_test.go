@@ -47,7 +47,7 @@ func read(t testing.TB, format Format, file []byte) (commits []string, corrupt *
 func readFile(t testing.TB, fsys vfs.FS, path string, format Format) (commits []string, corrupt *files.CorruptError) {
 	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err == nil {
-		defer f.Close()
+		defer func() { _ = f.Close() }()
 		corrupt, err = Read(f, format, someID, func(c []byte) error {
 			commits = append(commits, string(c))
 			return nil
@@ -65,7 +65,7 @@ func TestCommitsOnTheRealFileSystem(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer f.Close()
+	defer func() { _ = f.Close() }()
 	if err := Zero(f, 0, zeroStep+BlockSize); err != nil {
 		t.Fatal(err)
 	}
