@@ -16,6 +16,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/wal"
 )
 
@@ -102,15 +103,7 @@ func (j *journal) load(readOnly bool) error {
 	}
 	// The process may have been killed between a write and its sync. Raft will report these entries
 	// as stored, so a power loss must no longer remove them.
-	return syncFile(j.fs, j.path())
-}
-
-func syncFile(fsys vfs.FS, path string) error {
-	f, err := fsys.OpenFile(path, os.O_WRONLY, 0)
-	if err != nil {
-		return err
-	}
-	return errors.Join(f.Sync(), f.Close())
+	return files.Sync(j.fs, j.path())
 }
 
 // readLink returns the zero link if there is no journal to replay.
