@@ -14,7 +14,7 @@ import (
 
 // commitsInFlight is how many commits of a journal may run at a time. With two, a request seldom
 // waits for a commit that began before it. More would use up the requests that a cloud volume allows.
-var commitsInFlight = 2
+const commitsInFlight = 2
 
 // journalScheduler runs the journal of one directory. Each commit takes all waiting logs, and passes
 // those that the journal declines on to the syncScheduler's workers. sync_journal_files.go prepares
