@@ -81,7 +81,9 @@ func (sc *syncScheduler) flush(slots []*slot, many bool) {
 	var small, others []*slot
 	for _, s := range slots {
 		switch l := sc.table.logOf(s); {
-		case l == nil || l.OldestUnsynced().IsZero() && l.SyncedEnd() == l.End():
+		case l == nil:
+		case l.OldestUnsynced().IsZero() && l.SyncedEnd() == l.End():
+			sc.reportSync(l, nil) // somebody else may have completed a sync that had failed
 		case s.uncovered() <= largeSyncBytes && (many || l.Config().Fsync):
 			small = append(small, s)
 		default:
