@@ -178,14 +178,26 @@ func (sc *syncScheduler) runWorker(ctx context.Context, q *syncQueue) {
 }
 
 func (sc *syncScheduler) syncOne(s *slot) {
-	if s.beginSync() && s.wrote.Load() <= turns.MinStep { // a larger sync takes turns
-		defer sc.dir.queue.Urgent()()
+	if s.beginSync() {
+		defer sc.announce(s.wrote.Load())()
 	}
 	l := sc.table.logOf(s)
 	if l != nil {
 		_ = sc.syncSegments(s, l) // afterSync schedules the retry
 	}
 	s.afterSync(l)
+}
+
+// announce tells the disk's queue that a client waits for a sync of the given size. A sync of medium
+// size takes turns like a background sync: the disk keeps up, so small writes can go first.
+func (sc *syncScheduler) announce(bytes int64) (done func()) {
+	switch {
+	case bytes <= turns.MinStep:
+		return sc.dir.queue.Urgent()
+	case bytes > backlogBytes/2:
+		return sc.dir.queue.Awaited()
+	}
+	return func() {}
 }
 
 // syncSegments syncs the log l of a slot, and reports the outcome. A failed sync takes the

@@ -3,7 +3,7 @@
 // One sync of a large backlog would put all its bytes into the queue at once, and a commit of the
 // metadata log would wait behind them. The kernel's I/O priorities do not help, because the queue
 // of a rented volume lies beyond the kernel. So background work takes turns here, in small steps.
-// Package turns has the rules. What a client waits for takes no turn, and only announces itself.
+// Package turns has the rules. What a client waits for only announces itself, unless it is large.
 //
 // A Queue runs no goroutine between calls.
 package diskqueue
@@ -69,6 +69,15 @@ func (q *Queue) Urgent() (done func()) {
 	defer q.mu.Unlock()
 	q.mu.disk.ClientBegins()
 	return func() { q.change(func(now time.Time) { q.mu.disk.ClientEnds(began, now) }) }
+}
+
+// Awaited is Urgent for a sync that takes turns, and needs all of the disk's throughput.
+func (q *Queue) Awaited() (done func()) {
+	if q == nil {
+		return func() {}
+	}
+	q.change(func(time.Time) { q.mu.disk.AwaitedSyncBegins() })
+	return func() { q.change(func(time.Time) { q.mu.disk.AwaitedSyncEnds() }) }
 }
 
 // Behind reports whether the syncs need all of the disk's time.

@@ -2,13 +2,15 @@
 // package diskqueue does the waiting and the I/O.
 //
 // A disk serves requests roughly in their order of arrival, so a request can go first only if few
-// others are there. Four rules see to that:
+// others are there. These rules see to that:
 //
 //  1. Each class of work has at most a window of bytes in flight, which is a few milliseconds of
 //     the disk's time. It is much larger while no client waits for the disk.
 //  2. No turn begins while a client waits for the disk, but for at most an eighth of the time.
 //  3. While the syncs are behind, each other class works for only a quarter of the time.
 //  4. No class waits for another one to finish, so each has a share however busy the others are.
+//  5. While a client waits for a large sync, the syncs have a larger window and are exempt from
+//     rule 2, because the disk's throughput limits that client.
 package turns
 
 import "time"
@@ -31,6 +33,8 @@ const (
 	// The window is quietFactor times as large when no client has waited for quietAfter.
 	quietAfter  = 10 * time.Second
 	quietFactor = 8
+	// The window of the syncs is awaitedFactor times as large while a client waits for one of them.
+	awaitedFactor = 4
 	// Background work yields to clients for one part in yieldShare of the time, and saves up at most
 	// longestYield of that.
 	yieldShare   = 8
@@ -68,6 +72,7 @@ type Disk struct {
 	restEnds [Classes]time.Time
 
 	syncsBegan, syncEnded time.Time // of the syncs without a pause, and of their last turn
+	awaitedSyncs          int       // how many large syncs have a waiting client
 
 	clients    int       // how many are waiting for the disk
 	lingerEnds time.Time // of the last client
@@ -90,6 +95,14 @@ func (d *Disk) ClientEnds(began, now time.Time) {
 	d.clients--
 	d.lingerEnds = now.Add(min(now.Sub(began), longestLinger))
 }
+
+// AwaitedSyncBegins notes that a client waits for a large sync, until AwaitedSyncEnds.
+func (d *Disk) AwaitedSyncBegins() { d.awaitedSyncs++ }
+
+// AwaitedSyncEnds notes the end of that wait.
+func (d *Disk) AwaitedSyncEnds() { d.awaitedSyncs-- }
+
+func (d *Disk) awaited(c Class) bool { return c == Sync && d.awaitedSyncs > 0 }
 
 func (d *Disk) quiet(now time.Time) bool {
 	return d.clients == 0 && now.Sub(d.lingerEnds) >= quietAfter
@@ -117,8 +130,10 @@ func (d *Disk) Begin(r Request, now time.Time) (t Turn, retry time.Duration, ok 
 	if rest := d.restEnds[r.Class].Sub(now); rest > 0 {
 		return Turn{}, rest, false
 	}
-	if pause := d.yield(now); pause > 0 {
-		return Turn{}, pause, false
+	if !d.awaited(r.Class) {
+		if pause := d.yield(now); pause > 0 {
+			return Turn{}, pause, false
+		}
 	}
 	if r.Class == Sync && !d.syncing(now) {
 		d.syncsBegan = now
@@ -133,6 +148,8 @@ func (d *Disk) fit(r Request, now time.Time) (Turn, bool) {
 	room := w.bytes
 	if d.quiet(now) {
 		room *= quietFactor
+	} else if d.awaited(r.Class) {
+		room *= awaitedFactor
 	}
 	// Only the syncs take the other classes' queues for the disk's latency. So their window grows,
 	// and those of the others shrink. If all did, each would drive up the others without end.

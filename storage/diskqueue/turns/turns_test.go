@@ -19,6 +19,31 @@ func TestAHungClientHoldsATurnBackOnlyBriefly(t *testing.T) {
 	}
 }
 
+func TestOnlyAwaitedSyncsDoNotYieldToClients(t *testing.T) {
+	d := New(1)
+	d.ClientBegins()
+	d.AwaitedSyncBegins()
+	for class, want := range map[Class]bool{Sync: true, Replay: false, Upkeep: false} {
+		if _, _, ok := d.Begin(Request{Class: class, Bytes: 1}, start); ok != want {
+			t.Errorf("class %d: granted %t", class, ok)
+		}
+	}
+}
+
+func TestAwaitedSyncsTakeLargerSteps(t *testing.T) {
+	d, r := New(4), Request{Class: Sync, Bytes: MaxStep}
+	d.windows[Sync].probed(2*time.Millisecond, start)
+	d.ClientBegins()
+	d.ClientEnds(start, start)
+	usual, _ := d.fit(r, start)
+	d.AwaitedSyncBegins()
+	awaited, _ := d.fit(r, start)
+	d.AwaitedSyncEnds()
+	if after, _ := d.fit(r, start); awaited.Bytes != awaitedFactor*usual.Bytes || after.Bytes != usual.Bytes {
+		t.Errorf("steps of %d, %d and %d bytes", usual.Bytes, awaited.Bytes, after.Bytes)
+	}
+}
+
 func TestOtherWorkRestsWhileTheSyncsAreBehind(t *testing.T) {
 	for syncing, want := range map[time.Duration]time.Duration{0: 0, behindAfter: restFactor * time.Millisecond} {
 		d, r, now := New(1), Request{Class: Upkeep, Bytes: 1}, start.Add(syncing)
