@@ -21,7 +21,7 @@ import (
 )
 
 // The tagged fields of package protocol.
-const aheadTag, runTag = 10005, 10006
+const syncNowTag, aheadTag, runTag = 10003, 10005, 10006
 
 // aheadLeader is a leader that lets fetches wait on both lanes.
 type aheadLeader struct {
@@ -29,6 +29,7 @@ type aheadLeader struct {
 	main, bulk fakeLeader
 	grant      partition.Grant // the last one
 	drained    atomic.Bool     // what the follower's connections report
+	syncNow    bool            // responses ask for a sync, as with karst.durability=fsync
 }
 
 // followerConn is the follower's end of a pipe. A write blocks until the leader reads it.
@@ -90,6 +91,9 @@ func (l *aheadLeader) send(lane fakeLeader, run, offset, after int64) int64 {
 	p, resp := kmsg.NewFetchResponseTopicPartition(), aheadAnswer(after)
 	p.RecordBatches = keyed(lane.t, offset, "k", "v", 0)
 	p.UnknownTags.Set(runTag, binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, uint64(run)), uint64(offset)))
+	if l.syncNow {
+		p.UnknownTags.Set(syncNowTag, nil)
+	}
 	resp.Topics = []kmsg.FetchResponseTopic{{TopicID: l.get("t", 0).TopicID(), Partitions: []kmsg.FetchResponseTopicPartition{p}}}
 	lane.answer(0, resp)
 	synctest.Wait()
@@ -102,10 +106,21 @@ func (l *aheadLeader) sync() {
 	}
 }
 
-// The topic has karst.durability=fsync, so the leader has no use for an earlier acknowledgement.
+// The follower's own setting is fsync, which the leader's need not be during an upgrade.
+func TestSmallWriteIsAcknowledgedImmediatelyIfTheLeaderNeedsNoSync(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		l.send(l.main, l.grant.Run, 0, 0)
+		if offset := l.nextGrant(); offset != 1 {
+			t.Errorf("the first request fetches from offset %d", offset)
+		}
+	})
+}
+
 func TestSmallWriteIsAcknowledgedByTheReportOfItsSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
+		l.syncNow = true
 		l.send(l.main, l.grant.Run, 0, 0)
 		l.send(l.main, l.grant.Run, 1, 0)
 		l.sync()
