@@ -396,6 +396,16 @@ func TestGrowthThatBrokersReportNeedsNoSecondLook(t *testing.T) {
 	}
 }
 
+func TestAllocationOfAJournalAfterStartupIsNoGrowth(t *testing.T) {
+	s := sound()
+	s.Growth, s.Later = true, sound()
+	s.Later.Taken = s.Taken.Add(time.Second)
+	usable(50*gib - 32<<20)(s.Later)
+	if found := texts(s, "disk-filling"); found != nil {
+		t.Errorf("%q", found)
+	}
+}
+
 func TestForecastEndsWhereProducersAreRefused(t *testing.T) {
 	s := sound()
 	s.Growth = true
