@@ -7,7 +7,6 @@ import (
 	"github.com/karstlog/karst/cluster"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
-	"github.com/karstlog/karst/internal/vfs"
 )
 
 // How followers fetch is what the settings say, each in its place.
@@ -20,7 +19,7 @@ func TestFollowersFetchAsConfigured(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := (&Node{o: Options{Config: b, FS: vfs.NewMem(1)}, cluster: &cluster.Cluster{}}).replicaOptions()
+	got := (&Node{o: Options{Config: b}, cluster: &cluster.Cluster{}}).replicaOptions()
 	want := replica.FetchSettings{
 		MaxWait: 123 * time.Millisecond, MinBytes: 7, MaxBytes: 4321, MaxResponseBytes: 8765, MaxBackoff: 37 * time.Millisecond, Timeout: 20 * time.Second,
 	}
