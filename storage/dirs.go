@@ -84,10 +84,23 @@ type LogInfo struct {
 // directory that cannot be used is offline; it is an error if all are, if one belongs to another cluster or node
 // (*ForeignDirError), or if another process has one (vfs.ErrLocked).
 func OpenDirs(o DirsOptions) (*Dirs, error) {
-	o.setDefaults()
 	if len(o.Paths) == 0 {
 		return nil, errors.New("no log directory is configured")
 	}
+	d := newDirs(o)
+	st := startup{env: &d.env, unaccounted: d.unaccounted}
+	if err := st.run(); err != nil {
+		for _, dir := range d.dirs {
+			dir.unlock()
+		}
+		return nil, err
+	}
+	d.metrics = newDirsMetrics(d)
+	return d, nil
+}
+
+func newDirs(o DirsOptions) *Dirs {
+	o.setDefaults()
 	d := &Dirs{
 		o: o, incarnation: o.Incarnation,
 		cache:         commitlog.NewFileCache(o.MaxOpenFiles),
@@ -107,15 +120,7 @@ func OpenDirs(o DirsOptions) (*Dirs, error) {
 	for _, path := range o.Paths {
 		d.dirs = append(d.dirs, newDirectory(d, path))
 	}
-	st := startup{env: &d.env, unaccounted: d.unaccounted}
-	if err := st.run(); err != nil {
-		for _, dir := range d.dirs {
-			dir.unlock()
-		}
-		return nil, err
-	}
-	d.metrics = newDirsMetrics(d)
-	return d, nil
+	return d
 }
 
 // Found lists the partitions that were on disk at start and are not deleted or set aside since, in order.

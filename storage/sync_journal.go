@@ -2,12 +2,10 @@ package storage
 
 import (
 	"context"
-	"fmt"
 	"sync"
 	"sync/atomic"
 
 	"github.com/karstlog/karst/internal/tick"
-	"github.com/karstlog/karst/storage/dirstate"
 	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/storage/journal"
 )
@@ -149,28 +147,4 @@ func (js *journalScheduler) release(tp files.TopicPartition) error {
 		err = js.Release(name)
 	}
 	return err
-}
-
-// recoverWrites deals with the writes that the last run has left unfinished: its journal, and its
-// failed write-backs. It returns the state of the directory after that. It goes around the
-// diskWatch, because it expects I/O errors that do not mean that the disk is failing now.
-func (dir *directory) recoverWrites(last *dirstate.State) (*dirstate.State, error) {
-	if !journal.Exists(last.Entries) {
-		if last.WritesFailed(dir.o.FS) {
-			return last, last.DiscardWriteErrors(dir.o.FS)
-		}
-		return last, nil
-	}
-	dir.o.Logger.Info("replaying the journal", "dir", dir.path)
-	damage, err := journal.Recover(dir.o.FS, dir.path, last)
-	if err != nil {
-		if diskFault(err) { // the kernel reports a lost write only once
-			dir.writeFailureMarks()
-		}
-		return nil, fmt.Errorf("failed to replay the journal: %w", err)
-	}
-	for _, bad := range damage {
-		dir.o.Logger.Error("the journal is corrupt; recovered its readable entries and kept the file", "err", bad)
-	}
-	return dir.loadState()
 }

@@ -87,17 +87,25 @@ func TestClusterRollsBackToThePreviousReleaseAfterACrash(t *testing.T) {
 	for _, b := range c.Brokers {
 		awaitMetadataJournal(b)
 	}
-	c.MustKctl("topic", "create", "newest")
+	cl := client(t, c.Brokers[0].Addr)
+	c.MustKctl("topic", "create", "newest", "--partitions", "1")
+	produce(t, cl, "newest", 0, 10, 10)
+	c.MustKctl("topic", "create", "busy", "--partitions", "1")
+	for _, b := range c.Brokers {
+		b.AwaitJournal(func() { produce(t, cl, "busy", 0, 1, 10) })
+	}
 	c.Kill()
 	for _, b := range c.Brokers {
 		demandRefusalOfTheJournal(t, b, released)
 	}
 
-	c.Start()
-	for _, b := range c.Brokers {
+	for _, b := range c.Brokers { // one at a time, so that none has a quorum
+		from := len(b.Log())
+		b.Launch()
+		b.Await("wait for a quorum", func() bool { return strings.Contains(b.Log()[from:], "broker is not ready yet") })
 		b.Stop()
 	}
 	c.SetBinary(released)
 	c.Start()
-	demandText(t, c.MustKctl("topic", "list"), "newest")
+	demandNumbers(t, read(t, c.Brokers[0].Addr, "newest"), 10)
 }
