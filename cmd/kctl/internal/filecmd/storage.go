@@ -147,7 +147,13 @@ func storageVerify(s *ui.Session, c *cli.Context) ([]verifyResult, error) {
 	}
 	s.Say("%s, %s, %s to rebuild", humanize.Count(len(out), "partition"), humanize.Count(damaged, "corrupt region"),
 		humanize.Count(repairable, "file"))
-	if damaged > 0 || repairable+len(pending) > 0 && c.Bool("strict") {
+	if damaged == 0 && repairable+len(pending) > 0 && c.Bool("strict") {
+		return out, &exit.Error{
+			Status: exit.Unhealthy, Text: "verification found problems, but no corrupt records",
+			Advice: "start the broker, which replays the journal and rebuilds the files",
+		}
+	}
+	if damaged > 0 {
 		return out, &exit.Error{
 			Status: exit.Unhealthy, Text: "verification found problems",
 			Advice: "back up the data before you repair it; run `kctl log dump FILE` to inspect a corrupt file, or " +
