@@ -188,6 +188,7 @@ func (n *node) start() {
 	n.raftTerm, n.raftLeader, n.leadTerm, n.leads = 0, nil, 0, false
 	n.waiters = map[uint64]func([]error, error){}
 	n.incarnation, n.confirmed = n.w.newID(), false
+	n.diskStall.Store(nil) // a new process has not yet seen a write stall
 	n.chooseDurability()
 	n.cache = commitlog.NewFileCache(64)
 	n.openJournal()

@@ -146,7 +146,8 @@ func (w injector) unclean(p part, c cast) {
 	c.leader.fetchesFrom = w.now + 2*time.Second
 	w.play(400*time.Millisecond, wait, wait, wait, starts(c.leader), func() {
 		t, ok := w.newest().TopicByID(p.topic)
-		if !ok {
+		b, registered := w.newest().Broker(c.leader.id)
+		if !ok || registered && b.Draining { // another fault may be restarting the broker
 			return
 		}
 		m := &t.Partitions[p.index]
