@@ -110,9 +110,10 @@ func (l *aheadLeader) sync() {
 func TestSmallWriteIsAcknowledgedImmediatelyIfTheLeaderNeedsNoSync(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := followsAhead(t)
+		sent := time.Now()
 		l.send(l.main, l.grant.Run, 0, 0)
-		if offset := l.nextGrant(); offset != 1 {
-			t.Errorf("the first request fetches from offset %d", offset)
+		if offset := l.nextGrant(); offset != 1 || time.Since(sent) > 0 {
+			t.Errorf("the first request fetches from offset %d after %v", offset, time.Since(sent))
 		}
 	})
 }
