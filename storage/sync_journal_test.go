@@ -362,6 +362,8 @@ func TestSegmentThatLostSyncedBytesIsDamaged(t *testing.T) {
 	for name, harm := range map[string]func(*rig){
 		"shortened": func(r *rig) { r.edit(segment, func([]byte) []byte { return nil }) },
 		"removed":   func(r *rig) { r.must(r.disk.Remove(segment)) },
+		// Every batch header survives, so only a checksum shows the loss.
+		"shortened inside the last batch": func(r *rig) { r.shorten(segment, 2) },
 	} {
 		r := newRig(t, 1)
 		d, logs := r.journaled(2, 5)

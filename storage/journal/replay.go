@@ -23,8 +23,8 @@ const replayBufferBytes = 16 << 20
 // what a segment seems to have, because the page cache may show bytes that a failed sync has
 // dropped.
 //
-// If a segment lacks bytes that the journal does not have, Replay raises the log's recovery point
-// above them. Recovery then takes them for damage, as they are, and not for a torn tail.
+// If a segment is missing bytes that the journal does not have, Replay raises the log's recovery
+// point above them. Recovery then reports corruption instead of truncating an incomplete write.
 //
 // Of a damaged journal, Replay salvages what it can. A lost commit may have held a release, so it
 // then writes only to a log's last segment, and never over other bytes.
@@ -190,8 +190,8 @@ func (r *replay) sync(disk vfs.Disk) error {
 func (r *replay) recordLosses() error {
 	ends := map[files.TopicPartition]int64{}
 	for _, s := range r.order {
-		if r.salvaging() && !s.skipped && !s.lost {
-			if err := r.findHole(s); err != nil {
+		if s.lost || r.salvaging() && !s.skipped {
+			if err := r.exposeHole(s); err != nil {
 				return err
 			}
 		}
@@ -213,10 +213,27 @@ func (r *replay) recordLosses() error {
 	return files.WriteCheckpoint(r.fs, path, ends)
 }
 
-// findHole notes whether the bytes of a lost commit are missing inside a salvaged segment.
-func (r *replay) findHole(s *segmentReplay) error {
-	return commitlog.WalkFile(r.fs, s.path, s.base, func(pos int64, _ batch.Batch, bad error) error {
-		s.lost = s.lost || bad != nil && pos < s.size
+// exposeHole looks for missing bytes inside a segment, and ensures that recovery notices them.
+// Below the recovery point, recovery reads only the batch headers after the last index entry. It
+// would accept a batch whose header is intact but whose records are missing, so exposeHole erases
+// that header and removes the index.
+func (r *replay) exposeHole(s *segmentReplay) error {
+	hole := s.size
+	if err := commitlog.WalkFile(r.fs, s.path, s.base, func(pos int64, _ batch.Batch, bad error) error {
+		if bad != nil {
+			hole = min(hole, pos)
+		}
 		return nil
-	})
+	}); err != nil || hole == s.size {
+		return err
+	}
+	s.lost = true
+	f, err := r.fs.OpenFile(s.path, os.O_RDWR, 0)
+	if err != nil {
+		return err
+	}
+	_, err = f.WriteAt(make([]byte, batch.HeaderSize), hole)
+	dir := filepath.Dir(s.path)
+	return errors.Join(err, f.Sync(), f.Close(),
+		ignoreMissing(r.fs.Remove(files.SegmentPath(dir, s.base, files.SuffixIndex))), r.fs.SyncDir(dir))
 }
