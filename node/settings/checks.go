@@ -103,10 +103,6 @@ func (l *loader) checkLiteral(name string) {
 // refuseUnmetStorageSettings refuses settings that ask for a storage location or a retention which
 // Karst would not provide.
 func (l *loader) refuseUnmetStorageSettings() {
-	if name := "karst.delete.grace"; strings.ContainsAny(l.value(name), "123456789") {
-		l.refuseAtFirstStart("topic deletion has no grace period; remove this setting, and protect topics with ACLs "+
-			"or delete.topic.enable=false", name)
-	}
 	if name := "confluent.tier.enable"; l.isTrue(name) {
 		l.refuseAtFirstStart("this setting does not enable tiered storage in Karst; set "+name+"=false, and use "+
 			"karst.store and remote.storage.enable instead",

@@ -266,7 +266,6 @@ func TestSettingsThatMisplaceClientsOrDataAreRefused(t *testing.T) {
 		"broker.rack=a # zone":                                   "write broker.rack=a and",
 		"advertised.listeners=PLAINTEXT://_{HOSTNAME_COMMAND}:1": "_{HOSTNAME_COMMAND} is not expanded",
 		"advertised.listeners=PLAINTEXT://<your-ip>:1":           "<your-ip> is not expanded",
-		"karst.delete.grace=60000":                               "no grace period",
 		"remote.log.storage.system.enable=true":                  "no object store is configured",
 		"log.retention.hours.per.topic=audit:9000":               "set retention.ms",
 		"zookeeper.connect=z\ndefault.replication.factor=3":      "karst.bootstrap.expect=3",
