@@ -145,8 +145,9 @@ func (p *produce) prepareResponse(r *protocol.ProduceRequest) {
 func (p *produce) appendAllPartitions(r *protocol.ProduceRequest) {
 	p.findPartitions(r)
 	p.appendWithHelpers(r)
-	left := p.waits[:0]
+	left, appended := p.waits[:0], 0
 	for i := range p.waits {
+		appended += int(p.waits[i].bytes)
 		if w := &p.waits[i]; w.err != nil {
 			p.refuse(w.err, w.partition, w.result)
 		} else if w.End > 0 {
@@ -155,6 +156,7 @@ func (p *produce) appendAllPartitions(r *protocol.ProduceRequest) {
 			p.countWrite(w)
 		}
 	}
+	p.call.CountProduced(appended)
 	clear(p.waits[len(left):])
 	p.waits = left
 }

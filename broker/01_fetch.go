@@ -206,6 +206,7 @@ func (f *fetch) readAndAnswerOrPark() (reuse bool) {
 	}
 	f.markFinished()
 	f.api.quotas.chargeFetchedBytes(f.call, bytes)
+	f.call.CountConsumed(bytes)
 	if f.version <= lastConverted && bytes > 0 {
 		f.beginConversion(bytes, usualRecordBytes)
 		defer f.endConversion()
@@ -460,6 +461,7 @@ func (f *fetch) waitForMoreBytes(missing int) {
 		return
 	}
 	f.timed = true
+	f.call.MayWaitUntil(f.deadline)
 	after := min(time.Until(f.deadline), f.api.check)
 	if f.timer == nil {
 		f.timer = time.AfterFunc(after, f.onTimer)

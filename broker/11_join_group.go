@@ -49,6 +49,7 @@ func (h *groupAPI) joinGroup(c *protocol.Call, req *kmsg.JoinGroupRequest) {
 		h.replyJoinError(c, req, &batch.TooLargeError{Size: size, Max: maxJoinBytes})
 		return
 	}
+	c.MayWaitIndefinitely() // for the other members to join
 	h.sendToCoordinator(req.Group, r, func(a group.Answer, err error) {
 		if err != nil {
 			h.replyJoinError(c, req, err)

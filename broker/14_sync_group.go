@@ -39,5 +39,6 @@ func (h *groupAPI) syncGroup(c *protocol.Call, req *kmsg.SyncGroupRequest) {
 		answer(nil, err)
 		return
 	}
+	c.MayWaitIndefinitely() // for the leader's assignments
 	h.sendToCoordinator(req.Group, r, answer)
 }

@@ -48,7 +48,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 				continue
 			}
 			left.Add(1)
-			h.deleteRecordsBefore(t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
+			h.deleteRecordsBefore(c, t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
 				func(low int64, err error) {
 					a.LowWatermark, a.ErrorCode = low, refuseIn(c, t.Topic, err)
 					done()
@@ -60,7 +60,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 
 // deleteRecordsBefore advances the log start offset of one partition, and calls done exactly once
 // with the result.
-func (h *offsetsAPI) deleteRecordsBefore(topic string, q *kmsg.DeleteRecordsRequestTopicPartition,
+func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg.DeleteRecordsRequestTopicPartition,
 	timeout time.Duration, done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
@@ -82,7 +82,10 @@ func (h *offsetsAPI) deleteRecordsBefore(topic string, q *kmsg.DeleteRecordsRequ
 	if h.afterBackup == nil || offset < 0 { // later, the high watermark would cover newer records
 		trim()
 	} else {
-		h.afterBackup(p, trim)
+		h.afterBackup(p, func() {
+			c.MayWaitUntil(time.Now()) // a backup may have postponed the deletion
+			trim()
+		})
 	}
 }
 

@@ -29,6 +29,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 			Memory: c.Memory().Reading,
 		},
 	}
+	c.MayWaitUntil(r.Fetch.Deadline)
 	if throttled { // the acknowledgements still count
 		r.Fetch.MaxRecords = 0
 	}
@@ -62,6 +63,7 @@ func (h *shareAPI) shareFetch(c *protocol.Call, req *kmsg.ShareFetchRequest) {
 			size += r.Bytes
 		}
 		h.quotas.chargeFetchedBytes(c, size)
+		c.CountConsumed(size)
 		c.ReplyShareFetch(h.shareFetchResponse(c, done))
 	})
 	if err != nil {

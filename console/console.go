@@ -121,7 +121,7 @@ func (o Options) metrics(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		lobby.Admit(r.Context())
-	} else if o.Authorize != nil && hasCredentials(r) { // a login adds the findings about security
+	} else if o.Authorize != nil && hasCredentials(r) { // a login adds security findings and user metrics
 		if as, its, status := o.Authorize(r, acl.Describe); status == http.StatusOK {
 			r, login = compat.Unhidden(as), its
 		}

@@ -25,13 +25,19 @@ const patience = time.Minute
 // startNode runs a node in memory until the test ends. settings are name=value.
 func startNode(t testing.TB, fs vfs.FS, sets ...string) *Node {
 	t.Helper()
+	return startNodeWith(t, Options{FS: fs}, sets...)
+}
+
+func startNodeWith(t testing.TB, o Options, sets ...string) *Node {
+	t.Helper()
 	loaded, err := settings.Load(settings.Options{
 		Flags: map[string]string{"listeners": "127.0.0.1:0"}, Sets: append([]string{"karst.http.addr="}, sets...),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := New(Options{Config: loaded.Broker, Static: loaded.Static, Memory: true, FS: fs})
+	o.Config, o.Static, o.Memory = loaded.Broker, loaded.Static, true
+	n := New(o)
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { err = n.Run(ctx) })

@@ -13,9 +13,9 @@ import (
 type API struct {
 	Key, Min, Max int16
 
-	// Serve runs on the connection's reading goroutine. The next request starts when it returns. The call is answered by
-	// Reply, ReplyParts, ReplyProduce, ReplyFetch, NoReply or Fail, then or later. A Serve that waits holds up only the
-	// requests behind it: earlier answers have been written before it is called, unless burst is set.
+	// Serve runs on the connection's reading goroutine. The next request starts when it returns. The
+	// call is answered then or later; see Call. A Serve that waits holds up only the requests behind
+	// it: earlier answers have been written before it is called, unless burst is set.
 	Serve func(*Call)
 
 	// Observe, if set, sees each decoded request with its response, just before Reply sends that.

@@ -10,9 +10,10 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
-// Call is a request in flight. A handler keeps it until it is answered; each call is answered once, by Reply, ReplyParts,
-// ReplyProduce, ReplyFetch, NoReply or Fail, from any goroutine. A second answer is a bug and panics. Answering a call whose
-// connection is gone is not an error: what the answer held is released.
+// Call is a request in flight. A handler keeps it until it is answered; each call is answered once,
+// by Reply, ReplyProduce, ReplyFetch, ReplyShareFetch, NoReply or Fail, from any goroutine. A second
+// answer is a bug and panics. Answering a call whose connection is gone is not an error: what the
+// answer held is released.
 type Call struct {
 	conn           *conn
 	api            *apiEntry
@@ -31,6 +32,8 @@ type Call struct {
 
 	throttle time.Duration
 	holds    int // bytes that the handler keeps until it answers; see Hold
+
+	intendedWait atomic.Int64 // a time.Duration; see MayWaitUntil
 
 	answered atomic.Bool
 	done     bool   // the call is answered; guarded by replies.mu
@@ -100,7 +103,7 @@ func (c *Call) replyEncoded(r kmsg.Response) {
 		return
 	}
 	p.buf = body
-	c.ReplyParts(p)
+	c.answer(r, p)
 }
 
 // ReplyProduce answers a Produce request. The response may be used again when it returns.
@@ -112,7 +115,7 @@ func (c *Call) ReplyProduce(r *ProduceResponse) {
 		throttled.ThrottleTime, r = c.throttle, &throttled
 	}
 	p.buf = AppendProduceResponse(p.buf, c.version, r)
-	c.ReplyParts(p)
+	c.answer(r, p)
 }
 
 // ReplyFetch answers a Fetch request; the response's file ranges belong to the answer from here on. The rest of the
@@ -125,33 +128,30 @@ func (c *Call) ReplyFetch(r *FetchResponse) {
 		throttled.ThrottleTime, r = c.throttle, &throttled
 	}
 	EncodeFetch(c.version, r, p)
-	c.ReplyParts(p)
-}
-
-// ReplyParts answers with a body that the caller has encoded itself, and takes ownership of p. File
-// ranges are read and sent on a goroutine of the connection, never on the caller's.
-func (c *Call) ReplyParts(p *Parts) {
-	c.markAnswered()
-	c.conn.finish(c, p)
+	c.answer(r, p)
 }
 
 // NoReply ends a call that gets no answer: Produce with acks=0.
-func (c *Call) NoReply() {
-	c.markAnswered()
-	c.conn.finish(c, nil)
+func (c *Call) NoReply() { c.answer(nil, nil) }
+
+// answer completes the call with the body p, which is the encoding of resp, and takes ownership of
+// p. File ranges are read and sent on a goroutine of the connection, never on the caller's.
+func (c *Call) answer(resp any, p *Parts) {
+	c.markAnswered(resp)
+	c.conn.finish(c, p)
 }
 
 // Fail closes the connection instead of answering. Earlier responses are still sent if they are complete.
 func (c *Call) Fail(reason error) {
 	c.report([]Refusal{{Code: CodeClosed, Err: reason}})
-	c.markAnswered()
+	c.markAnswered(nil)
 	c.conn.fail(c, reason)
 }
 
 // FailProduce is Fail for a Produce request with acks=0. r is the response that is not sent.
 func (c *Call) FailProduce(r *ProduceResponse, reason error) {
 	c.report(r.refusals())
-	c.markAnswered()
+	c.markAnswered(nil)
 	c.conn.fail(c, reason)
 }
 
@@ -179,10 +179,11 @@ func (c *Call) ReleaseRequest() {
 	c.request = nil
 }
 
-func (c *Call) markAnswered() {
+func (c *Call) markAnswered(resp any) {
 	if c.answered.Swap(true) {
 		panic(fmt.Sprintf("protocol: %s call answered twice", c.api.name))
 	}
+	c.logIfSlow(resp)
 	c.tellWitness(nil)
 	c.ReleaseRequest()
 }

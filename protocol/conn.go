@@ -101,6 +101,7 @@ func (c *conn) run() {
 	_ = c.replies.flush() // best effort; the first error remains the reason
 	c.end(reason)
 	c.late.Wait()
+	c.moveBytesToUser()
 	c.frames.releaseBuffer()
 	c.names.forget()
 	c.loginSlot().Leave()
@@ -219,15 +220,16 @@ func (c *conn) waitForSentResponse() error {
 	}
 }
 
-// sendEarlierResponses writes the responses that must leave before a request of this API begins.
-func (c *conn) sendEarlierResponses(api *API) error {
-	if api.burst {
+// sendEarlierResponses writes the responses that must leave before the call begins.
+func (c *conn) sendEarlierResponses(call *Call) error {
+	if call.api.burst {
 		return nil
 	}
 	err := c.replies.flush()
-	for err == nil && api.inTurn && c.replies.busy() {
+	for err == nil && call.api.inTurn && c.replies.busy() {
 		err = c.waitForSentResponse()
 	}
+	call.MayWaitUntil(time.Now()) // an earlier request that was slow is logged itself
 	return err
 }
 
@@ -246,7 +248,7 @@ func (c *conn) dispatch(f frame) error {
 	c.usage.recordRequest(h.api.Key, h.version, h.clientID)
 	call := &Call{conn: c, api: h.api, version: h.version, corr: h.corr, clientID: h.clientID, received: now, size: len(f.bytes) + 4, body: h.rest}
 	call.frame.Store(f.buf)
-	if err := c.sendEarlierResponses(&h.api.API); err != nil {
+	if err := c.sendEarlierResponses(call); err != nil {
 		call.ReleaseBody()
 		return err
 	}

@@ -383,7 +383,7 @@ func TestLargeAnswersLeaveBeforeTheBurstIsServed(t *testing.T) {
 		}
 		p := NewParts()
 		p.File(newRange(700_000))
-		c.ReplyParts(p)
+		c.answer(nil, p)
 	})
 	_, addr := serve(t, ServerOptions{APIs: []API{route}})
 	c := dial(t, addr)

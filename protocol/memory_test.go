@@ -103,7 +103,7 @@ func TestUnreadResponsesAreBounded(t *testing.T) {
 	route := Route(0, 4, func(c *Call, _ *kmsg.HeartbeatRequest) {
 		p := NewParts()
 		p.Bytes(make([]byte, bodyBytes))
-		c.ReplyParts(p)
+		c.answer(nil, p)
 	})
 	s, addr := serve(t, ServerOptions{APIs: []API{route, metadataRoute()}, Memory: smallBudget(), SendBufferBytes: 64 << 10})
 	healthy := dial(t, addr)
@@ -172,7 +172,7 @@ func TestResponsesAreWholeWithoutWriteBuffers(t *testing.T) {
 			p.File(rangeOf(b))
 			p.Bytes(b)
 		}
-		c.ReplyParts(p)
+		c.answer(nil, p)
 	})
 	var want []byte
 	for _, b := range pieces {

@@ -28,7 +28,7 @@ const headRoom = 4 + 4 + 1
 const maxKeptParts = 64 << 10
 
 // Parts is the body of an answer: bytes and file ranges in the order in which they were added. Its size is known when
-// it is handed over. Make one with NewParts; ReplyParts takes it over.
+// it is handed over. Make one with NewParts; Call.answer takes it over.
 type Parts struct {
 	buf       []byte // headRoom, then all bytes that are not in files
 	files     []filePart

@@ -64,7 +64,7 @@ func partsRoute(make func(n int) *Parts) API {
 	n := 0
 	return Route(0, 13, func(c *Call, _ *kmsg.MetadataRequest) {
 		n++
-		c.ReplyParts(make(n))
+		c.answer(nil, make(n))
 	})
 }
 

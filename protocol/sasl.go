@@ -129,7 +129,11 @@ func (c *Call) SASLAuthenticate(message []byte) (reply []byte, lifetime time.Dur
 		return nil, 0, ErrSASLState
 	default:
 		c.conn.releaseBigBodySlot(c) // a login may wait
-		return s.step(message)
+		reply, lifetime, err = s.step(message)
+		if s.closing {
+			c.MayWaitUntil(c.received.Add(c.conn.l.Security().FailureDelay))
+		}
+		return reply, lifetime, err
 	}
 }
 

@@ -132,17 +132,29 @@ func (c *conn) logTLSOnPlainListener(reason error) {
 
 // logRateLimit allows a number of log lines in 10 seconds.
 type logRateLimit struct {
-	mu    sync.Mutex
-	until time.Duration
-	left  int
+	mu      sync.Mutex
+	until   time.Duration
+	left    int
+	omitted int
 }
 
 func (l *logRateLimit) allow(now time.Duration, lines int) bool {
+	_, allowed := l.allowAndCount(now, lines)
+	return allowed
+}
+
+// allowAndCount is allow, and also returns how many lines were omitted since the last allowed one.
+func (l *logRateLimit) allowAndCount(now time.Duration, lines int) (omitted int, allowed bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if now >= l.until {
 		l.until, l.left = now+10*time.Second, lines
 	}
+	if l.left == 0 {
+		l.omitted++
+		return 0, false
+	}
 	l.left--
-	return l.left >= 0
+	omitted, l.omitted = l.omitted, 0
+	return omitted, true
 }

@@ -66,7 +66,7 @@ func TestTLSConnectionIdlesWithoutABufferAndEndsWhileBlocked(t *testing.T) {
 
 	large := NewParts()
 	large.Bytes(make([]byte, 32<<20))
-	call.ReplyParts(large)
+	call.answer(nil, large)
 	certstest.Must(p.Read(make([]byte, 1)))
 	call.conn.end(ErrStalled) // must not wait for the peer to read
 	if n := len(s.connections()); n != 0 {

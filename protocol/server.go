@@ -123,6 +123,8 @@ type Server struct {
 	heavyQueue   *cpuHeavyQueue
 	failureLines logRateLimit
 	limitLines   logRateLimit
+	slowLines    logRateLimit
+	users        userTable
 
 	bigBodies       chan struct{} // a token for the one big body that may be decoded
 	versionFallback *apiEntry     // answers ApiVersions requests that are too new
@@ -154,6 +156,7 @@ func NewServer(o ServerOptions) (*Server, error) {
 	s := &Server{opts: o, log: o.Logger, started: time.Now()}
 	s.mu.conns = map[*conn]struct{}{}
 	s.mu.watched = map[*watchedLogin]struct{}{}
+	s.users.byLabel = map[string]userTotals{}
 	s.mu.perIP = map[netip.Addr]int{}
 	s.bigBodies = make(chan struct{}, 1)
 	s.memory = o.Memory.Clients

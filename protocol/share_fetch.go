@@ -12,7 +12,7 @@ func (c *Call) ReplyShareFetch(r *kmsg.ShareFetchResponse, records [][]FileRange
 	c.report(refusalsIn(r))
 	p := NewParts()
 	encodeShareFetch(r, records, p)
-	c.ReplyParts(p)
+	c.answer(r, p)
 }
 
 // encodeShareFetch writes the body in versions 1 and 2, which are alike.

@@ -69,7 +69,7 @@ func answerWith(t *testing.T, lean bool, responses ...[]FileRange) *peer {
 				p.Bytes([]byte("head")[:j%3]) // also none between two ranges
 				p.File(r)
 			}
-			c.ReplyParts(p)
+			c.answer(nil, p)
 		}
 	})
 	s, addr := serve(t, ServerOptions{APIs: []API{route}, SendBufferBytes: 32 << 10})

@@ -27,20 +27,20 @@ func Unhidden(r *http.Request) *http.Request {
 
 type ownKey struct{}
 
-// With returns a request for which a collector's metrics replace the native ones of the same names.
+// With returns a request for which the collectors replace the native metrics of the same names.
 // It is for series that only some scrapers may see.
-func With(r *http.Request, own prometheus.Collector) *http.Request {
+func With(r *http.Request, own ...prometheus.Collector) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), ownKey{}, own))
 }
 
 func gatherNative(ctx context.Context, native prometheus.Gatherer) ([]*dto.MetricFamily, error) {
 	all, err := native.Gather()
-	collector, _ := ctx.Value(ownKey{}).(prometheus.Collector)
-	if err != nil || collector == nil {
+	collectors, _ := ctx.Value(ownKey{}).([]prometheus.Collector)
+	if err != nil || len(collectors) == 0 {
 		return all, err
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(collector)
+	registry.MustRegister(collectors...)
 	own, err := registry.Gather()
 	for _, f := range own {
 		all = slices.DeleteFunc(all, func(old *dto.MetricFamily) bool { return old.GetName() == f.GetName() })
