@@ -48,6 +48,7 @@ const (
 // offsetsAPI looks up offsets and producers of partitions, and deletes records.
 type offsetsAPI struct {
 	set         *replica.Set
+	admin       Admin
 	guard       *Guard
 	afterBackup func(*replica.Partition, func())
 }

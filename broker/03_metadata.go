@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol"
@@ -141,7 +142,11 @@ func (a *adminAPI) topicByName(c *protocol.Call, im *metadata.Image, req *kmsg.M
 	case metadata.CheckTopicName(name) != nil:
 		code = codeInvalidTopic
 	case a.mayAutoCreateTopics(req):
-		code = cmp.Or(refuseIn(c, name, a.guard.checkCreateTopic(c, name, "auto-creation")), code)
+		err := a.guard.checkCreateTopic(c, name, "auto-creation")
+		if err == nil { // the topic is created in the background, where no client would see this error
+			_, err = a.admin.View().AdmitTopic(controller.DefaultTopic(name))
+		}
+		code = cmp.Or(refuseIn(c, name, err), code)
 	}
 	return unknownTopic(&name, uuid.UUID{}, code)
 }

@@ -1,12 +1,14 @@
 package broker
 
 import (
+	"cmp"
 	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/protocol"
@@ -33,6 +35,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			c.Reply(resp)
 		}
 	}
+	protection := controller.ProtectionOf(h.admin.View().Layers())
 	resp.Topics = make([]kmsg.DeleteRecordsResponseTopic, len(r.Topics))
 	for i := range r.Topics {
 		t, out := &r.Topics[i], &resp.Topics[i]
@@ -49,7 +52,7 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 			}
 			left.Add(1)
 			h.deleteRecordsBefore(c, t.Topic, &t.Partitions[j], time.Duration(r.TimeoutMillis)*time.Millisecond,
-				func(low int64, err error) {
+				protection, func(low int64, err error) {
 					a.LowWatermark, a.ErrorCode = low, refuseIn(c, t.Topic, err)
 					done()
 				})
@@ -61,11 +64,11 @@ func (h *offsetsAPI) deleteRecords(c *protocol.Call, r *kmsg.DeleteRecordsReques
 // deleteRecordsBefore advances the log start offset of one partition, and calls done exactly once
 // with the result.
 func (h *offsetsAPI) deleteRecordsBefore(c *protocol.Call, topic string, q *kmsg.DeleteRecordsRequestTopicPartition,
-	timeout time.Duration, done func(lowWatermark int64, err error),
+	timeout time.Duration, protection controller.Protection, done func(lowWatermark int64, err error),
 ) {
 	p, err := h.set.Get(topic, q.Partition)
 	if err == nil {
-		err = checkRecordsDeletable(p)
+		err = cmp.Or(protection.CheckTrim(topic), checkRecordsDeletable(p))
 	}
 	if err != nil {
 		done(-1, err)

@@ -86,7 +86,7 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 			return nil, &metadata.UnknownTopicError{Name: r.ResourceName}
 		}
 		layers.Topic, layers.DefaultMinISR = own, t.DefaultMinISR()
-		return configEntries(topicOptions(), r.ConfigNames, req, layers.TopicValue), nil
+		return append(configEntries(topicOptions(), r.ConfigNames, req, layers.TopicValue), policyEntries(view, r)...), nil
 	case resourceBroker:
 		if r.ResourceName == "" {
 			return clusterDefaults(own, r.ConfigNames, req), nil
@@ -112,6 +112,26 @@ func (a *adminAPI) configs(r *kmsg.DescribeConfigsRequestResource, req *kmsg.Des
 		return configEntries(config.Options(config.ScopeClientMetrics), r.ConfigNames, req, layers.ClientMetricsValue), nil
 	}
 	return nil, &controller.RequestError{Reason: "Unsupported resource type " + strconv.Itoa(int(r.ResourceType)) + "."}
+}
+
+// policyEntries describes how the topic policy applies to a topic. kctl needs this for dry runs of
+// requests that brokers cannot validate, also for users who may not see the brokers' settings. The
+// entries are returned only if the request names them, because tools copy a topic's settings.
+func policyEntries(view controller.View, r *kmsg.DescribeConfigsRequestResource) (entries []configEntry) {
+	add := func(name, value string, t config.Type) {
+		entries = append(entries, configEntry{
+			Name: name, Value: &value, ReadOnly: true, IsDefault: true, Source: kmsg.ConfigSourceDefaultConfig,
+			ConfigType: kmsg.ConfigType(t),
+		})
+	}
+	if slices.Contains(r.ConfigNames, config.ProtectedTopics) {
+		protects := controller.ProtectionOf(view.Layers())
+		add(config.ProtectedTopics, strconv.FormatBool(protects(r.ResourceName)), config.TypeBoolean)
+	}
+	if slices.Contains(r.ConfigNames, config.MinReplicationFactor) {
+		add(config.MinReplicationFactor, strconv.Itoa(view.MinReplicationFactor(r.ResourceName)), config.TypeShort)
+	}
+	return entries
 }
 
 var errOtherBroker = errors.New("the request is for another broker's settings; send it directly to that broker")

@@ -100,7 +100,7 @@ func New(o Options) *Broker {
 			txns: txnVerifier{txns: o.Txns, verify: verify}, guard: o.Guard, schemas: o.Schemas,
 		},
 		fetches,
-		&offsetsAPI{set: o.Set, guard: o.Guard, afterBackup: o.AfterCut},
+		&offsetsAPI{set: o.Set, admin: o.Admin, guard: o.Guard, afterBackup: o.AfterCut},
 		newTxnAPI(o, verify),
 		&logDirsAPI{dirs: o.Dirs, set: o.Set, guard: o.Guard},
 		saslAPI{},

@@ -105,7 +105,7 @@ func createdPartitions(l *changeList, q *kmsg.CreatePartitionsRequest, a *kmsg.C
 
 func deletedRecords(l *changeList, q *kmsg.DeleteRecordsRequest, a *kmsg.DeleteRecordsResponse) {
 	for asked, t := range inOrder(q.Topics, a.Topics) {
-		if isPurgedByStreams(t.Topic) && !isAdminTool(l.call) {
+		if controller.IsPurgedByStreams(t.Topic) && !isAdminTool(l.call) {
 			continue
 		}
 		for in, p := range inOrder(asked.Partitions, t.Partitions) {
@@ -119,14 +119,6 @@ func deletedRecords(l *changeList, q *kmsg.DeleteRecordsRequest, a *kmsg.DeleteR
 				fmt.Sprintf("partition %d before %s", p.Partition, end))
 		}
 	}
-}
-
-// isPurgedByStreams recognizes the topics that Kafka Streams trims twice a minute: those for
-// repartitioning and for foreign-key joins.
-func isPurgedByStreams(topic string) bool {
-	name := strings.ToLower(topic)
-	return strings.HasSuffix(name, "-repartition") || strings.HasSuffix(name, "-topic") &&
-		(strings.Contains(name, "-subscription-registration") || strings.Contains(name, "-subscription-response"))
 }
 
 func replacedConfigs(l *changeList, q *kmsg.AlterConfigsRequest, a *kmsg.AlterConfigsResponse) {

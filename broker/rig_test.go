@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster"
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
 	"github.com/karstlog/karst/config"
@@ -125,6 +126,8 @@ func newRig(t testing.TB, o rigOptions) *rig {
 type noAdmin struct{ Admin }
 
 func (noAdmin) Security() cluster.Security { return cluster.Security{} }
+
+func (noAdmin) View() controller.View { return controller.View{Image: metadata.Empty()} }
 
 // fixedQuorum is a metadata log that is only read.
 type fixedQuorum struct {

@@ -43,8 +43,7 @@ func (a *Admin) AutoCreate(names []string, created func(name string)) {
 		if _, exists := im.NearTopic(name); exists || metadata.CheckTopicName(name) != nil {
 			continue
 		}
-		t := controller.NewTopic{Name: name, Partitions: controller.Default, ReplicationFactor: controller.Default}
-		a.createLater(t, created)
+		a.createLater(controller.DefaultTopic(name), created)
 	}
 }
 

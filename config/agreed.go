@@ -15,7 +15,8 @@ type Compared struct {
 	Scope Scope
 	Name  string
 	// Deletes says that the value decides what is deleted, so that the longest life is in force.
-	// Otherwise it decides what is promised, and each broker goes by its own.
+	// It is also set for the topic policy, of which the strictest values apply. Otherwise the value
+	// decides what is promised, and each broker uses its own.
 	Deletes bool
 }
 
@@ -36,6 +37,9 @@ var compared = []Compared{
 	{ScopeBroker, "log.cleaner.enable", true},
 	{ScopeBroker, "karst.mirror.delete.delay.ms", true},
 	{ScopeBroker, "karst.delete.grace", true},
+	{ScopeBroker, MinReplicationFactor, true},
+	{ScopeBroker, MaxTopicPartitions, true},
+	{ScopeBroker, ProtectedTopics, true},
 	{ScopeTopic, "min.insync.replicas", false},
 	{ScopeTopic, "unclean.leader.election.enable", false},
 	{ScopeTopic, "karst.durability", false},
@@ -76,7 +80,7 @@ func (c Compared) Value(l Layers) (string, Source) {
 	o := mustFind(c.Scope, c.Name)
 	value, _, source := l.effectiveValue(o)
 	switch {
-	case c.Name == policyOption:
+	case o.Type == TypeList:
 		value = sortedList(value)
 	case c.Deletes && l.life(o) == endless:
 		value = "-1"
@@ -104,6 +108,9 @@ type Peer struct{ Broker, Static map[string]string }
 func (l *Layers) longerAtPeer(o *Option) (value string, src Source, found bool) {
 	if l.Peers == nil || !slices.ContainsFunc(compared, func(c Compared) bool { return c.Deletes && c.Name == o.Name }) {
 		return "", 0, false
+	}
+	if o.Name == ProtectedTopics {
+		return l.protectedAtPeers(o)
 	}
 	best := *l
 	best.Peers = nil
@@ -148,6 +155,9 @@ func (l *Layers) life(o *Option) uint64 {
 		return 0
 	}
 	n := p.int64(o.Name)
+	if o.Name == MaxTopicPartitions && n > 0 { // a lower limit is stricter, and 0 is none
+		n = math.MaxInt64 - n
+	}
 	if n < 0 || n == 0 && strings.HasPrefix(o.Name, "retention.") && p.hasLegacyZeros() {
 		return endless
 	}

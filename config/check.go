@@ -28,6 +28,8 @@ func parseValidValues(t Type, valid string) (checker, error) {
 		return checkOffsetReset, nil
 	case "semicolon-separated Type:name":
 		return checkPrincipals, nil
+	case "regular expressions":
+		return checkTopicPatterns, nil
 	case "client selectors":
 		return checkSelectors, nil
 	case "percentage or bytes":

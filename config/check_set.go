@@ -133,10 +133,11 @@ func CheckBroker(name, value string, wholeCluster bool) error {
 			Reason: "Broker-level min.insync.replicas cannot be altered; set it for all brokers or for a topic",
 		}
 	}
-	shared := strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance") || name == AcceptedFindings
+	shared := strings.HasPrefix(name, backupOption) || strings.HasPrefix(name, "karst.balance") ||
+		name == AcceptedFindings || IsTopicPolicy(name)
 	if shared && !wholeCluster {
 		// Any broker may become a leader or the controller, so all must agree on the settings for
-		// backups, balancing and findings.
+		// backups, balancing, findings and the topic policy.
 		return &ConflictError{Names: []string{name}, Reason: name + " cannot be set for a single broker; set it for " +
 			"all brokers"}
 	}

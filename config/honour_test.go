@@ -198,6 +198,9 @@ var readElsewhere = map[string]string{
 	"remote.log.delete.on.disable":            "CheckTieringOff",
 	"remote.log.storage.system.enable":        "node/settings",
 
+	MinReplicationFactor: "cluster/controller", MaxTopicPartitions: "cluster/controller",
+	ProtectedTopics: "cluster/controller",
+
 	"karst.balance": "cluster/balance", "karst.balance.dead.ms": "cluster/balance",
 	"karst.balance.interval.ms": "cluster/balance", "karst.balance.throttle.bytes": "cluster/balance",
 }
@@ -282,6 +285,10 @@ var changedBy = map[string]string{
 	"karst.balance.dead.ms":        "TestBalancingOutlastsKillsAndReplacesADeadBroker",
 	"karst.balance.interval.ms":    "TestThreeBrokersGrowToFiveByThemselves",
 	"karst.balance.throttle.bytes": "TestBalancingOutlastsKillsAndReplacesADeadBroker",
+
+	MinReplicationFactor: "TestTopicLimitsApplyToEveryRequest",
+	MaxTopicPartitions:   "TestTopicLimitsApplyToEveryRequest",
+	ProtectedTopics:      "TestProtectedTopicKeepsItsRecords",
 
 	"karst.backup.interval.ms":                      "TestBackupIntervalAndRetentionChangeAtRunTime",
 	"karst.backup.retention.ms":                     "TestBackupIntervalAndRetentionChangeAtRunTime",

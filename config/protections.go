@@ -38,7 +38,7 @@ var (
 	}
 	providerAllowList = protection{
 		"the config provider can read any file or environment variable",
-		func(*Broker) bool { return true },
+		always,
 	}
 )
 
@@ -83,10 +83,14 @@ var protections = map[string]protection{
 		"the OAuth issuer's certificate can be signed by any CA that the system trusts", (*Broker).acceptsTokens,
 	},
 	"karst.backup":            {"no backups are made", hasStore},
-	NotifyURL:                 {"no alerts are sent", func(*Broker) bool { return true }},
-	HeartbeatURL:              {"no monitoring heartbeat is sent", func(*Broker) bool { return true }},
+	NotifyURL:                 {"no alerts are sent", always},
+	HeartbeatURL:              {"no monitoring heartbeat is sent", always},
 	"param.allowed.paths":     providerAllowList,
 	"param.allowlist.pattern": providerAllowList,
+
+	MinReplicationFactor: {"topics can have any replication factor", always},
+	MaxTopicPartitions:   {"topics can have any number of partitions", always},
+	ProtectedTopics:      {"no topic is protected from deletion", always},
 
 	"min.insync.replicas":            {},
 	"unclean.leader.election.enable": {},
@@ -110,6 +114,8 @@ var protections = map[string]protection{
 	"errors.deadletterqueue.topic.name":         {effect: "discarded records are not written to a dead-letter topic"},
 	"errors.deadletterqueue.copy.record.enable": {effect: "dead-letter records do not include the original key and value"},
 }
+
+func always(*Broker) bool { return true }
 
 func hasStore(b *Broker) bool { return b.Store.URL != "" }
 

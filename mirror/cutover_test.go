@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -195,6 +196,12 @@ func TestRecoverSaysWhatIsLostOrRefuses(t *testing.T) {
 
 	c.source[0].ID = uuid.UUID{99}
 	c.fail("a", metadata.MirrorPartition{Cause: metadata.MirrorTopicGone, Anew: true})
+	protected := c.target()
+	protected.Defaults = &config.Layers{Static: map[string]string{config.ProtectedTopics: "a"}}
+	if _, err := protected.Recover(Recovery{Source: c.source, Progress: progress}); err == nil ||
+		!strings.Contains(err.Error(), config.ProtectedTopics) {
+		t.Errorf("replacing a protected topic: %v", err)
+	}
 	a, err := c.target().Recover(Recovery{Source: c.source, Progress: progress})
 	losses = c.do(a, err).Losses
 	if len(losses) != 2 || !losses[1].Anew || losses[0].From != 2 || len(a.Replace) != 1 {

@@ -57,6 +57,9 @@ func (t Target) Recover(r Recovery) (a Action, failed error) {
 				humanize.ShellWord(mt.Name), humanize.Count(len(local.Partitions), "partition"), humanize.ShellWord(t.Mirror.Name))
 			return
 		}
+		if deletes && t.Defaults != nil {
+			failed = cmp.Or(failed, controller.ProtectionOf(*t.Defaults).CheckDeletion(mt.Name))
+		}
 		for _, n := range t.toRecover(mt, r) {
 			loss, err := r.discards(mt, n, s)
 			a.Answer.Losses = append(a.Answer.Losses, loss)

@@ -11,47 +11,49 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 )
 
-// WithoutInternal leaves out the topics that a pattern must not delete: those that brokers refuse
-// to delete, and the usual topic of a schema registry, even if it belongs to another one.
+// WithoutInternal leaves out the topics that a pattern must not delete: the brokers' own topics,
+// and the usual topic of a schema registry, even if it belongs to another one.
 func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic,
 ) ([]kmsg.MetadataResponseTopic, error) {
-	if len(topics) == 0 {
-		return nil, nil
-	}
-	refused, err := Undeletable(ctx, c, topics)
+	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
 	return slices.DeleteFunc(topics, func(t kmsg.MetadataResponseTopic) bool {
-		return *t.Topic == config.UsualSchemasTopic ||
-			slices.ContainsFunc(refused, func(o TopicOutcome) bool { return o.Topic == *t.Topic })
+		return t.IsInternal || *t.Topic == config.UsualSchemasTopic || owned[*t.Topic] == "true"
 	}), err
 }
 
 // Undeletable returns the outcomes of the topics that brokers refuse to delete. It is for a dry
 // run, which DeleteTopics lacks. A topic whose settings the user may not see counts as deletable.
 func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
-	var refused []TopicOutcome
-	refuse := func(topic string, code error, why string) {
-		refused = append(refused, TopicOutcome{Topic: topic, Err: fault.WithMessage(code, why)})
-	}
-	req := kmsg.NewPtrDescribeConfigsRequest()
-	for _, t := range topics {
-		if t.IsInternal {
-			refuse(*t.Topic, kerr.InvalidTopicException, "internal topics cannot be deleted")
-		}
-		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: *t.Topic, ConfigNames: []string{config.RegistryOwner},
-		})
-	}
-	resp, err := req.RequestWith(ctx, Optional(Piecewise(c.Kafka)))
+	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
 	if err != nil {
 		return nil, err
 	}
-	for _, r := range resp.Resources {
-		for _, s := range r.Configs {
-			if s.Name == config.RegistryOwner && s.Value != nil && *s.Value == "true" {
-				refuse(r.ResourceName, kerr.PolicyViolation,
-					"the topic belongs to Karst's schema registry and cannot be deleted; run `kctl schema release` first")
-			}
+	protection, err := c.Protection(ctx, namesOf(topics)...)
+	if err != nil {
+		return nil, err
+	}
+	var refused []TopicOutcome
+	for _, t := range topics {
+		o := TopicOutcome{Topic: *t.Topic}
+		switch {
+		case t.IsInternal:
+			o.Err = fault.WithMessage(kerr.InvalidTopicException, "internal topics cannot be deleted")
+		case owned[o.Topic] == "true":
+			o.Err = fault.WithMessage(kerr.PolicyViolation,
+				"the topic belongs to Karst's schema registry and cannot be deleted; run `kctl schema release` first")
+		default:
+			o.Err = PolicyViolation(protection.CheckDeletion(o.Topic))
+		}
+		if o.Err != nil {
+			refused = append(refused, o)
 		}
 	}
 	return refused, nil
+}
+
+func namesOf(topics []kmsg.MetadataResponseTopic) (names []string) {
+	for _, t := range topics {
+		names = append(names, *t.Topic)
+	}
+	return names
 }

@@ -226,6 +226,9 @@ func (v View) applyOp(r metadata.Resource, scope config.Scope, op ConfigOp, set 
 		if err := config.CheckBrokerName(op.Name, r.Name == ""); err != nil {
 			return &RequestError{err.Error()}
 		}
+		if err := v.checkEmptyProtection(op); err != nil {
+			return err
+		}
 	}
 	if op.Op == OpDelete {
 		delete(set, op.Name)

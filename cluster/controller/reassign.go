@@ -15,12 +15,14 @@ type Reassignment struct {
 	KeepFactor bool
 	// BeginOnly leaves the completion to Repair, even if no replica needs to be copied.
 	BeginOnly bool
+
+	abandons bool // the removed replica is lost, so the minimum replication factor cannot keep it
 }
 
 // Reassign begins, replaces or cancels a reassignment. New replicas are added to the old ones,
 // which are removed when the new ones are in the ISR (see finishReassignment). A target that only
 // reorders the replicas is done at once. Errors: *metadata.UnknownTopicError, *AssignmentError,
-// *ReplicationFactorError, *NoReassignmentError.
+// *ReplicationFactorError, *NoReassignmentError, *PolicyError.
 func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 	t, ok := v.Image.Topic(r.Topic)
 	if !ok || r.Partition.Partition < 0 || int(r.Partition.Partition) >= len(t.Partitions) {
@@ -37,6 +39,12 @@ func (v View) Reassign(r Reassignment) (metadata.PartitionChange, error) {
 		target = old
 	} else if err := v.checkTarget(r, len(old)); err != nil {
 		return metadata.PartitionChange{}, err
+	}
+	if len(target) < len(old) && !r.abandons {
+		from := min(len(old), len(p.Replicas)-len(p.Removing)) // a running reassignment can be repeated
+		if err := CheckShrinking(t.Name, from, len(target), v.MinReplicationFactor(t.Name)); err != nil {
+			return metadata.PartitionChange{}, err
+		}
 	}
 	c := v.stateAsChange(t, r.Partition.Partition)
 	c.Adding, c.Removing = minus(target, old), minus(old, target)

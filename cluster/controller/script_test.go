@@ -283,8 +283,8 @@ func configValues(text string) []ConfigValue {
 
 var opNames = map[string]Op{"set": OpSet, "delete": OpDelete, "append": OpAppend, "subtract": OpSubtract, "op7": 7}
 
-// alter reads "topic:t set a=1 append b=2 delete c".
-func (s *script) alter(words []string, replace bool) string {
+// configChange reads "topic:t set a=1 append b=2 delete c".
+func configChange(words []string, replace bool) ConfigChange {
 	kind, name, _ := strings.Cut(words[0], ":")
 	types := map[string]metadata.ResourceType{"topic": 2, "broker": 4, "logger": 8, "client-metrics": 16, "group": 32, "unknown": 77}
 	c := ConfigChange{Resource: metadata.Resource{Type: types[kind], Name: name}, Replace: replace}
@@ -296,6 +296,11 @@ func (s *script) alter(words []string, replace bool) string {
 		}
 		c.Ops = append(c.Ops, op)
 	}
+	return c
+}
+
+func (s *script) alter(words []string, replace bool) string {
+	c := configChange(words, replace)
 	cmd, err := s.view().AlterConfigs(c)
 	if err != nil {
 		return refusal(err)

@@ -111,7 +111,9 @@ func (v View) GiveUp(id metadata.BrokerID, agreed []Stranded, ends map[Partition
 			c, err = v.replaceStrandedReplica(t, index, id, load)
 		default:
 			rest := slices.DeleteFunc(Target(p), func(other int32) bool { return other == int32(id) })
-			c, err = v.Reassign(MoveTo(s.Topic, index, rest))
+			r := MoveTo(s.Topic, index, rest)
+			r.abandons = true
+			c, err = v.Reassign(r)
 		}
 		if err != nil {
 			return nil, badAssignment("Cannot abandon the replica of partition %s-%d: %v", s.Topic, index, err)

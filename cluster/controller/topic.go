@@ -24,6 +24,11 @@ type NewTopic struct {
 	Configs    []ConfigValue
 }
 
+// DefaultTopic returns a new topic that has only default values.
+func DefaultTopic(name string) NewTopic {
+	return NewTopic{Name: name, Partitions: Default, ReplicationFactor: Default}
+}
+
 // Assignment is the replicas of one partition, the preferred leader first.
 type Assignment struct {
 	Partition int32

@@ -53,6 +53,8 @@ func readEnviron(environ []string, readFile func(string) ([]byte, error)) (envir
 		if s.dispensable && (s.name == config.NotifyURL || s.name == config.HeartbeatURL) {
 			err = fmt.Errorf("this URL may be intended for another program; to use it for Karst, set %s",
 				ownVariableOf(s.name))
+		} else if s.dispensable && config.IsTopicPolicy(s.name) {
+			err = fmt.Errorf("it may be intended for another program; to use it for Karst, set %s", ownVariableOf(s.name))
 		}
 		switch {
 		case err != nil && s.dispensable:

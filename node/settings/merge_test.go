@@ -66,6 +66,11 @@ func TestVariablesThatKafkaIgnoresStopNoStart(t *testing.T) {
 			name: "the file counts", file: "karst.log.level=debug", env: "KAFKA_LOG_LEVEL=WARN",
 			want: "karst.log.level=debug", warned: []string{"KAFKA_LOG_LEVEL: this environment variable is ignored"},
 		},
+		{name: "an application's", env: "KAFKA_TOPIC_MAX_PARTITIONS=3", warned: []string{"set KARST_TOPIC_MAX_PARTITIONS"}},
+		{
+			name: "a Java topic policy", file: "create.topic.policy.class.name=a.B\nalter.config.policy.class.name=a.C",
+			warned: []string{"use karst.topic.min.replication.factor, karst.topic.max.partitions and karst.topic.protected"},
+		},
 		{name: "our own", env: "KARST_LOG_LEVEL=LOUD", refused: []string{"LOUD"}},
 		{name: "security", env: "KAFKA_CLUSTER_TLS_CERT=/c", refused: []string{"karst.cluster.tls.key"}},
 	})

@@ -1,6 +1,7 @@
 package configops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -25,9 +26,10 @@ type TrimRow struct {
 func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) ([]TrimRow, ops.Change, error) {
 	topics, err := c.Topics(ctx, []string{topic}, true)
 	if err == nil {
-		// If the policy is unknown, the brokers decide.
+		// If the protection or the cleanup policy is unknown, the brokers decide.
+		protection, _ := c.Protection(ctx, topic)
 		policy, _ := c.Optionally().ConfigRows(ctx, ops.TopicResource(topic), []string{cleanupPolicy})
-		err = refuseTrim(topics[0], policy)
+		err = cmp.Or(ops.PolicyViolation(protection.CheckTrim(topic)), refuseTrim(topics[0], policy))
 	}
 	if err != nil {
 		return nil, ops.Change{}, err

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/impair"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -144,6 +145,9 @@ func describeDifference(d private.Difference) (evidence, fix string) {
 	}
 	evidence = "the configured value is " + values
 	switch {
+	case config.IsTopicPolicy(d.Names[0]):
+		return evidence + "; all brokers enforce the strictest combination, which is " + d.InForce,
+			setForAll(d, d.InForce)
 	case !d.Deletes:
 		evidence += "; clients see different behavior depending on which broker serves them"
 	case d.InForce == "":

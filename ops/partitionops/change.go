@@ -5,7 +5,10 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 
+	"github.com/karstlog/karst/cluster/controller"
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
 )
@@ -39,13 +42,29 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 	ch := ops.Validated(func(ctx context.Context, dry bool) error {
 		defer MarkLeaderless(ctx, c, p.Moves)
 		if dry {
-			return nil
+			return checkMinimumFactor(ctx, c, p.Moves)
 		}
 		return p.start(ctx, c, throttle)
 	}, wait)
 	lines, topic := lostReplicas(p.Moves)
 	ch.Losses, ch.Word, ch.Ordered, ch.Running = ops.Loses(lines...), topic, true, ops.UntilConfirmed
 	return ch
+}
+
+// checkMinimumFactor returns the error that the brokers would return for the first move that leaves
+// too few replicas. A reassignment request has no dry run.
+func checkMinimumFactor(ctx context.Context, c ops.Client, moves []ReplicaMove) error {
+	moves = slices.DeleteFunc(slices.Clone(moves), func(m ReplicaMove) bool { return len(m.To) >= len(m.From) })
+	var topics []string
+	for _, m := range moves {
+		topics = append(topics, m.Topic)
+	}
+	minimums, err := c.TopicValues(ctx, config.MinReplicationFactor, slices.Compact(topics)...)
+	for _, m := range moves {
+		minimum, _ := strconv.Atoi(minimums[m.Topic]) // 0 if the brokers do not tell
+		err = cmp.Or(err, ops.PolicyViolation(controller.CheckShrinking(m.Topic, len(m.From), len(m.To), minimum)))
+	}
+	return err
 }
 
 // lostReplicas describes the moves that leave fewer replicas, and returns the first such topic.

@@ -184,7 +184,7 @@ var Codes = map[int16]Code{
 	41: {Timeout, "the controller has changed; run the command again"},
 	42: {Usage, ""},
 	44: {Failed, "if the error gives no specific cause, run `kctl topic describe TOPIC` to check whether the " +
-		"topic is a read-only mirror topic"},
+		"topic is a read-only mirror topic, or ask an administrator whether karst.topic.protected lists it"},
 	45: {Failed, "a producer cannot continue after a gap in its sequence numbers; start a new producer"},
 	48: {Precondition, ""},
 	53: {Denied, "the user is not authorized for this transactional id; an administrator can find out why with " +
