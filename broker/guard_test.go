@@ -333,7 +333,7 @@ func TestPrivateCallsNeedClusterRights(t *testing.T) {
 		s.grantOnly(allow(op, acl.Cluster, acl.ClusterName))
 		reads := []bool{
 			deniedToAlice(s, private.DescribeCluster, private.Empty{}), deniedToAlice(s, private.DescribeNode, private.Empty{}),
-			deniedToAlice(s, private.DescribeLogs, private.Empty{}), deniedToAlice(s, private.DescribeGroups, private.GroupsRequest{}),
+			deniedToAlice(s, private.DescribeLogs, private.Empty{}),
 			deniedToAlice(s, private.CheckACL, private.ACLQuestion{}),
 			deniedToAlice(s, private.Decommission, private.DecommissionRequest{Status: true}),
 		}

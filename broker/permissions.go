@@ -17,7 +17,8 @@ type permissionSet map[acl.ResourceType]acl.Operation
 
 // permissions has a row for every API on a client listener. Each handler enforces its own row,
 // because every API reports a refusal in its own way; TestRights verifies that at every version.
-// Guard.PrivateAPIs enforces the rows from 10000 on. A comment amends the row below it.
+// From 10000 on, Guard.PrivateAPIs enforces the permission on the cluster. A comment amends the row
+// below it.
 var permissions = map[int16]apiPermissions{
 	0: {"Produce", permissionSet{acl.Topic: acl.Write, acl.TransactionalID: acl.Write}},
 	1: {"Fetch", permissionSet{acl.Topic: acl.Read}},
@@ -129,13 +130,14 @@ var permissions = map[int16]apiPermissions{
 	10011: {"KarstDescribeBalance", permissionSet{acl.Cluster: acl.Describe}},
 	10012: {"KarstPrune", permissionSet{acl.Cluster: acl.Alter}},
 	10013: {"KarstDismissLosses", permissionSet{acl.Cluster: acl.Alter}},
-	10020: {"KarstDescribeGroups", permissionSet{acl.Cluster: acl.Describe}},
+	10020: {"KarstDescribeGroups", permissionSet{acl.Group: acl.Describe}},
 	10085: {"KarstDismissGroupLosses", permissionSet{acl.Cluster: acl.Describe}},
-	// Its handler enforces this row.
 	10086: {"KarstResetGroup", permissionSet{acl.Group: acl.Read, acl.Topic: acl.Read}},
 	10030: {"KarstCheckAcl", permissionSet{acl.Cluster: acl.Describe}},
 	10031: {"KarstCheckPassword", permissionSet{acl.Cluster: acl.Alter}},
-	10044: {"KarstGroupLags", permissionSet{acl.Cluster: acl.Describe}},
+	// These two report only the groups and topics that the caller may describe.
+	10044: {"KarstGroupLags", nil},
+	10045: {"KarstDescribeTopics", nil},
 	10050: {"KarstRevoke", permissionSet{acl.Cluster: acl.Alter}},
 	10090: {"KarstListEvents", permissionSet{acl.Cluster: acl.Describe}},
 	10060: {"KarstDescribeMirrors", permissionSet{acl.Cluster: acl.Describe}},
@@ -153,7 +155,9 @@ var permissions = map[int16]apiPermissions{
 	10076: {"KarstDeleteBackup", permissionSet{acl.Cluster: acl.Alter}},
 	10077: {"KarstStartRestore", permissionSet{acl.Cluster: acl.Alter}},
 	10078: {"KarstCancelRestore", permissionSet{acl.Cluster: acl.Alter}},
-	10095: {"KarstDescribeWriters", permissionSet{acl.Cluster: acl.Describe}},
+	// Reports only the topics that the caller may describe. Other users' clients need Describe on
+	// the cluster.
+	10095: {"KarstDescribeWriters", nil},
 	10096: {"KarstDescribeSegments", permissionSet{acl.Cluster: acl.Describe}},
 	// The registry checks permissions on the topics of the subjects.
 	10080: {"KarstSchemas", nil},

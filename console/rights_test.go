@@ -366,6 +366,16 @@ func TestPrivateRequestsAndMetricsStopAtADeny(t *testing.T) {
 	if strings.Contains(body, "salaries") || !strings.Contains(body, `"topics":1,`) {
 		t.Errorf("lags: %s", body)
 	}
+	const topics = `{"topics":["public","salaries"],"usage":true,"group_names":true}`
+	if _, body = g.call("mon", "10045", topics); strings.Contains(body, "salaries") ||
+		!strings.Contains(body, `"group_count":1,`) || strings.Contains(body, "sees_all_groups") {
+		t.Errorf("topics: %s", body)
+	}
+	for _, key := range []string{"10044", "10045", "10095"} {
+		if _, body = g.call("nobody", key, topics); strings.Contains(body, "public") {
+			t.Errorf("request %s shows a user without permissions %s", key, body)
+		}
+	}
 	_, body = g.visit("mon", "GET", "/metrics")
 	if strings.Contains(body, "salaries") || !strings.Contains(body, `topic="public"`) {
 		t.Errorf("metrics: %q", submatches(`(.*salaries.*)`, body))

@@ -79,10 +79,10 @@ func topicsPage(v *visit) error {
 		rows = append(rows, []any{
 			topicCell(v, t.Name), healthCell(v, &t, r, found[t.Name]), t.Partitions, t.ReplicationFactor, t.Records,
 			page.Bytes(t.Size), page.Rate(t.BytesIn), page.Rate(t.BytesOut), slowest, lag,
+			readmodel.Unknown, readmodel.Unknown, // see topicsTable
 		})
 	}
-	v.Table("Topics", "Topic, Health, Partitions, Replicas, Records, Size, In, Out, Slowest group, Lag", rows).
-		Empty = "No topics yet."
+	topicsTable(v, rows).Empty = "No topics yet."
 	createTopicForm(v)
 	if v.hasNoTopics() && v.mayDescribeCluster() {
 		howToConnect(v)

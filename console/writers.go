@@ -13,10 +13,6 @@ import (
 
 // writersTable shows which clients write to a topic, and which of them are refused.
 func writersTable(v *visit, t *metadata.Topic) {
-	if !v.mayDescribeCluster() {
-		v.Note(page.Info, "To see which clients produce to this topic, you need the Describe permission on the cluster.")
-		return
-	}
 	var brokers []int32
 	for _, p := range t.Partitions {
 		for _, id := range p.Replicas {

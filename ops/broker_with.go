@@ -29,11 +29,8 @@ func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.
 	for _, listed := range cluster.Brokers {
 		asking.Go(func() {
 			b := c.Kafka.Broker(int(listed.NodeID))
-			req := kmsg.NewPtrApiVersionsRequest()
-			req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl", "1"
-			versions, err := req.RequestWith(ctx, b)
-			isKey := func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == key }
-			if err == nil && !slices.ContainsFunc(versions.ApiKeys, isKey) {
+			keys, err := apiKeys(ctx, b)
+			if err == nil && !slices.Contains(keys, key) {
 				err = missing
 			}
 			answers <- answer{b, err}
@@ -51,4 +48,18 @@ func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.
 		return nil, missing
 	}
 	return nil, errs[0]
+}
+
+// apiKeys returns the keys of the requests that a broker supports, including Karst's own.
+func apiKeys(ctx context.Context, broker kmsg.Requestor) (keys []int16, _ error) {
+	req := kmsg.NewPtrApiVersionsRequest()
+	req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl", "1"
+	versions, err := req.RequestWith(ctx, broker)
+	if err != nil {
+		return nil, err
+	}
+	for _, k := range versions.ApiKeys {
+		keys = append(keys, k.ApiKey)
+	}
+	return keys, nil
 }

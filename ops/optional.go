@@ -9,6 +9,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -18,7 +19,7 @@ import (
 // on the request would save the round trip, but any client could hide its refusals with that.
 //
 // It is for DescribeConfigs, DescribeClientQuotas, and all requests that need Describe on the
-// cluster.
+// cluster, or needed it in the previous release.
 func Optional(to kmsg.Requestor) kmsg.Requestor { return optional{to} }
 
 // Optionally returns a client for a caller that can do without the result of an operation which
@@ -47,11 +48,22 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 	if _, ok := req.(*kmsg.DescribeClientQuotasRequest); ok {
 		op = acl.DescribeConfigs
 	}
-	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
+	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] && o.needsCluster(ctx, req.Key()) {
 		return nil, fault.WithMessage(kerr.ClusterAuthorizationFailed, "this requires the "+op.String()+" "+
 			"permission on the cluster")
 	}
 	return o.to.Request(ctx, req)
+}
+
+// needsCluster reports whether the broker requires a permission on the cluster for a request. Some
+// requests require one only in 0.8.0, which does not support DescribeTopics.
+func (o optional) needsCluster(ctx context.Context, key int16) bool {
+	switch key {
+	case private.DescribeGroups.Key(), private.GroupLags.Key(), private.DescribeWriters.Key():
+		keys, _ := apiKeys(ctx, o.to) // after an error, the request itself reports the cause
+		return slices.Contains(keys, key) && !slices.Contains(keys, private.DescribeTopics.Key())
+	}
+	return true
 }
 
 // describeConfigs asks about the permitted resources, and answers for the others as a broker would.

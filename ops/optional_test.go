@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -27,5 +28,31 @@ func TestOptionalQuestionIsAskedUnlessForbidden(t *testing.T) {
 		if fault.IsDenied(err) != forbidden {
 			t.Errorf("with the operations %b: %v", broker, err)
 		}
+	}
+}
+
+// supporting is a broker that supports these requests, and grants nothing on the cluster.
+type supporting []int16
+
+func (s supporting) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if _, ok := req.(*kmsg.ApiVersionsRequest); !ok {
+		return permitting(0).Request(ctx, req)
+	}
+	resp := &kmsg.ApiVersionsResponse{}
+	for _, key := range s {
+		resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: key})
+	}
+	return resp, nil
+}
+
+// A broker of 0.8.0 would deny the request, and write that to its audit log.
+func TestGroupReportNeedsTheClusterPermissionOnlyOnOlderBrokers(t *testing.T) {
+	older := supporting{private.GroupLags.Key()}
+	if _, err := private.GroupLags.Call(t.Context(), Optional(older), private.LagsRequest{}); !fault.IsDenied(err) {
+		t.Errorf("an older broker: %v", err)
+	}
+	current := append(older, private.DescribeTopics.Key())
+	if _, err := private.GroupLags.Call(t.Context(), Optional(current), private.LagsRequest{}); err != nil {
+		t.Errorf("a current broker: %v", err)
 	}
 }

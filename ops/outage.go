@@ -2,12 +2,10 @@ package ops
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -103,48 +101,4 @@ func askSeeds(ctx context.Context, cl *kgo.Client) []*kmsg.MetadataResponse {
 		return resp, nil
 	})
 	return answers
-}
-
-// LeaderSizes asks each live broker how large the replicas are that it leads. It also returns the
-// brokers that did not answer. A broker that refuses the request has answered.
-func LeaderSizes(ctx context.Context, c Client,
-	topics []kmsg.MetadataResponseTopic,
-) (map[TopicPartition]int64, []int32) {
-	leaders := map[TopicPartition]int32{}
-	var asked []kmsg.DescribeLogDirsRequestTopic
-	for _, t := range topics {
-		one := kmsg.DescribeLogDirsRequestTopic{Topic: *t.Topic}
-		for _, p := range t.Partitions {
-			one.Partitions, leaders[TopicPartition{*t.Topic, p.Partition}] = append(one.Partitions, p.Partition), p.Leader
-		}
-		asked = append(asked, one)
-	}
-	if len(asked) == 0 { // an empty set would ask for all partitions
-		return nil, nil
-	}
-	ids, _ := c.Brokers(ctx) // without them all sizes are unknown
-	answers, errs := askEach(ctx, ids, func(ctx context.Context, id int32) (*kmsg.DescribeLogDirsResponse, error) {
-		req := kmsg.DescribeLogDirsRequest{Topics: asked}
-		return req.RequestWith(ctx, Optional(Piecewise(c.Kafka.Broker(int(id)))))
-	})
-	sizes := map[TopicPartition]int64{}
-	var silent []int32
-	for i, id := range ids {
-		if errs[i] != nil {
-			if !errors.Is(errs[i], kerr.ClusterAuthorizationFailed) {
-				silent = append(silent, id)
-			}
-			continue
-		}
-		for _, d := range answers[i].Dirs {
-			for _, t := range d.Topics {
-				for _, p := range t.Partitions {
-					if tp := (TopicPartition{t.Topic, p.Partition}); leaders[tp] == id && !p.IsFuture {
-						sizes[tp] = p.Size
-					}
-				}
-			}
-		}
-	}
-	return sizes, silent
 }

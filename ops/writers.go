@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
@@ -25,8 +26,15 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	answers, errs := askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Writers, error) {
 		b := Optional(c.Kafka.Broker(int(id)))
-		a, err := private.DescribeWriters.Call(ctx, b, private.WritersRequest{Topics: topics})
-		return a, cmp.Or(err, a.Err())
+		var sum private.Writers
+		for _, some := range Pieces(topics, NameSize) {
+			a, err := private.DescribeWriters.Call(ctx, b, private.WritersRequest{Topics: some})
+			if err = cmp.Or(err, a.Err()); err != nil {
+				return sum, err
+			}
+			sum.Writers, sum.Partial, sum.OwnOnly = append(sum.Writers, a.Writers...), a.Partial, a.OwnOnly
+		}
+		return sum, nil
 	})
 	var all []private.Writer
 	for i, id := range brokers {
@@ -42,10 +50,23 @@ func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) 
 		}
 		all = append(all, answers[i].Writers...)
 	}
+	if slices.ContainsFunc(answers, func(a private.Writers) bool { return a.OwnOnly }) {
+		out.Missing = append(out.Missing,
+			"listing the producers of other users requires the Describe permission on the cluster")
+	}
 	if slices.Contains(errs, nil) {
 		out.ByTopic = sumWriters(all)
 	}
 	return out
+}
+
+// ClientText formats a client as its id, user and host.
+func ClientText(c private.Client) string {
+	text := strconv.Quote(c.ClientID)
+	if c.User != "" {
+		text += " as " + c.User
+	}
+	return text + " at " + c.Host
 }
 
 // sumWriters adds up what several brokers report of one client and topic.

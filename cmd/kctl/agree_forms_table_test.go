@@ -127,7 +127,8 @@ var formCases = []formCase{
 	{
 		form: "Delete topic", page: "/topic?name=@",
 		line: "topic delete @", word: "@",
-		want: `2 records.*not yet consumed by group @ \(1 record\), group @-jobs \(2 records\)`,
+		want: `2 records.*not yet consumed by group @ \(1 record\), group @-jobs \(2 records\)\n` +
+			`@ was last written @; recent producers: "kgo" .*\ngroups of @: @ \(classic, offsets only\), @-jobs`,
 	},
 	{
 		form: "Delete group", page: "/group?name=@-idle", line: "group delete @-idle",

@@ -167,7 +167,7 @@ func (s surfaces) inKctl(c formCase) (got told) {
 
 // nameless takes out what differs between the things of the two surfaces.
 func nameless(text string) string {
-	return regexp.MustCompile(ofKctl+"|"+ofConsole+`|producer \d+`).ReplaceAllString(text, "@")
+	return regexp.MustCompile(ofKctl+"|"+ofConsole+`|producer \d+|\d+m?s? ago`).ReplaceAllString(text, "@")
 }
 
 func TestEveryFormSaysWhatKctlSays(t *testing.T) {

@@ -85,7 +85,8 @@ func TestEveryDeletionOfRecordsNamesTheGroupsThatLoseThem(t *testing.T) {
 	w.shareFrom("jobs", "t", 3)
 	w.client(kgo.ConsumerGroup("new"), kgo.ConsumeTopics("t"), kgo.DisableAutoCommit()).PollFetches(t.Context())
 	w.says("topic delete t --dry-run", 0,
-		`10 records.*consumed by group jobs \(7 records\), group new \(10 records\), group slow \(8 records\)`, "!quick")
+		`10 records.*consumed by group jobs \(7 records\), group new \(10 records\), group slow \(8 records\)`,
+		"!group quick")
 	w.says("topic trim t --before-offset 3 --yes", 0,
 		`3 records.*consumed by group new \(3 records\), group slow \(1 record\)`)
 	file := w.file(`{"partitions":[{"topic":"t","partition":0,"offset":-1}]}`)
@@ -118,11 +119,11 @@ func TestALossThatTheUserMayNotSeeIsUnknown(t *testing.T) {
 	u.says("config set broker default log.retention.ms=8d", 0, "!(unknown|cannot determine|not authorized)")
 	u.says("topic alter t -c retention.ms=5d", 0, "unknown|cannot determine", "done")
 	root.says("acl create --allow u --op describe --topic t", 0)
-	u.says("topic alter t -c retention.ms=1d", 0, "1 record, size unknown; cannot determine whether all groups", "!secret")
+	u.says("topic alter t -c retention.ms=1d", 0, "1 record, about .*; cannot determine whether all groups", "!secret")
 	for _, line := range []string{"topic trim t --before-offset end", "topic delete t"} {
 		u.says(line+" --dry-run", 0, "2 records.*cannot determine whether all groups", "!secret")
 	}
-	u.says("topic alter t -c retention.bytes=1", 0, "the number of records is unknown")
+	u.says("topic alter t -c retention.bytes=1", 0, "about 2 records")
 }
 
 func TestADeletionRefusesAPatternThatIsWiderThanItLooks(t *testing.T) {

@@ -351,7 +351,7 @@ func TestSentencesKeepToTheUsersRights(t *testing.T) {
 	s.says("acl create --allow app --op describe --topic open --group g", 0)
 
 	s.says("group describe g", 0, "^The group has lost 3 records of topic salaries")
-	for _, user := range []string{"monitor", "app"} { // the second may not ask the coordinator
+	for _, user := range []string{"monitor", "app"} {
 		s.as(user, "pw").says("group describe g", 0, "^The group has no members, but still has 3 records left to consume", "!salaries", "!lost")
 	}
 	s.as("monitor", "pw").says("doctor --only group-trouble", 0, "!salaries", "!lost")

@@ -32,12 +32,12 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 		}
 		g, copied := private.Group{Group: id}, map[group.TopicPartition]bool{}
 		isShare := false
-		var former []string
+		var former, topics []string
 		lags, err := h.o.Groups.Lag(ctx, id)
 		if err == nil {
 			err = h.o.Groups.View(id, func(v *group.Group) {
 				g.State, isShare = v.State().String(), v.Type() == group.Share
-				former = v.FormerTopics(term)
+				former, topics = v.FormerTopics(term), topicsOf(v)
 				for _, o := range v.Offsets() {
 					copied[o.TopicPartition] = o.Copied
 				}
@@ -61,7 +61,7 @@ func (h *Handlers) describeGroups(ctx context.Context, c *protocol.Call, q priva
 			}
 			g.Partitions = append(g.Partitions, p)
 		}
-		hideTopicsOf(&g, who)
+		hideTopicsOf(&g, topics, who)
 		a.Groups = append(a.Groups, g)
 	}
 	return a
@@ -134,5 +134,5 @@ func (h *Handlers) GroupLags(
 		}
 		return a
 	}
-	return private.GroupLags.QueueCall(h.Workers, private.Lags{Partial: true}, serve)
+	return private.GroupLags.QueueCall(h.ReportWorkers, private.Lags{Partial: true}, serve)
 }

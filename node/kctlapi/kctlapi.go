@@ -60,6 +60,9 @@ type Options struct {
 // Handlers serves kctl on the client listeners.
 type Handlers struct {
 	*private.Workers
+	// ReportWorkers serve the reports that any user may request, so that those cannot delay an
+	// administrator's changes.
+	ReportWorkers *private.Workers
 	MirrorWorkers *private.Workers
 	StoreWorkers  *private.Workers // nil without a store
 	o             Options
@@ -69,7 +72,9 @@ type Handlers struct {
 
 // New returns the handlers. It starts no goroutine: the caller runs the workers.
 func New(o Options) *Handlers {
-	h := &Handlers{Workers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o}
+	h := &Handlers{
+		Workers: private.NewWorkers(), ReportWorkers: private.NewWorkers(), MirrorWorkers: private.NewWorkers(), o: o,
+	}
 	if o.Archive != nil {
 		h.StoreWorkers = private.NewWorkers()
 	}
@@ -78,18 +83,19 @@ func New(o Options) *Handlers {
 
 // APIs returns the routes for the client listeners.
 func (h *Handlers) APIs() []protocol.API {
-	w, busy := h.Workers, broker.PrivateFailure(private.ErrBusy)
+	w, reports, busy := h.Workers, h.ReportWorkers, broker.PrivateFailure(private.ErrBusy)
 	noLogs := private.Logs{Failure: busy, Broker: int32(h.o.ID), Logs: []private.Log{}}
 	return append([]protocol.API{
 		private.DescribeCluster.QueueCall(w, private.Cluster{AnsweredBy: int32(h.o.ID), Controller: -1}, h.describeCluster),
 		private.DescribeNode.Route(h.describeNode),
 		private.Drain.Queue(w, private.Done{Failure: busy}, h.drainBroker),
 		private.Remove.Queue(w, private.Done{Failure: busy}, h.removeBroker),
-		private.DescribeGroups.QueueCall(w, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
+		private.DescribeGroups.QueueCall(reports, private.Groups{Groups: []private.Group{{Failure: busy}}}, h.describeGroups),
 		private.DismissGroupLosses.QueueCall(w, private.Done{Failure: busy}, h.dismissGroupLosses),
 		private.ResetGroup.QueueCall(w, private.GroupReset{Failure: busy}, h.resetGroup),
 		private.DescribeLogs.QueueCall(w, noLogs, h.describeLogs),
-		private.DescribeWriters.QueueCall(w, private.Writers{Failure: busy}, h.describeWriters),
+		private.DescribeTopics.QueueCall(reports, private.Topics{Failure: busy}, h.describeTopics),
+		private.DescribeWriters.QueueCall(reports, private.Writers{Failure: busy}, h.describeWriters),
 		private.DescribeSegments.QueueCall(w, private.Segments{Failure: busy}, h.describeSegments),
 		private.TransferRaft.Queue(w, private.Done{Failure: busy}, h.transferRaft),
 		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),

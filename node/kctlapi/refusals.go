@@ -1,6 +1,7 @@
 package kctlapi
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -87,14 +88,10 @@ func describeClient(c refusal.Caller) private.Client {
 }
 
 func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q private.WritersRequest) private.Writers {
-	who, im, names := h.o.Guard.Caller(c), h.o.Set.Image(), map[uuid.UUID]string{}
-	for _, name := range q.Topics {
-		if t, ok := im.Topic(name); ok && who.Sees(acl.Topic, name) {
-			names[t.ID] = name
-		}
-	}
+	who := h.o.Guard.Caller(c)
+	names := visibleTopics(h.o.Set.Image(), q.Topics, who)
 	writers, partial := h.o.Ledger.Writers(func(id uuid.UUID) bool { return names[id] != "" })
-	out, now := private.Writers{Partial: partial}, h.o.Wall()
+	out, now := private.Writers{Partial: partial, OwnOnly: !who.Sees(acl.Cluster, acl.ClusterName)}, h.o.Wall()
 	ago := func(t time.Time) int64 {
 		if t.IsZero() {
 			return -1
@@ -102,6 +99,9 @@ func (h *Handlers) describeWriters(_ context.Context, c *protocol.Call, q privat
 		return max(0, now.Sub(t).Milliseconds())
 	}
 	for _, w := range writers {
+		if out.OwnOnly && cmp.Or(w.Principal, protocol.Anonymous) != c.Identity().Principal {
+			continue
+		}
 		var acks *int16
 		if !w.LastWrite.IsZero() {
 			acks = new(w.Acks)

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -13,6 +15,17 @@ type caller interface {
 	May(acl.Operation, acl.ResourceType, string) bool
 	Sees(acl.ResourceType, string) bool
 	Denied(acl.Operation, acl.ResourceType, string) bool
+}
+
+// visibleTopics returns the named topics that exist and that the caller may describe, by id.
+func visibleTopics(im *metadata.Image, names []string, who caller) map[uuid.UUID]string {
+	visible := map[uuid.UUID]string{}
+	for _, name := range names {
+		if t, ok := im.Topic(name); ok && who.Sees(acl.Topic, name) {
+			visible[t.ID] = name
+		}
+	}
+	return visible
 }
 
 // hideLogs removes the names and details that the caller's ACLs hide. The entries stay, because a
@@ -87,11 +100,11 @@ func hideWaitingTopics(c *private.Cluster, who caller) {
 }
 
 // hideTopicsOf removes from a group the topics that the caller may not describe, as OffsetFetch
-// does.
-func hideTopicsOf(g *private.Group, who caller) {
-	all := len(g.Partitions)
-	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return !who.Sees(acl.Topic, p.Topic) })
-	if len(g.Partitions) < all {
+// does. topics also has the topics that the group subscribes to.
+func hideTopicsOf(g *private.Group, topics []string, who caller) {
+	all, hidden := len(g.Partitions), func(topic string) bool { return !who.Sees(acl.Topic, topic) }
+	g.Partitions = slices.DeleteFunc(g.Partitions, func(p private.GroupLag) bool { return hidden(p.Topic) })
+	if len(g.Partitions) < all || slices.ContainsFunc(topics, hidden) {
 		for i := range g.Rebalances {
 			g.Rebalances[i].Reason = "" // clients name topics in it
 		}

@@ -44,7 +44,7 @@ func TestAnswersHideWhatTheCallerMayNotSee(t *testing.T) {
 	who := denying{"salaries": acl.All, "unread-salaries": acl.Read, acl.ClusterName: acl.DescribeConfigs}
 	hideLogs(l, who)
 	hideWaitingTopics(&answers.Cluster, who)
-	hideTopicsOf(&answers.Group, who)
+	hideTopicsOf(&answers.Group, nil, who)
 	text, err := json.Marshal(answers)
 	if err != nil || strings.Contains(string(text), "salaries") || strings.Count(string(text), "public") != 7 {
 		t.Errorf("%s, %v", text, err)

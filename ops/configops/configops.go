@@ -150,6 +150,7 @@ type planner struct {
 	ops.Client
 	changes []ops.Alteration
 	topics  []kmsg.MetadataResponseTopic // those that the changes may concern, and that the user sees
+	usage   map[string]*ops.Usage        // of those topics; nil until it is needed
 }
 
 // cuts returns how the changes shorten each topic. Where each broker goes by its own defaults, the

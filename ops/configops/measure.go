@@ -5,12 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/karstlog/karst/internal/humanize"
@@ -53,18 +53,14 @@ func (p *planner) measure(ctx context.Context, losses []*loss) []*loss {
 	if len(losses) == 0 {
 		return nil
 	}
-	sizes, _ := ops.LeaderSizes(ctx, p.Client, p.topics) // a missing size is unknown
+	sizes := ops.LeaderSizes(ctx, p.Client, p.topics)
 	archived := archiveops.TieredBytes(ctx, p.Client)
 	tasks.Each(askedAtOnce, len(losses), func(i int) {
 		losses[i].err = losses[i].count(ctx, p.Client, sizes, archived[losses[i].topic])
 	})
 	losses = slices.DeleteFunc(losses, func(l *loss) bool { return l.deed == "" && l.err == nil && l.records == 0 })
 	if slices.ContainsFunc(losses, func(l *loss) bool { return l.err == nil && l.records > 0 }) {
-		// Brokers list all groups only to a user who may also see sizes.
-		complete := p.findUnread(ctx, losses) && len(sizes) > 0
-		for _, l := range losses {
-			l.hiddenGroups = !complete
-		}
+		p.findUnread(ctx, losses)
 	}
 	slices.SortStableFunc(losses, func(a, b *loss) int { return cmp.Compare(b.records, a.records) })
 	return losses
@@ -75,8 +71,10 @@ func (p *planner) lines(losses ...*loss) func(context.Context) ([]string, error)
 	return func(ctx context.Context) (lines []string, _ error) {
 		ctx, cancel := context.WithTimeout(ctx, min(planTimeout, p.Timeout/2))
 		defer cancel()
+		var writers ops.Writers
+		p.usage, writers = UsageAndWriters(ctx, p.Client, p.topics)
 		for _, l := range p.measure(ctx, losses) {
-			lines = append(lines, l.String())
+			lines = append(append(lines, l.String()), usageLines(l.topic, p.usage[l.topic], writers, p.Now())...)
 		}
 		return lines, nil
 	}
@@ -102,7 +100,7 @@ func WarnOfUnread(ctx context.Context, c ops.Client, topics []string, before map
 
 // count finds the offsets at stake. It takes the records of a partition to be of equal size, but
 // counts at least those of the segments that would go now.
-func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicPartition]int64, archived int64) error {
+func (l *loss) count(ctx context.Context, c ops.Client, sizes ops.Sizes, archived int64) error {
 	if l.unknown {
 		return errors.New("you are not authorized to describe the topic's settings")
 	}
@@ -126,8 +124,8 @@ func (l *loss) count(ctx context.Context, c ops.Client, sizes map[ops.TopicParti
 	}
 	for _, g := range logs {
 		held := g.End - g.Start
-		size, sized := sizes[g.TopicPartition]
-		size = max(size, fraction(archived, held, all))
+		size, sized := sizes.Bytes[g.TopicPartition]
+		size, sized = max(size, fraction(archived, held, all)), sized && !sizes.Partial[l.topic]
 		lost := max(0, young[g.TopicPartition]-g.Start)
 		switch {
 		case l.whole || l.compacts || l.untiers || lost >= held:
@@ -155,62 +153,43 @@ func fraction(n, part, whole int64) int64 {
 	return int64(float64(n) * (float64(part) / float64(max(whole, 1))))
 }
 
-// findUnread notes the groups that have not read the records. It reports whether it saw all that
-// are listed.
-func (p *planner) findUnread(ctx context.Context, losses []*loss) (complete bool) {
-	listed, err := groupops.ListGroups(ctx, p.Client)
-	hidden := p.DropHiddenGroups(ctx, listed)
-	complete = err == nil && len(hidden) == 0
-	var topics []string
-	for _, l := range losses {
-		topics = append(topics, l.topic)
+// findUnread notes the groups that have not read the records. A group without a committed offset
+// has read none.
+func (p *planner) findUnread(ctx context.Context, losses []*loss) {
+	if p.usage == nil {
+		p.usage = groupops.TopicUsage(ctx, p.Client, p.topics, true)
 	}
-	groups := listed.Groups()
+	topicsOf := map[string][]string{}
+	for _, l := range losses {
+		u, known := p.usage[l.topic]
+		l.hiddenGroups = !known || len(u.GroupsMissing) > 0
+		if !known || l.records == 0 {
+			continue
+		}
+		for _, g := range u.Groups {
+			topicsOf[g.Group] = append(topicsOf[g.Group], l.topic)
+		}
+	}
+	groups := slices.Sorted(maps.Keys(topicsOf))
 	offsets, errs := make([]map[ops.TopicPartition]int64, len(groups)), make([]error, len(groups))
 	tasks.Each(askedAtOnce, len(groups), func(i int) {
-		offsets[i], errs[i] = groupops.ResumeOffsets(ctx, p.Client, groups[i], topics)
+		offsets[i], errs[i] = groupops.ResumeOffsets(ctx, p.Client, groups[i], topicsOf[groups[i]])
 	})
-	held, err := p.assignments(ctx, listed)
-	complete = complete && err == nil
 	for i, committed := range offsets {
-		complete = complete && errs[i] == nil
-		reads := map[string]bool{}
-		for _, tp := range held[groups[i]] { // also if it has committed nothing yet
-			reads[tp.Topic] = errs[i] == nil
-		}
-		for tp := range committed {
-			reads[tp.Topic] = true
-		}
 		for _, l := range losses {
-			if !reads[l.topic] {
+			if !slices.Contains(topicsOf[groups[i]], l.topic) {
 				continue
 			}
+			l.hiddenGroups = l.hiddenGroups || errs[i] != nil
 			var n int64
 			for _, g := range l.ranges {
 				n += max(0, g.End-max(g.Start, committed[g.TopicPartition]))
 			}
-			if n > 0 {
+			if n > 0 && committed != nil {
 				l.unread = append(l.unread, fmt.Sprintf("%s (%s)", groups[i], humanize.Count(n, "record")))
 			}
 		}
 	}
-	return complete
-}
-
-// assignments returns the partitions that the members of each group hold.
-func (p *planner) assignments(ctx context.Context, groups kadm.ListedGroups) (map[string][]ops.TopicPartition, error) {
-	active := slices.DeleteFunc(groups.Groups(), func(name string) bool { return groups[name].State == "Empty" })
-	if len(active) == 0 {
-		return nil, nil
-	}
-	described, err := groupops.DescribeGroups(ctx, p.Client, active)
-	held := map[string][]ops.TopicPartition{}
-	for _, g := range described {
-		for _, m := range g.Members {
-			held[g.ID] = append(held[g.ID], m.Assigned...)
-		}
-	}
-	return held, err
 }
 
 func (l *loss) String() string {

@@ -115,7 +115,7 @@ func Commit(c ops.Client, moves []OffsetMove) ops.Change {
 }
 
 // warnOfUnseenConsumers names a group for which a consumer that is no member has just committed. Only
-// Karst tells that, to those who may describe the cluster. A change of many groups does not ask.
+// Karst reports that. A change of many groups does not ask.
 func warnOfUnseenConsumers(ctx context.Context, c ops.Client, groups []string) {
 	if len(groups) != 1 {
 		return

@@ -56,12 +56,20 @@ type ConsumerGroup struct {
 	Changelogs   []string          // topics that are excluded from the totals; see lag.TopicUse.IsChangelog
 	FormerTopics []string          // also excluded: the group has stopped consuming them
 	Why          []health.Sentence // the most urgent first; see Explain
+	// WhyMissing says why the coordinator's observations are not part of Why, and RebalancesMissing
+	// why Rebalances is unknown. They are empty if nothing is missing.
+	WhyMissing, RebalancesMissing string
+
+	subscriptions []string // see subscribedTopics
 }
 
 // mergeCoordinatorReport merges the coordinator's report into g.
-func (g *ConsumerGroup) mergeCoordinatorReport(d private.Group, now time.Time) {
-	if g.Kind != Share {
-		g.Rebalances = d.Rebalances
+func (g *ConsumerGroup) mergeCoordinatorReport(d report, now time.Time) {
+	if g.Kind != Share { // a share group has no rebalances
+		g.Rebalances, g.RebalancesMissing = d.Rebalances, ""
+		if d.err != nil {
+			g.RebalancesMissing = ops.WhyUnavailable(g.Coordinator, d.err)
+		}
 	}
 	for _, r := range d.Partitions {
 		i, ok := slices.BinarySearchFunc(g.Partitions, ops.TopicPartition{Topic: r.Topic, Partition: r.Partition},
@@ -117,6 +125,7 @@ func (g *ConsumerGroup) fillStreams(ctx context.Context, c ops.Client,
 		}
 	}
 	for _, m := range d.Members {
+		g.subscriptions = g.Topology.Sources
 		assigned := kadm.TopicsSet{}
 		for _, t := range m.Assignment.ActiveTasks {
 			for _, name := range inputs[t.SubtopologyID] {

@@ -62,7 +62,7 @@ func (m *Meter) fillPartitions(ctx context.Context, c ops.Client,
 	searches := map[place]*search{} // groups at one offset share a search
 	for i := range groups {
 		g := &groups[i]
-		reported := measuredPartitions(reports[g.ID])
+		reported := measuredPartitions(reports[g.ID].Group)
 		for _, p := range g.Partitions {
 			log, reachable := logs[p.topicPartition()]
 			if reachable && !reported[p.topicPartition()] && (!m.TotalsOnly || !g.inChangelog(p)) {
@@ -83,9 +83,8 @@ func (m *Meter) fillPartitions(ctx context.Context, c ops.Client,
 				p.setPosition(lag.At(p.place().committed, log.Start, log.End), c.Now())
 			}
 		}
-		if r, ok := reports[g.ID]; ok {
-			g.mergeCoordinatorReport(r, c.Now())
-		} else if timedOut {
+		g.mergeCoordinatorReport(reports[g.ID], c.Now())
+		if timedOut && reports[g.ID].err != nil {
 			late = append(late, *g)
 		}
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Loss is what a group has lost of one topic, and has gone past.
@@ -80,6 +81,12 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 	}
 	return ops.Change{
 		Word: group, Losses: ops.Loses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),
+		Rehearse: func(ctx context.Context) error {
+			if ops.Forbidden(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
+				return fault.WithMessage(kerr.ClusterAuthorizationFailed, "this requires the Describe permission on the cluster")
+			}
+			return nil
+		},
 		Apply: func(ctx context.Context) error {
 			err := retryCoordinator(ctx, func() error { return dismiss(ctx) })
 			if err == nil { // a measurement tells a share group's leaders; if this one fails, the next does

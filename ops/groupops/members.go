@@ -189,6 +189,9 @@ func describeClassic(ctx context.Context, c ops.Client, groups []*ConsumerGroup)
 		}
 		g.State, g.ProtocolType, g.Assignor = d.State, cmp.Or(d.ProtocolType, g.ProtocolType), d.Protocol
 		for _, m := range d.Members {
+			if joined, ok := m.Join.AsConsumer(); ok {
+				g.subscriptions = append(g.subscriptions, joined.Topics...)
+			}
 			assigned := kadm.TopicsSet{}
 			if a, ok := m.Assigned.AsConsumer(); ok {
 				for _, t := range a.Topics {
@@ -209,6 +212,7 @@ func describeConsumer(ctx context.Context, c ops.Client, groups []*ConsumerGroup
 			return fault.About("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.State, d.AssignorName, &d.Epoch, &d.AssignmentEpoch
+		g.subscriptions = d.SubscribedTopics()
 		for _, m := range d.Members {
 			member := GroupMember{
 				ID: m.MemberID, Instance: m.InstanceID, Client: m.ClientID, Host: m.ClientHost,

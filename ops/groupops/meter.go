@@ -1,10 +1,12 @@
 package groupops
 
 import (
+	"cmp"
 	"context"
 	"sync"
 
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 )
 
@@ -43,14 +45,20 @@ func (m *Meter) Groups(ctx context.Context, c ops.Client, names []string) ([]Con
 	return groups, nil
 }
 
-// askCoordinators returns the coordinators' reports by group: their own measurements, and the recent
-// rebalances. Only Karst supports the request, and it needs the permission to describe the cluster.
-func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) map[string]private.Group {
+// report is a coordinator's report on a group, or the reason why there is none.
+type report struct {
+	private.Group
+	err error
+}
+
+// askCoordinators returns a report for each group: the coordinator's own measurements, and the
+// recent rebalances. Only Karst supports the request.
+func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) map[string]report {
 	byCoordinator := map[int32][]string{}
 	for _, g := range groups {
 		byCoordinator[g.Coordinator] = append(byCoordinator[g.Coordinator], g.ID)
 	}
-	reports := map[string]private.Group{}
+	reports := map[string]report{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	for id, names := range byCoordinator {
@@ -58,12 +66,15 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 			for _, some := range ops.Pieces(names, ops.NameSize) {
 				coordinator := ops.Optional(c.Kafka.Broker(int(id)))
 				a, err := private.DescribeGroups.Call(ctx, coordinator, private.GroupsRequest{Groups: some})
-				if err != nil {
-					return
+				if err == nil && len(a.Groups) == 1 { // a busy broker returns one failure for all groups
+					err = a.Groups[0].Err()
 				}
 				mu.Lock()
+				for _, name := range some {
+					reports[name] = report{err: cmp.Or(err, fault.ErrNoAnswer)}
+				}
 				for _, r := range a.Groups {
-					reports[r.Group] = r
+					reports[r.Group] = report{r, r.Err()}
 				}
 				mu.Unlock()
 			}

@@ -6,36 +6,50 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
 )
 
 // Explain fills in the field Why of groups whose lag is measured: sentences on how each group
-// progresses. It uses the coordinators' observations, which need Karst and the permission to
-// describe the cluster. Without them it judges by the lag alone.
+// progresses. It uses the coordinators' observations, which only Karst has. Without them it uses
+// only the lag and the members, sets WhyMissing, and warns.
 func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
-	q := private.LagsRequest{Progress: true}
+	var names []string
 	for _, g := range groups {
 		if g.Why == nil {
-			q.Groups = append(q.Groups, g.ID)
+			names = append(names, g.ID)
 		}
 	}
-	if len(q.Groups) == 0 {
+	if len(names) == 0 {
 		return
 	}
-	var lags private.Lags
-	if len(q.Groups) <= manyGroups { // else FillTotals has asked
-		// The timeout is doubled because the broker queries other brokers before it answers.
-		ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
-		defer cancel()
-		lags, _ = private.GroupLags.Call(ctx, ops.Optional(c.Kafka.Broker(int(groups[0].Coordinator))), q)
+	// The timeout is doubled because the broker queries other brokers before it answers.
+	ctx, cancel := context.WithTimeout(ctx, 2*ops.ResponseTimeout)
+	defer cancel()
+	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
+	for _, some := range ops.Pieces(names, ops.NameSize) {
+		q := private.LagsRequest{Progress: true, Groups: some}
+		lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Kafka.Broker(int(broker))), q)
+		if err != nil {
+			missing = ops.WhyUnavailable(broker, err)
+			break
+		}
+		explainFromLags(lags, groups)
 	}
-	explainFromLags(lags, groups)
+	var limited []string
 	for i := range groups {
 		if g := &groups[i]; g.Why == nil {
-			g.Why = health.Explain(g.progress(c.Now()))
+			g.Why, g.WhyMissing, limited = health.Explain(g.progress(c.Now())), missing, append(limited, g.ID)
 		}
+	}
+	if len(limited) > 0 {
+		which := humanize.Count(len(limited), "group")
+		if len(limited) == 1 {
+			which = "group " + limited[0]
+		}
+		c.Warn("the diagnosis of %s is based only on lag and membership: %s", which, missing)
 	}
 }
 
@@ -61,7 +75,7 @@ func (g *ConsumerGroup) progress(now time.Time) private.GroupProgress {
 			// Assignments are incomplete during a rebalance, so every topic then counts as
 			// subscribed. A row without a topic comes from FillTotals, and stands for all topics.
 			reads = reads || len(g.Members) > 0 && (g.State != "Stable" || p.Topic == "")
-			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads})
+			out.Topics = append(out.Topics, private.TopicProgress{Topic: p.Topic, Subscribed: reads, Unobserved: true})
 		}
 		t := &out.Topics[len(out.Topics)-1]
 		if p.at != nil {

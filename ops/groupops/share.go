@@ -18,6 +18,7 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 			return fault.About("group "+g.ID, err)
 		}
 		g.State, g.Assignor, g.Epoch, g.TargetEpoch = d.GroupState, d.Assignor, &d.GroupEpoch, &d.AssignmentEpoch
+		g.subscriptions = d.SubscribedTopics()
 		for _, m := range d.Members {
 			g.addMember(GroupMember{ID: m.MemberID, Client: m.ClientID, Host: m.ClientHost, Protocol: Share, Epoch: &m.MemberEpoch}, m.Assignment)
 		}

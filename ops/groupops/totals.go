@@ -18,8 +18,8 @@ import (
 const manyGroups = 100
 
 // FillTotals finds the total lag of groups. It takes the lag from the brokers' read model where it
-// can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, a
-// leader that does not answer, or without the permission to describe the cluster.
+// can, and measures the other groups through Kafka's protocol. That is needed with Apache Kafka, or
+// a leader that does not answer.
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags private.Lags
 	if len(groups) > manyGroups {

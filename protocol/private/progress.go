@@ -116,6 +116,8 @@ type TopicProgress struct {
 	Waiting Standing `json:"waiting,omitzero"`
 	// Stalled says that lag.Stalled has held, and that a wait of that time still goes on.
 	Stalled bool `json:"stalled,omitempty"`
+	// Unobserved means that a client has measured the lag itself, so the rates will stay unknown.
+	Unobserved bool `json:"-"`
 
 	// Slowest is the partition with the largest time lag, which is TimeLagMs. OthersTimeLagMs is
 	// the median time lag of the other partitions with a committed offset. Slowest.Partitions is 0

@@ -73,6 +73,8 @@ type Writers struct {
 	Writers []Writer `json:"writers"`
 	// Partial says that the broker has more writers than it can count.
 	Partial bool `json:"partial,omitempty"`
+	// OwnOnly means that the caller may not see other users, whose clients are omitted.
+	OwnOnly bool `json:"own_only,omitempty"`
 }
 
 // Writer is what one client has written to one topic. Its times are ages, so that they do not

@@ -52,7 +52,11 @@ func groupDetailColumns() []output.Column[groupops.ConsumerGroup] {
 			Value: func(g groupops.ConsumerGroup) any { return g.Topology },
 		},
 	)
-	return slices.Concat(columns, whyColumns(), queueColumns())
+	return append(slices.Concat(columns, whyColumns(), queueColumns()), whyMissingColumn(),
+		output.Column[groupops.ConsumerGroup]{
+			Key: "rebalances_missing", Doc: "why the rebalances are not available; null if they are",
+			Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.RebalancesMissing) },
+		})
 }
 
 func groupPartitionColumns(rates bool) []output.Column[groupops.GroupPartition] {
@@ -323,11 +327,13 @@ func groupWatch(s *ui.Session, c *cli.Context) error {
 	var before *groupops.ConsumerGroup
 	var at time.Time
 	var meter groupops.Meter
+	client := l.Ops()
+	client.Warn = s.WarnOnce
 	for n := 1; ; n++ {
 		ctx, cancel := l.WithTimeout(c)
-		groups, err := meter.Groups(ctx, l.Ops(), c.Args().Slice())
+		groups, err := meter.Groups(ctx, client, c.Args().Slice())
 		err = cmp.Or(err, requireShareGroups(ctx, l, c))
-		groupops.Explain(ctx, l.Ops(), groups)
+		groupops.Explain(ctx, client, groups)
 		cancel()
 		if err != nil {
 			return err
@@ -356,6 +362,9 @@ func printWatchSample(s *ui.Session, p *output.Printer, g *groupops.ConsumerGrou
 	}
 	if s.OutTTY {
 		fmt.Fprint(s.Out, "\x1b[H\x1b[2J") // home, clear
+		if g.WhyMissing != "" {            // the warning has just been cleared
+			fmt.Fprintln(s.Out, "limited diagnosis:", ui.Printable(g.WhyMissing))
+		}
 	}
 	table := *p
 	table.Single = false

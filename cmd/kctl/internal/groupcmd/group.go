@@ -46,7 +46,7 @@ func warnOfUnmeasured(s *ui.Session, groups []groupops.ConsumerGroup) {
 // groupColumns are the columns of a list of groups. Scripts read columns by position, so the
 // explanation, which contains spaces, comes last.
 func groupColumns() []output.Column[groupops.ConsumerGroup] {
-	return append(stateColumns(), whyColumns()...)
+	return append(append(stateColumns(), whyColumns()...), whyMissingColumn())
 }
 
 func whyColumns() []output.Column[groupops.ConsumerGroup] {
@@ -62,6 +62,14 @@ func whyColumns() []output.Column[groupops.ConsumerGroup] {
 			Key: "why", Wide: true, Doc: "one-sentence explanation of the group's progress",
 			Value: func(g groupops.ConsumerGroup) any { return g.Why[0].Text },
 		},
+	}
+}
+
+func whyMissingColumn() output.Column[groupops.ConsumerGroup] {
+	return output.Column[groupops.ConsumerGroup]{
+		Key: "why_missing", Head: "-",
+		Doc:   "why progress is based only on lag and membership; null if the coordinator's diagnosis is available",
+		Value: func(g groupops.ConsumerGroup) any { return output.TextOrNull(g.WhyMissing) },
 	}
 }
 

@@ -13,6 +13,10 @@ import (
 
 func printHistory(s *ui.Session, p *output.Printer, g *groupops.ConsumerGroup) error {
 	fmt.Fprintln(s.Out)
+	if g.RebalancesMissing != "" {
+		fmt.Fprintln(s.Out, "the rebalance history is not available:", ui.Printable(g.RebalancesMissing))
+		return nil
+	}
 	if len(g.Rebalances) == 0 {
 		fmt.Fprintln(s.Out, "no rebalances recorded")
 		return nil

@@ -45,11 +45,11 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a topic does not exist"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, changeColumns(
+		Action: output.Listing(s, append(changeColumns(
 			detailColumn("partitions", "", "number of partitions", output.PlainText),
 			detailColumn("size_bytes", "SIZE", "size on disk in bytes, counting only leader replicas", sizeText),
 			archivedDetail(),
-		), topicDelete),
+		), clientsColumns(func(c change) *clients { return c.clients })...), topicDelete),
 	})
 }
 
@@ -79,6 +79,10 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	plan, err := deletionRows(ctx, l, topics)
 	if err != nil || len(plan) == 0 {
 		return unchangedRows(missing, "delete"), err
+	}
+	used := clientsForScripts(ctx, l, c, topics)
+	for i := range plan {
+		plan[i].clients = used[plan[i].topic]
 	}
 	var rows []change
 	ch := configops.Deletion(ctx, l.Ops(), topics, func(t ops.TopicOutcome) error {
@@ -110,7 +114,7 @@ func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRe
 		if n, ok := archived[r.name]; ok {
 			details = append(details, output.Member{Key: "archived_bytes", Value: n})
 		}
-		plan = append(plan, change{r.name, "delete", "", details})
+		plan = append(plan, change{topic: r.name, action: "delete", details: details})
 	}
 	return plan, err
 }

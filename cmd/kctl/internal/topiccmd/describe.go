@@ -35,7 +35,7 @@ type topicDetail struct {
 	partitions []partitionDetail
 	mirror     *mirrorops.Copy
 	archive    *private.ArchivedTopic
-	writers    ops.Writers
+	clients    *clients
 	minISR     string // the effective min.insync.replicas; empty if unknown
 	retention  string // see retentionText
 }
@@ -86,7 +86,11 @@ func topicDetailColumns() []output.Column[topicDetail] {
 		},
 		archiveColumn(),
 	)
-	return append(cols, writersColumns()...)
+	cols = append(cols, clientsColumns(func(t topicDetail) *clients { return t.clients })...)
+	return append(cols, output.Column[topicDetail]{
+		Key: "configs_missing", Doc: "why the settings are unknown; null if they are known",
+		Value: func(t topicDetail) any { return output.TextOrNull(t.configsMissing()) },
+	})
 }
 
 func topicDescribeCommand(s *ui.Session) *cli.Command {
@@ -94,7 +98,7 @@ func topicDescribeCommand(s *ui.Session) *cli.Command {
 		Name:      "describe",
 		Usage:     "show topics in detail",
 		ArgsUsage: "TOPIC...",
-		Description: cmdline.Describe("Shows a summary of each topic, the clients that produce to it, its non-default "+
+		Description: cmdline.Describe("Shows a summary of each topic, its producers and groups, its non-default "+
 			"settings and its partitions. If a topic has more than 12 partitions, only 12 are listed; offline and "+
 			"under-replicated partitions are chosen first. Use --partitions to show only the summary and all "+
 			"partitions, or --configs to show only the summary and the settings.",
@@ -151,7 +155,7 @@ func topicDescribe(s *ui.Session, c *cli.Context) error {
 			}
 		}
 		if !c.Bool("configs") && !c.Bool("partitions") {
-			d.printWriters(p)
+			d.clients.print(p, s.Now(), !d.internal && d.mirror == nil)
 			d.printConfigLines(p)
 			if err := d.printSomePartitions(p, columns); err != nil {
 				return err
@@ -172,10 +176,10 @@ func topicDetails(ctx context.Context, l *admin.Client, names []string) ([]topic
 	}
 	facts := loadPartitionFacts(ctx, l, topics)
 	copies := mirrorops.Copies(ctx, l.Ops())
-	writers := loadWriters(ctx, l, topics)
+	clients := loadClients(ctx, l, topics)
 	var out []topicDetail
 	for i, t := range topics {
-		d := topicDetail{topicRow: rows[i], writers: writers}
+		d := topicDetail{topicRow: rows[i], clients: clients[*t.Topic]}
 		if c, ok := copies[*t.Topic]; ok {
 			d.mirror = &c
 		}
@@ -224,7 +228,7 @@ func loadPartitionFacts(ctx context.Context, l *admin.Client, topics []kmsg.Meta
 	f.end, _ = ops.InPieces(ctx, l.Admin.ListEndOffsets, names)
 	f.last = l.LatestRecords(ctx, names...)
 	f.elr = l.EligibleLeaders(ctx, names)
-	f.sizes, _ = ops.LeaderSizes(ctx, l.Ops(), topics) // topicRows warns of silent brokers
+	f.sizes = ops.LeaderSizes(ctx, l.Ops(), topics).Bytes // topicRows warns of missing sizes
 	return f
 }
 
@@ -301,13 +305,22 @@ func (d topicDetail) printConfigs(p *output.Printer) error {
 	return output.PrintRows(p, configview.ConfigColumns(), d.configs)
 }
 
+// configsMissing says why the settings are unknown, or returns "".
+func (d topicDetail) configsMissing() string {
+	switch {
+	case d.configsErr == nil:
+		return ""
+	case fault.IsDenied(d.configsErr):
+		return "you do not have the DescribeConfigs permission on this topic"
+	}
+	return fault.Text(d.configsErr)
+}
+
 // printConfigLines prints a line for each non-default setting.
 func (d topicDetail) printConfigLines(p *output.Printer) {
 	switch {
-	case fault.IsDenied(d.configsErr):
-		fmt.Fprintln(p.W, "configs: unknown: you do not have the DescribeConfigs permission on this topic")
 	case d.configsErr != nil:
-		fmt.Fprintln(p.W, "configs: unknown:", ui.Printable(fault.Text(d.configsErr)))
+		fmt.Fprintln(p.W, "configs: unknown:", ui.Printable(d.configsMissing()))
 	case len(d.configs) == 0:
 		fmt.Fprintln(p.W, "configs: all settings have their default values")
 	}

@@ -52,6 +52,7 @@ type topicRow struct {
 	underReplicated int
 	stale           bool // the last two may be out of date
 	cleanup         *string
+	usage           *ops.Usage // only in `topic list`, if the output needs it
 }
 
 func topicColumns() []output.Column[topicRow] {
@@ -99,19 +100,23 @@ func sizeOrNothing(n *int64) string {
 }
 
 func topicListCommand(s *ui.Session) *cli.Command {
+	usage := columnsOf(usageColumns(func() time.Time { return s.Now() }), func(t topicRow) *ops.Usage { return t.usage })
+	cols := append(topicColumns(), usage...)
 	return cmdline.Reports.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list topics",
 		ArgsUsage: "[TOPIC...]",
-		Description: cmdline.Describe("Lists topics with their partition count, replication factor and size.",
+		Description: cmdline.Describe("Lists topics with their partition count, replication factor and size. To find "+
+			"unused topics, use -o wide, which adds the number of groups and the time of the last write.",
 			"kctl topic list",
+			"kctl topic list -o wide --sort last_write",
 			"kctl topic list --regex '^orders' -o wide",
 			"kctl topic list -o name"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
 			&cli.StringFlag{Name: "regex", Usage: "list only topics whose name contains a match for `REGEX`"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, topicColumns(), func(s *ui.Session, c *cli.Context) ([]topicRow, error) {
+		Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]topicRow, error) {
 			l, ctx, closeClient, err := admin.Open(s, c)
 			if err != nil {
 				return nil, err
@@ -121,7 +126,7 @@ func topicListCommand(s *ui.Session) *cli.Command {
 			if err != nil {
 				return nil, err
 			}
-			return topicRows(ctx, l, topics, cmp.Or(c.String("output"), s.Getenv("KCTL_OUTPUT")))
+			return listRows(ctx, l, c, topics)
 		}),
 	})
 }
@@ -140,7 +145,12 @@ func runningMoves(ctx context.Context, l *admin.Client,
 // topicRows adds sizes and configs to the metadata. They are omitted if the user may not read them.
 func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic, format string) ([]topicRow, error) {
 	var rows []topicRow
-	sizes, silent := ops.LeaderSizes(ctx, l.Ops(), topics)
+	sizes := ops.LeaderSizes(ctx, l.Ops(), topics)
+	if sizes.Denied {
+		l.Warn("sizes are not available: Apache Kafka and older versions of Karst require the Describe permission on " +
+			"the cluster")
+	}
+	silent := sizes.Silent
 	if len(silent) > 0 {
 		l.Warn("%s did not respond; the state of the affected partitions is unknown", health.BrokerList(silent))
 	}
@@ -151,7 +161,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 		moving = runningMoves(ctx, l)
 	}
 	cleanup := map[string]*string{}
-	if slices.Contains([]string{"wide", "json", "jsonl", "yaml", "csv"}, format) || strings.HasPrefix(format, "go=") {
+	if hasWideColumns(format) {
 		cleanup = cleanupPolicies(ctx, l, topics)
 	}
 	isSilent := func(id int32) bool { return slices.Contains(silent, id) }
@@ -172,7 +182,7 @@ func topicRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataRespo
 			if p.Partition == 0 {
 				row.replication = len(p.Origin())
 			}
-			if n, ok := sizes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok && row.size >= 0 {
+			if n, ok := sizes.Bytes[ops.TopicPartition{Topic: *t.Topic, Partition: p.Partition}]; ok && row.size >= 0 {
 				row.size += n
 			} else {
 				row.size = -1
@@ -254,6 +264,7 @@ type change struct {
 	action  string        // create, delete, ...
 	status  string        // done, planned, unchanged
 	details output.Object // action's own keys
+	clients *clients      // of a topic that is deleted
 }
 
 func changeColumns(details ...output.Column[change]) []output.Column[change] {

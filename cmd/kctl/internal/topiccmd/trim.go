@@ -12,7 +12,10 @@ import (
 	"github.com/karstlog/karst/ops/configops"
 )
 
-type trimRow = configops.TrimRow
+type trimRow struct {
+	configops.TrimRow
+	clients *clients
+}
 
 func topicTrimCommand(s *ui.Session) *cli.Command {
 	cols := []output.Column[trimRow]{
@@ -31,6 +34,7 @@ func topicTrimCommand(s *ui.Session) *cli.Command {
 			Value: func(t trimRow) any { return t.Status },
 		},
 	}
+	cols = append(cols, clientsColumns(func(t trimRow) *clients { return t.clients })...)
 	return cmdline.Asks.Command(&cli.Command{
 		Name:      "trim",
 		Usage:     "delete the oldest records of a topic",
@@ -67,11 +71,20 @@ func topicTrim(s *ui.Session, c *cli.Context) ([]trimRow, error) {
 		return nil, err
 	}
 	defer closeClient()
-	rows, ch, err := configops.Trim(ctx, l.Ops(), c.Args().First(), where)
+	topics, err := l.Topics(ctx, c.Args().Slice(), true)
+	if err != nil {
+		return nil, err
+	}
+	used := clientsForScripts(ctx, l, c, topics)
+	partitions, ch, err := configops.Trim(ctx, l.Ops(), c.Args().First(), where)
 	if err != nil {
 		return nil, err
 	}
 	_, err = l.Run(c, ch)
+	var rows []trimRow
+	for _, p := range partitions {
+		rows = append(rows, trimRow{p, used[p.Topic]})
+	}
 	return rows, err
 }
 

@@ -1,14 +1,9 @@
 package topiccmd
 
 import (
-	"context"
 	"fmt"
-	"strings"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
-	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
@@ -16,23 +11,8 @@ import (
 	"github.com/karstlog/karst/protocol/private"
 )
 
-// shownWriters is how many writers a table has without -o wide.
-const shownWriters = 10
-
-func loadWriters(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) ops.Writers {
-	var brokers []int32
-	var names []string
-	for _, t := range topics {
-		names = append(names, *t.Topic)
-		for _, p := range t.Partitions {
-			brokers = append(brokers, p.Replicas...)
-		}
-	}
-	return l.Ops().Writers(ctx, brokers, names...)
-}
-
-func writersColumns() []output.Column[topicDetail] {
-	return []output.Column[topicDetail]{
+func writersColumns() []output.Column[*clients] {
+	return []output.Column[*clients]{
 		{
 			Key: "writers",
 			Doc: "clients that have produced to the topic since the brokers started, or null if unknown; each has " +
@@ -41,48 +21,23 @@ func writersColumns() []output.Column[topicDetail] {
 				"refused_ago_ms (-1 if no write was rejected), error (of the last rejected write), throttles and " +
 				"throttled_ago_ms (only if throttled by a quota), and acks (of the last write; -1 for acks=all, null " +
 				"if unknown)",
-			Value: func(t topicDetail) any {
+			Value: func(t *clients) any {
 				if t.writers.ByTopic == nil {
 					return nil
 				}
-				return output.NotNil(t.writers.ByTopic[t.name])
+				return output.NotNil(t.writers.ByTopic[t.topic])
 			},
 		},
 		{
 			Key: "writers_missing", Doc: "reasons why the list of producers may be incomplete; empty if it is complete",
-			Value: func(t topicDetail) any { return output.NotNil(t.writers.Missing) },
+			Value: func(t *clients) any { return output.NotNil(t.writers.Missing) },
 		},
 	}
 }
 
-// printWriters prints a line for each writer. It is not for the output of --partitions or --configs,
-// whose lines scripts count.
-func (d topicDetail) printWriters(p *output.Printer) {
-	all := d.writers.ByTopic[d.name]
-	for i, w := range all {
-		if i == shownWriters && p.Format != "wide" {
-			fmt.Fprintf(p.W, "writers: %d more; use -o wide to list all\n", len(all)-i)
-			break
-		}
-		fmt.Fprintln(p.W, "writer", writerText(w))
-	}
-	switch why := strings.Join(d.writers.Missing, "; "); {
-	case d.writers.ByTopic == nil:
-		fmt.Fprintln(p.W, "writers: unknown:", why)
-	case why != "":
-		fmt.Fprintln(p.W, "writers: some may be missing:", why)
-	case len(all) == 0 && !d.internal && d.mirror == nil:
-		fmt.Fprintln(p.W, "writers: none in the last week, or since the brokers started")
-	}
-}
-
 func writerText(w private.Writer) string {
-	ago := func(ms int64) string { return humanize.Duration(time.Duration(ms)*time.Millisecond) + " ago" }
-	text := fmt.Sprintf("%q", w.ClientID)
-	if w.User != "" {
-		text += " as " + w.User
-	}
-	text += " at " + w.Host + ": "
+	ago := func(ms int64) string { return ops.Ago(time.Duration(ms) * time.Millisecond) }
+	text := ops.ClientText(w.Client) + ": "
 	if w.WroteAgoMs < 0 {
 		text += "nothing written"
 	} else {
