@@ -90,7 +90,8 @@ func (c Client) sizesInLogDirs(ctx context.Context, broker int32, topics []kmsg.
 	return replicas, kerr.ErrorForCode(resp.ErrorCode)
 }
 
-func (c Client) sizesOfTopics(ctx context.Context, broker int32, topics []string) (replicas []replicaSize, first error) {
+func (c Client) sizesOfTopics(ctx context.Context, broker int32, topics []string,
+) (replicas []replicaSize, first error) {
 	for _, some := range Pieces(topics, NameSize) {
 		a, err := c.describeTopics(ctx, broker, private.TopicsRequest{Topics: some})
 		first = cmp.Or(first, err)

@@ -50,7 +50,8 @@ func TestPreviewsAndListsShowThatATopicIsInUse(t *testing.T) {
 			`"last_write":"2[^"]*","last_write_source":"broker"`, `\{"group":"fraud","type":"consumer","members":1\}`)
 	}
 	s.says("topic delete unused --dry-run", 0, "unused has no records; recent producers: none [^;]*; groups: none\n")
-	s.says("topic describe live", 0, "\nlast write: "+recently+"\nwriter \"shop\"", `\ngroup totals \(streams, 1 member\)\n`)
+	s.says("topic describe live", 0, "\nlast write: "+recently+"\nwriter \"shop\"",
+		`\ngroup totals \(streams, 1 member\)\n`)
 	s.says("topic describe unused", 0, "last write: no records\n", "\ngroups: none\n")
 	s.says("topic list -o wide", 0, "GROUPS +LAST WRITE\n", `live .* 5 +`+recently, `unused .* 0 +no records`, "!warning")
 	s.says("topic list --sort last_write -o name", 0, "^live\nunused\n$")
