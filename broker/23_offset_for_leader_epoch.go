@@ -45,6 +45,9 @@ func (h *offsetsAPI) leaderEpochEnd(
 ) (commitlog.EpochEnd, error) {
 	none := commitlog.EpochEnd{Epoch: -1, End: -1}
 	p, err := h.set.Get(topic, q.Partition)
+	if err == nil {
+		err = p.CheckReadable()
+	}
 	if err != nil {
 		return none, err
 	}

@@ -35,6 +35,8 @@ func addPrivateDescribers(all map[int16]describer) {
 	describePrivate(all, private.DeleteBackup, deletedBackup)
 	describePrivate(all, private.StartRestore, startedRestore)
 	describePrivate(all, private.CancelRestore, cancelledRestore)
+	describePrivate(all, private.Undelete, undeleted)
+	describePrivate(all, private.Purge, purged)
 }
 
 func describePrivate[Q, A any](all map[int16]describer, m private.Method[Q, A], describe func(*changeList, Q, A)) {
@@ -245,5 +247,22 @@ func cancelledRestore(l *changeList, q private.CancelRestoreRequest, a private.C
 	if !q.DryRun {
 		e := ofSubject("restore-cancelled", "a restore", "was cancelled, and its topics were deleted")
 		l.addTopics(a.Failure, e, a.Topics)
+	}
+}
+
+func undeleted(l *changeList, q private.UndeleteRequest, a private.Undeleted) {
+	if q.DryRun || q.Status || a.Waiting != "" || a.Resumed {
+		return
+	}
+	e := naming(ofTopic("topic-undeleted", cmp.Or(q.As, q.Topic.Name), "began to be restored"), acl.Topic, q.Topic.Name)
+	if a.Err() == nil {
+		e = onceFor(a.ID, e)
+	}
+	l.add(l.outcome(a.Failure), e, "from the deleted topic "+q.Topic.Name)
+}
+
+func purged(l *changeList, q private.PurgeRequest, a private.Purged) {
+	for i := 0; !q.DryRun && i < len(q.Topics); i++ {
+		l.add(l.outcome(a.Failure), ofTopic("topic-purged", q.Topics[i].Name, "was purged"), strings.Join(a.Silent, "; "))
 	}
 }

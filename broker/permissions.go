@@ -133,6 +133,11 @@ var permissions = map[int16]apiPermissions{
 	10020: {"KarstDescribeGroups", permissionSet{acl.Group: acl.Describe}},
 	10085: {"KarstDismissGroupLosses", permissionSet{acl.Cluster: acl.Describe}},
 	10086: {"KarstResetGroup", permissionSet{acl.Group: acl.Read, acl.Topic: acl.Read}},
+	// The handlers of these three enforce their rows. The list has the topics that the caller may describe.
+	10087: {"KarstListDeleted", nil},
+	// It also needs the same permission as CreateTopics on the new name.
+	10088: {"KarstUndelete", permissionSet{acl.Topic: acl.Read}},
+	10089: {"KarstPurge", permissionSet{acl.Topic: acl.Delete}},
 	10030: {"KarstCheckAcl", permissionSet{acl.Cluster: acl.Describe}},
 	10031: {"KarstCheckPassword", permissionSet{acl.Cluster: acl.Alter}},
 	// These two report only the groups and topics that the caller may describe.

@@ -98,11 +98,10 @@ type Network struct {
 
 // Topics are the rules for creating and deleting topics.
 type Topics struct {
-	AutoCreate        bool          // auto.create.topics.enable
-	NumPartitions     int32         // num.partitions
-	ReplicationFactor int16         // default.replication.factor; 0: not set, see Topics.Replicas
-	DeleteEnable      bool          // delete.topic.enable
-	DeleteGrace       time.Duration // karst.delete.grace: how long a deleted topic's files stay
+	AutoCreate        bool  // auto.create.topics.enable
+	NumPartitions     int32 // num.partitions
+	ReplicationFactor int16 // default.replication.factor; 0: not set, see Topics.Replicas
+	DeleteEnable      bool  // delete.topic.enable
 	// MaxDescribePartitions bounds an answer of DescribeTopicPartitions (max.request.partition.size.limit).
 	MaxDescribePartitions int32
 }

@@ -187,7 +187,6 @@ func (p *brokerParser) topics() Topics {
 		AutoCreate:            p.bool("auto.create.topics.enable"),
 		NumPartitions:         p.int32("num.partitions"),
 		DeleteEnable:          p.bool("delete.topic.enable"),
-		DeleteGrace:           p.duration("karst.delete.grace"),
 		MaxDescribePartitions: p.int32("max.request.partition.size.limit"),
 	}
 	const factor = "default.replication.factor"

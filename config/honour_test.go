@@ -194,6 +194,7 @@ var readElsewhere = map[string]string{
 	"controlled.shutdown.enable":              "cluster, from the layers",
 	"listener.security.protocol.map":          "the parser of listeners; see TestParseBrokerListeners",
 	"producer.id.expiration.ms":               "cluster/replica, from the layers",
+	"karst.delete.grace":                      "node, from the layers",
 	"karst.json.confluent":                    "console/rest and schema/registry, from the layers",
 	"remote.log.delete.on.disable":            "CheckTieringOff",
 	"remote.log.storage.system.enable":        "node/settings",
@@ -256,6 +257,7 @@ var shownElsewhere = map[string]string{
 var changedBy = map[string]string{
 	"cordoned.log.dirs":                              "TestDirectoriesAreCordonedAtRunTime",
 	"follower.replication.throttled.rate":            "TestThrottledReplicaWaitsAndTheOthersDoNot",
+	"karst.delete.grace":                             "TestDeletedTopicExpires",
 	"karst.disk.reserve":                             "TestSettingsOfTheBrokerTakeEffect",
 	"karst.disk.stall.ms":                            "TestStallLimitIsChangedAtRunTime",
 	"karst.metadata.stall.ms":                        "TestStallLimitEndsTheNode",

@@ -280,7 +280,7 @@ func (g guarded) call(name, key, body string) (int, string) {
 	}
 	_ = json.Unmarshal(answer[5:], &failure) // another answer is no refusal
 	denials := []int16{kerr.ClusterAuthorizationFailed.Code}
-	if key == "10086" {
+	if slices.Contains([]string{"10086", "10088", "10089"}, key) {
 		denials = []int16{kerr.GroupAuthorizationFailed.Code, kerr.TopicAuthorizationFailed.Code}
 	}
 	if slices.Contains(denials, failure.Code) || failure.Status == http.StatusForbidden {
@@ -296,13 +296,13 @@ func TestEveryRouteAndRequestNeedsItsRight(t *testing.T) {
 	g := startGuarded(t, rows)
 	for _, row := range rows {
 		for _, key := range row.keys {
-			body := `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`
-			if key == "10065" { // its groups are objects
-				body = `{}`
-			}
-			if key == "10086" {
-				body = `{"group":"public","offsets":[{"topic":"public"}],"dry_run":true}`
-			}
+			const deleted = `{"name":"public","id":"AQIDBAUGBwgJCgsMDQ4PEA"}`
+			body := cmp.Or(map[string]string{
+				"10065": `{}`, // its groups are objects
+				"10086": `{"group":"public","offsets":[{"topic":"public"}],"dry_run":true}`,
+				"10088": `{"topic":` + deleted + `,"dry_run":true}`,
+				"10089": `{"topics":[` + deleted + `],"dry_run":true}`,
+			}[key], `{"broker":99,"groups":["public"],"method":"GET","uri":"/subjects/public-value/versions"}`)
 			row.try(t, key, func(name string) (int, string) { return g.call(name, key, body) })
 		}
 		for _, method := range row.methods {

@@ -3,15 +3,20 @@ package group
 import "slices"
 
 // DropOffsets removes offsets that a mirror's source has removed, and the group together with its
-// last offset. No client sends it. The mirror decides on what it has seen a moment before, so an
+// last offset. No client sends it. The sender decides on what it has seen a moment before, so an
 // offset stays if it has changed since or is about to, and a group with members refuses the
 // request. The answer is a *DeleteAnswer.
-type DropOffsets struct{ Offsets []CommittedOffset }
+type DropOffsets struct {
+	Offsets []CommittedOffset
+	// Deleted says that the offsets are those of a deleted topic. The group may then have members, and
+	// it stays.
+	Deleted bool
+}
 
 func (*DropOffsets) isRequest() {}
 
 func (g *Group) dropOffsets(s *step, r *DropOffsets) error {
-	if g.Members() > 0 {
+	if g.Members() > 0 && !r.Deleted {
 		return ErrNonEmpty
 	}
 	inFlight := g.writes.partitionsInFlight()
@@ -27,6 +32,10 @@ func (g *Group) dropOffsets(s *step, r *DropOffsets) error {
 	for _, o := range unchanged {
 		f.offsets = append(f.offsets, o.TopicPartition)
 	}
-	g.removeOffsets(s, f)
+	if r.Deleted {
+		g.write(s, f, g.tombstones(f.offsets)...)
+	} else {
+		g.removeOffsets(s, f)
+	}
 	return nil
 }

@@ -242,6 +242,8 @@ func (g *Group) Decide(now Now, t Ticket, r Request) Decision {
 		err = g.deleteOffsets(s, r)
 	case *DropOffsets:
 		err = g.dropOffsets(s, r)
+	case *RestoreOffsets:
+		g.restoreOffsets(s, r)
 	case *DismissLosses:
 		err = g.dismissLosses(s, r)
 	case *LiveReset:

@@ -70,7 +70,8 @@ func TestGroupStaysLongLivedWithoutItsLatestOffset(t *testing.T) {
 	if d := g.MarkLongLived(g.now, Term{KeepLongLived: true}); d.Write != 0 {
 		t.Errorf("the offsets are marked again: %+v", d.Records)
 	}
-	g.do(&DeleteOffsets{Partitions: []TopicPartition{{"other", 0}}, Gone: true})
+	gone, _ := g.Offset("other", 0)
+	g.do(&DropOffsets{Offsets: []CommittedOffset{{TopicPartition{"other", 0}, gone}}, Deleted: true})
 	if o, _ := g.Offset("t", 0); !g.keepsAll() || o.CommitTime != before.CommitTime || g.Committer() != 7 {
 		t.Errorf("the remaining offset is %+v", o)
 	}

@@ -234,16 +234,16 @@ func utf16Length(s string) (n int) {
 	return n
 }
 
-// deleteOffsets handles an OffsetDelete request. It also removes the offsets of deleted topics.
+// deleteOffsets handles an OffsetDelete request.
 func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
-	if err := g.mayDeleteOffsets(r); err != nil {
+	if err := g.mayDeleteOffsets(); err != nil {
 		return err
 	}
 	a := &DeleteOffsetsAnswer{Errs: make([]error, len(r.Partitions))}
 	var tps []TopicPartition
 	inFlight := g.writes.partitionsInFlight()
 	for i, tp := range r.Partitions {
-		if !r.Gone && g.Subscribed(tp.Topic) {
+		if g.Subscribed(tp.Topic) {
 			a.Errs[i] = ErrSubscribed
 			continue
 		}
@@ -261,10 +261,8 @@ func (g *Group) deleteOffsets(s *step, r *DeleteOffsets) error {
 }
 
 // mayDeleteOffsets refuses a group whose members are not consumers, because their subscriptions are unknown.
-func (g *Group) mayDeleteOffsets(r *DeleteOffsets) error {
+func (g *Group) mayDeleteOffsets() error {
 	switch {
-	case r.Gone:
-		return nil
 	case g.id == "":
 		return ErrInvalidGroupID
 	case !g.exists() || g.kind.typ == Share:

@@ -123,7 +123,6 @@ type TopicPartition struct {
 // DeleteOffsets is OffsetDelete (47). It also removes the offsets of deleted topics.
 type DeleteOffsets struct {
 	Partitions []TopicPartition
-	Gone       bool // the topics were deleted, so subscriptions to them are ignored
 }
 
 // Delete is a DeleteGroups request (key 42) for this group.

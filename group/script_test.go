@@ -249,13 +249,18 @@ func (s *script) call(cmd string, a args) {
 	case "commit":
 		r = s.commitRequest(name, id, gen, a)
 	case "delete-offsets":
-		q := &DeleteOffsets{Gone: a.has("gone")}
+		q, gone := &DeleteOffsets{}, &DropOffsets{Deleted: true}
 		for _, w := range a.words {
 			if w != "gone" {
-				q.Partitions = append(q.Partitions, partition(w))
+				tp := partition(w)
+				o, _ := s.g.Offset(tp.Topic, tp.Partition)
+				q.Partitions, gone.Offsets = append(q.Partitions, tp), append(gone.Offsets, CommittedOffset{tp, o})
 			}
 		}
 		r, name = q, ""
+		if a.has("gone") {
+			r = gone
+		}
 	case "delete":
 		r = &Delete{}
 	default:

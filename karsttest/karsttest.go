@@ -9,12 +9,13 @@
 //		...
 //	}
 //
-// Two defaults differ from those of `kctl serve`, so that tests run faster. [Setting] overrides
+// Some defaults differ from those of `kctl serve`, so that tests run faster. [Setting] overrides
 // them:
 //
 //   - A new group does not wait for more members before its first rebalance
 //     (group.initial.rebalance.delay.ms and group.streams.initial.rebalance.delay.ms are 0).
 //   - Records are acknowledged before they are synced to disk (karst.durability is cache).
+//   - Deleted topics are not retained (karst.delete.grace is 0).
 package karsttest
 
 import (
@@ -125,7 +126,7 @@ func newBroker(t testing.TB, opts []Option, logAttributes ...any) *Broker {
 		InMemory: true, Listen: addr, Logger: slog.New(slog.DiscardHandler),
 		Settings: map[string]string{
 			"group.initial.rebalance.delay.ms": "0", "group.streams.initial.rebalance.delay.ms": "0",
-			"karst.durability": "cache",
+			"karst.durability": "cache", "karst.delete.grace": "0",
 		},
 	}}
 	for _, opt := range opts {

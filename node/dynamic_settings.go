@@ -31,6 +31,7 @@ func (n *Node) followSettings(ctx context.Context) error {
 		}
 		if delta.Restore {
 			n.restores.Changed()
+			n.retained.RestoreChanged()
 		}
 		for _, r := range delta.Configs {
 			if r.Type == metadata.ResourceBroker {

@@ -86,11 +86,11 @@ func (d *Dirs) setAside(s *slot, suffix string) (*slot, error) {
 	if log != nil {
 		s.lastWatermark = log.HighWatermark()
 		delay = log.Config().FileDeleteDelay
-		if suffix == files.SuffixDelete && log.Size() > 0 {
+		if suffix != files.SuffixStray && log.Size() > 0 {
 			d.logger(log).Info("log deleted", "first_offset", log.Start(), "last_offset", log.End()-1, "bytes", log.Size(),
-				"reason", "the topic was deleted or the replica was reassigned")
+				"reason", "the topic was deleted or the replica was reassigned", "retained", suffix == suffixRetained)
 		}
-		if suffix == files.SuffixDelete || log.Close() != nil {
+		if suffix != files.SuffixStray || log.Close() != nil {
 			log.Abandon()
 		}
 	}
@@ -117,6 +117,9 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		return err
 	}
 	aside := filepath.Join(dir.path, files.AsideName(s.tp, unique, suffix))
+	if suffix == suffixRetained {
+		aside = filepath.Join(dir.path, files.RetainedName(s.tp, unique))
+	}
 	if err := dir.fs.Rename(s.path(), aside); err != nil {
 		// Remove the log from the manifest first, so that a half-moved log is not mistaken for a damaged
 		// one. The checkpointer retries a failed write and reports its error.
@@ -132,12 +135,17 @@ func (d *Dirs) moveAside(s *slot, suffix string, delay time.Duration) error {
 		dir.addStray(aside, s)
 		return dir.fs.SyncDir(dir.path)
 	}
+	unlistedAt := dir.checkpoints.manifests.Load() + 1
+	if suffix == suffixRetained {
+		dir.retained.add(dir.newRetainedLog(aside, s.id, unlistedAt), true)
+		return nil
+	}
 	if dir.hasLargeManifest() {
 		delay = max(delay, largeUnlinkDelay)
 	}
 	// Do not sync, because a topic may have thousands of partitions. If a power cut undoes the
 	// rename, the log is later set aside as a stray.
-	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay), unlistedAt: dir.checkpoints.manifests.Load() + 1})
+	dir.reaper.add(deletedDir{path: aside, due: d.o.Mono().Add(delay), unlistedAt: unlistedAt})
 	return nil
 }
 

@@ -62,6 +62,7 @@ type directory struct {
 	preallocator preallocator
 	reaper       deletionQueue
 	strays       strayList
+	retained     retainedList
 	losses       lossList
 	trims        logQueue // need retention; see commitlog.Options.OnTrimmed
 	compacted    logQueue // have replaced segments to unlink
@@ -99,6 +100,10 @@ func newDirectory(d *Dirs, path string) *directory {
 	dir.journal = journalScheduler{env: &d.env, dir: dir, wake: make(chan struct{}, 1)}
 	dir.journal.wakePreparer, dir.journal.wakeRetirer = make(chan struct{}, 1), make(chan struct{}, 1)
 	dir.watch.hurried, dir.wakeCleaner = make(chan struct{}, 1), d.cleaner.wake
+	dir.journal.erasures = make(chan chan struct{})
+	dir.retained.wake, dir.retained.loaded = make(chan struct{}, 1), make(chan struct{})
+	dir.retained.mu.byTopic = map[uuid.UUID][]*RetainedLog{}
+	w.retained = &dir.retained
 	dir.total.Store(-1)
 	dir.free.Store(-1)
 	dir.checkpoints.progress.wake = make(chan struct{}, 1)

@@ -63,7 +63,7 @@ type DirInfo struct {
 	ID            uuid.UUID
 	Device        string // identifies its file system; empty when unknown
 	Err           error  // why the directory is offline; nil if it is online
-	Total, Usable int64  // bytes of the file system; -1 when unknown
+	Total, Usable int64  // bytes of the file system, in which retained logs count as free; -1 when unknown
 	StrayBytes    int64  // the bytes that stray logs take
 	Lacks         int64  // the bytes that must be freed before producers can write
 	Reserve       int64  // the bytes that producers must leave free
@@ -191,7 +191,7 @@ func (d *Dirs) Space() []DirInfo {
 	for i, dir := range d.dirs {
 		strays := max(dir.strayBytes.Load(), dir.strays.bytes())
 		out[i] = DirInfo{
-			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.free.Load(),
+			Path: dir.path, ID: dir.id, Err: dir.offline(), Total: dir.total.Load(), Usable: dir.usable(),
 			StrayBytes: strays, Device: dir.device, Lacks: max(0, -dir.watch.space.Budget()),
 			Reserve: dir.limits.Load().Reserve.bytesFor(max(0, dir.total.Load())),
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/internal/vfs"
 )
 
@@ -32,6 +33,9 @@ func (dir *directory) measureSpace() {
 	dir.updateBallast(free, dir.watch.space.Budget())
 	if dir.watch.space.Tight() {
 		dir.reaper.hurry()
+	}
+	if dir.isFilling(total, free) {
+		tick.Wake(dir.retained.wake)
 	}
 	now := dir.o.Mono()
 	dir.watch.space.Passed(now.Sub(dir.measuredAt))

@@ -44,8 +44,9 @@ type diskWatch struct {
 	unmeasured atomic.Int32                     // number of running operations that found no free entry
 	stalled    atomic.Pointer[files.StallError] // set while an operation is overdue
 
-	space   commitlog.Space
-	hurried chan struct{} // wakes runRetention
+	space    commitlog.Space
+	hurried  chan struct{} // wakes runRetention
+	retained *retainedList
 }
 
 func (w *diskWatch) wakeIfHurried() {
@@ -320,9 +321,11 @@ func (f *watchedFile) recordWrite(n int, err error) error {
 	// The disk is full although its reserve was not reached, because of a quota or another program.
 	if err != nil && f.slot != nil && files.IsDiskFull(err) {
 		f.w.space.SetExhausted(true)
+		f.w.retained.mustEvict.Store(true)
 	}
 	if f.slot != nil {
 		f.w.wakeIfHurried() // a small disk can fill between two measurements
+		f.w.retained.wakeIfTight(&f.w.space)
 		f.slot.wrote.Add(int64(n))
 		f.slot.markDirty()
 		f.slot.dir.preallocator.noteGrowth(f.slot, int64(n))

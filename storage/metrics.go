@@ -135,6 +135,10 @@ func dirGauges() []dirGauge {
 			func(dir *directory) float64 { _, n := dir.blockedLogs(); return float64(n) }),
 		gauge("strays", "Number of stray logs: logs that this broker no longer uses but keeps in `-stray` directories.",
 			func(dir *directory) float64 { return float64(len(dir.strays.list())) }),
+		gauge("deleted_topic_bytes",
+			"Bytes in the log directory that are retained so that deleted topics can be restored. The broker frees "+
+				"them when the disk is filling up.",
+			func(dir *directory) float64 { return float64(dir.retained.bytes.Load()) }),
 		gauge("unsynced_age_seconds", "Age of the oldest unsynced append in the log directory; 0 if there is none.",
 			func(dir *directory) float64 { return dir.unsyncedAge().Seconds() }),
 		gauge("sync_overdue_seconds",

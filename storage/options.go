@@ -62,6 +62,11 @@ type DirsOptions struct {
 	RecoveryPointInterval time.Duration // log.flush.offset.checkpoint.interval.ms; 0 is 1 minute
 	StrayKeep             time.Duration // how long the log of an unknown partition is kept; 0 is 7 days
 	DirsLimits
+	// DeleteGrace returns karst.delete.grace, for which the logs of deleted topics are retained; nil is 0.
+	DeleteGrace func() time.Duration
+	// Pinned reports whether a restore reads a retained log, which then neither expires nor is
+	// evicted. It may be nil.
+	Pinned func(topic uuid.UUID, partition int32) bool
 	// Ballast is the size of a spare file in each directory, which is deleted when the disk is almost full; 0 for none.
 	Ballast int64
 
@@ -91,6 +96,9 @@ type DirsLimits struct {
 func (d *Dirs) SetLimits(l DirsLimits) {
 	d.storeLimits(l)
 	tick.Wake(d.limitsChanged)
+	for _, dir := range d.dirs {
+		tick.Wake(dir.retained.wake) // DeleteGrace may have changed too
+	}
 }
 
 // LimitOpenFiles lets the logs keep n files open, but no more than MaxOpenFiles.
@@ -157,6 +165,12 @@ func (o *DirsOptions) setDefaults() {
 	if o.Cutoff == nil {
 		wall := o.Wall
 		o.Cutoff = func(term time.Duration) time.Time { return wall().Add(-term) }
+	}
+	if o.DeleteGrace == nil {
+		o.DeleteGrace = func() time.Duration { return 0 }
+	}
+	if o.Pinned == nil {
+		o.Pinned = func(uuid.UUID, int32) bool { return false }
 	}
 	o.StrayKeep = cmp.Or(o.StrayKeep, 7*24*time.Hour)
 }

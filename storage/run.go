@@ -25,7 +25,7 @@ func (d *Dirs) runDirectory(ctx context.Context, dir *directory) {
 	}
 	for _, work := range []func(context.Context){
 		dir.syncs.runFlusher, dir.journal.runPreparer, dir.journal.runRetirer, dir.preallocator.run,
-		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks,
+		dir.checkpoints.run, dir.runRetention, dir.runScrubber, dir.runFileChecks, dir.runRetained,
 	} {
 		wg.Go(func() { work(ctx) })
 	}

@@ -85,7 +85,11 @@ func (st *startup) scan(dir *directory) (*dirstate.State, error) {
 			// An unfinished move's copy can go, because its original is in another directory.
 			dir.reaper.add(deletedDir{path: path, due: st.o.Mono()})
 		case files.SuffixStray:
-			dir.addStray(path, nil)
+			if files.IsRetained(e.Name()) {
+				dir.retained.found = append(dir.retained.found, path)
+			} else {
+				dir.addStray(path, nil)
+			}
 		case "":
 			found = append(found, &slot{tp: tp, dir: dir})
 		}

@@ -36,7 +36,6 @@ type Stray struct {
 	TopicID              uuid.UUID // zero if it is not known
 	Path                 string
 	Bytes                int64
-	Since                time.Time     // when this run found it or set it aside, by the monotonic clock
 	Left                 time.Duration // until it expires
 	Kept                 bool          // the directory holds dirstate.KeepFile, so the log does not expire
 	Recent               bool          // the log was in service, or had its partition's name, earlier in this run
@@ -123,15 +122,20 @@ func (dir *directory) addStray(path string, from *slot) {
 	if m, err := files.ReadPartitionMetadata(dir.fs, path); err == nil {
 		s.TopicID = m.TopicID
 	}
+	s.Bytes, s.dated = dir.sizeOf(path), dir.dateStray(s)
+	dir.strays.add(s)
+	tick.Wake(dir.reaper.wake)
+}
+
+// sizeOf returns the size of the files in a log's directory, as far as they can be read.
+func (dir *directory) sizeOf(path string) (bytes int64) {
 	entries, _ := dir.fs.ReadDir(path)
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
-			s.Bytes += info.Size()
+			bytes += info.Size()
 		}
 	}
-	s.Since, s.dated = dir.o.Mono(), dir.dateStray(s)
-	dir.strays.add(s)
-	tick.Wake(dir.reaper.wake)
+	return bytes
 }
 
 // dateStray returns when a stray was set aside, according to its strayFile. If that file

@@ -24,7 +24,9 @@ type journalScheduler struct {
 	wake             chan struct{} // logs are waiting
 	wakePreparer     chan struct{}
 	wakeRetirer      chan struct{}
-	wanted           atomic.Bool // a log was declined because the journal has no file
+	erasures         chan chan struct{} // see erase
+	erasing          atomic.Int32       // the number of callers that wait in erase
+	wanted           atomic.Bool        // a log was declined because the journal has no file
 
 	mu struct {
 		sync.Mutex

@@ -71,6 +71,9 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 			return
 		case <-js.wakeRetirer:
 		case <-poll:
+		case done := <-js.erasures:
+			js.retire(ctx, journal.All, 0)
+			close(done)
 		}
 		now := js.o.Mono()
 		if poll == nil {
@@ -84,6 +87,22 @@ func (js *journalScheduler) runRetirer(ctx context.Context) {
 		poll = nil
 		if js.Files().Length > 0 {
 			poll = time.After(tick.Until(js.o.Mono(), time.Second))
+		}
+	}
+}
+
+// erase retires all files now, so that the records of a purged topic leave the disk.
+func (js *journalScheduler) erase(ctx context.Context) error {
+	js.erasing.Add(1)
+	defer js.erasing.Add(-1)
+	done := make(chan struct{})
+	for requests := js.erasures; ; requests = nil {
+		select {
+		case requests <- done:
+		case <-done:
+			return js.dir.offline()
+		case <-ctx.Done():
+			return ctx.Err()
 		}
 	}
 }
@@ -122,7 +141,7 @@ func (js *journalScheduler) retire(ctx context.Context, scope journal.Scope, fil
 			continue
 		}
 		synced, next = synced+n, next.Add(filledIn/2/retirementRounds)
-		if !js.shortOfSpace() {
+		if !js.shortOfSpace() && js.erasing.Load() == 0 {
 			tick.Sleep(ctx.Done(), next.Sub(js.o.Mono()))
 		}
 	}

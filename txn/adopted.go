@@ -19,7 +19,7 @@ func Overtaken(im *metadata.Image, nowMillis int64) (aborts []metadata.Command) 
 	for t := range im.BusyTxns() {
 		adoptedSince := func(p metadata.TxnPartition) bool { return adoptedMillis(im, p) > t.StartedMillis }
 		if t.State == metadata.TxnOngoing && slices.ContainsFunc(t.Partitions, adoptedSince) {
-			aborts = append(aborts, abortAndFence(t, t.Epoch, nowMillis))
+			aborts = append(aborts, Abort(t, nowMillis))
 		}
 	}
 	return aborts

@@ -40,7 +40,7 @@ func (c *Clock) Overdue(im *metadata.Image, mono time.Duration, nowMillis int64,
 	var out []metadata.Command
 	for t := range im.BusyTxns() {
 		if o, ok := c.seen[t.ID]; ok && o.revision == t.Revision && mono-o.since >= r.timeout(t) {
-			out = append(out, abortAndFence(t, t.Epoch, nowMillis))
+			out = append(out, Abort(t, nowMillis))
 		}
 	}
 	return out

@@ -169,6 +169,11 @@ func hasPreviousEpoch(t *metadata.Txn, p Producer) bool {
 	return p.Epoch >= 0 && p.Epoch == t.LastEpoch && p.ID == id
 }
 
+// Abort returns the command that aborts an open transaction as its timeout would.
+func Abort(t *metadata.Txn, nowMillis int64) metadata.Command {
+	return abortAndFence(t, t.Epoch, nowMillis)
+}
+
 // abortAndFence returns the command that aborts an open transaction with a higher producer epoch,
 // which fences the producer in all of the transaction's partitions.
 func abortAndFence(t *metadata.Txn, last int16, nowMillis int64) metadata.Command {

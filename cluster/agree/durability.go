@@ -15,13 +15,6 @@ const (
 	fsyncBuiltIn = "built-in fsync"
 )
 
-// ownReport returns the report of a broker with the given static settings.
-func ownReport(self metadata.Member, static map[string]string) Report {
-	r := Report{self.Incarnation, config.ComparedOf(static)}
-	r.Static[fsyncBuiltIn] = "true"
-	return r
-}
-
 // withBuiltIn returns reported settings in which an older broker's built-in durability is explicit.
 func withBuiltIn(reported map[string]string) map[string]string {
 	if reported[fsyncBuiltIn] != "" {

@@ -76,27 +76,29 @@ func (x *PbAlterRestore) GetWith() []byte {
 }
 
 type PbRestore struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version" json:"version,omitempty"`
-	From          string                 `protobuf:"bytes,3,opt,name=from" json:"from,omitempty"`
-	Point         string                 `protobuf:"bytes,4,opt,name=point" json:"point,omitempty"`
-	Next          string                 `protobuf:"bytes,5,opt,name=next" json:"next,omitempty"`
-	UntilMillis   int64                  `protobuf:"varint,6,opt,name=until_millis,json=untilMillis" json:"until_millis,omitempty"`
-	Topics        []*PbRestoredTopic     `protobuf:"bytes,7,rep,name=topics" json:"topics,omitempty"`
-	Whole         bool                   `protobuf:"varint,8,opt,name=whole" json:"whole,omitempty"`
-	Generation    uint32                 `protobuf:"varint,9,opt,name=generation" json:"generation,omitempty"`
-	Phase         int32                  `protobuf:"varint,10,opt,name=phase" json:"phase,omitempty"`
-	Failure       *PbRestoreNote         `protobuf:"bytes,11,opt,name=failure" json:"failure,omitempty"`
-	Attempt       int32                  `protobuf:"varint,12,opt,name=attempt" json:"attempt,omitempty"`
-	Notes         []*PbRestoreNote       `protobuf:"bytes,13,rep,name=notes" json:"notes,omitempty"`
-	StartedMillis int64                  `protobuf:"varint,14,opt,name=started_millis,json=startedMillis" json:"started_millis,omitempty"`
-	EndedMillis   int64                  `protobuf:"varint,15,opt,name=ended_millis,json=endedMillis" json:"ended_millis,omitempty"`
-	GroupsMillis  int64                  `protobuf:"varint,16,opt,name=groups_millis,json=groupsMillis" json:"groups_millis,omitempty"`
-	Partial       bool                   `protobuf:"varint,17,opt,name=partial" json:"partial,omitempty"`
-	Lost          []*PbRestoreLoss       `protobuf:"bytes,18,rep,name=lost" json:"lost,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Id                 string                 `protobuf:"bytes,1,opt,name=id" json:"id,omitempty"`
+	Version            uint64                 `protobuf:"varint,2,opt,name=version" json:"version,omitempty"`
+	From               string                 `protobuf:"bytes,3,opt,name=from" json:"from,omitempty"`
+	Point              string                 `protobuf:"bytes,4,opt,name=point" json:"point,omitempty"`
+	Next               string                 `protobuf:"bytes,5,opt,name=next" json:"next,omitempty"`
+	UntilMillis        int64                  `protobuf:"varint,6,opt,name=until_millis,json=untilMillis" json:"until_millis,omitempty"`
+	Topics             []*PbRestoredTopic     `protobuf:"bytes,7,rep,name=topics" json:"topics,omitempty"`
+	Whole              bool                   `protobuf:"varint,8,opt,name=whole" json:"whole,omitempty"`
+	Generation         uint32                 `protobuf:"varint,9,opt,name=generation" json:"generation,omitempty"`
+	Phase              int32                  `protobuf:"varint,10,opt,name=phase" json:"phase,omitempty"`
+	Failure            *PbRestoreNote         `protobuf:"bytes,11,opt,name=failure" json:"failure,omitempty"`
+	Attempt            int32                  `protobuf:"varint,12,opt,name=attempt" json:"attempt,omitempty"`
+	Notes              []*PbRestoreNote       `protobuf:"bytes,13,rep,name=notes" json:"notes,omitempty"`
+	StartedMillis      int64                  `protobuf:"varint,14,opt,name=started_millis,json=startedMillis" json:"started_millis,omitempty"`
+	EndedMillis        int64                  `protobuf:"varint,15,opt,name=ended_millis,json=endedMillis" json:"ended_millis,omitempty"`
+	GroupsMillis       int64                  `protobuf:"varint,16,opt,name=groups_millis,json=groupsMillis" json:"groups_millis,omitempty"`
+	Partial            bool                   `protobuf:"varint,17,opt,name=partial" json:"partial,omitempty"`
+	Lost               []*PbRestoreLoss       `protobuf:"bytes,18,rep,name=lost" json:"lost,omitempty"`
+	Undeleted          []*PbUndeletedLog      `protobuf:"bytes,19,rep,name=undeleted" json:"undeleted,omitempty"`
+	CommittedProducers []int64                `protobuf:"varint,20,rep,packed,name=committed_producers,json=committedProducers" json:"committed_producers,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *PbRestore) Reset() {
@@ -255,6 +257,96 @@ func (x *PbRestore) GetLost() []*PbRestoreLoss {
 	return nil
 }
 
+func (x *PbRestore) GetUndeleted() []*PbUndeletedLog {
+	if x != nil {
+		return x.Undeleted
+	}
+	return nil
+}
+
+func (x *PbRestore) GetCommittedProducers() []int64 {
+	if x != nil {
+		return x.CommittedProducers
+	}
+	return nil
+}
+
+type PbUndeletedLog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Broker        int32                  `protobuf:"varint,1,opt,name=broker" json:"broker,omitempty"`
+	Start         int64                  `protobuf:"varint,2,opt,name=start" json:"start,omitempty"`
+	End           int64                  `protobuf:"varint,3,opt,name=end" json:"end,omitempty"`
+	LastEpoch     int32                  `protobuf:"varint,4,opt,name=last_epoch,json=lastEpoch" json:"last_epoch,omitempty"`
+	Bytes         int64                  `protobuf:"varint,5,opt,name=bytes" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PbUndeletedLog) Reset() {
+	*x = PbUndeletedLog{}
+	mi := &file_restore_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PbUndeletedLog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PbUndeletedLog) ProtoMessage() {}
+
+func (x *PbUndeletedLog) ProtoReflect() protoreflect.Message {
+	mi := &file_restore_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PbUndeletedLog.ProtoReflect.Descriptor instead.
+func (*PbUndeletedLog) Descriptor() ([]byte, []int) {
+	return file_restore_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *PbUndeletedLog) GetBroker() int32 {
+	if x != nil {
+		return x.Broker
+	}
+	return 0
+}
+
+func (x *PbUndeletedLog) GetStart() int64 {
+	if x != nil {
+		return x.Start
+	}
+	return 0
+}
+
+func (x *PbUndeletedLog) GetEnd() int64 {
+	if x != nil {
+		return x.End
+	}
+	return 0
+}
+
+func (x *PbUndeletedLog) GetLastEpoch() int32 {
+	if x != nil {
+		return x.LastEpoch
+	}
+	return 0
+}
+
+func (x *PbUndeletedLog) GetBytes() int64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 type PbRestoredTopic struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          string                 `protobuf:"bytes,1,opt,name=name" json:"name,omitempty"`
@@ -267,7 +359,7 @@ type PbRestoredTopic struct {
 
 func (x *PbRestoredTopic) Reset() {
 	*x = PbRestoredTopic{}
-	mi := &file_restore_proto_msgTypes[2]
+	mi := &file_restore_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -279,7 +371,7 @@ func (x *PbRestoredTopic) String() string {
 func (*PbRestoredTopic) ProtoMessage() {}
 
 func (x *PbRestoredTopic) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[2]
+	mi := &file_restore_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -292,7 +384,7 @@ func (x *PbRestoredTopic) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoredTopic.ProtoReflect.Descriptor instead.
 func (*PbRestoredTopic) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{2}
+	return file_restore_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *PbRestoredTopic) GetName() string {
@@ -333,7 +425,7 @@ type PbRestoreNote struct {
 
 func (x *PbRestoreNote) Reset() {
 	*x = PbRestoreNote{}
-	mi := &file_restore_proto_msgTypes[3]
+	mi := &file_restore_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -345,7 +437,7 @@ func (x *PbRestoreNote) String() string {
 func (*PbRestoreNote) ProtoMessage() {}
 
 func (x *PbRestoreNote) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[3]
+	mi := &file_restore_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -358,7 +450,7 @@ func (x *PbRestoreNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoreNote.ProtoReflect.Descriptor instead.
 func (*PbRestoreNote) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{3}
+	return file_restore_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *PbRestoreNote) GetTopic() string {
@@ -388,7 +480,7 @@ type PbRestoreLoss struct {
 
 func (x *PbRestoreLoss) Reset() {
 	*x = PbRestoreLoss{}
-	mi := &file_restore_proto_msgTypes[4]
+	mi := &file_restore_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -400,7 +492,7 @@ func (x *PbRestoreLoss) String() string {
 func (*PbRestoreLoss) ProtoMessage() {}
 
 func (x *PbRestoreLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_restore_proto_msgTypes[4]
+	mi := &file_restore_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -413,7 +505,7 @@ func (x *PbRestoreLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PbRestoreLoss.ProtoReflect.Descriptor instead.
 func (*PbRestoreLoss) Descriptor() ([]byte, []int) {
-	return file_restore_proto_rawDescGZIP(), []int{4}
+	return file_restore_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PbRestoreLoss) GetTopic() string {
@@ -458,7 +550,7 @@ const file_restore_proto_rawDesc = "" +
 	"\rrestore.proto\x12\x0ekarst.metadata\"Y\n" +
 	"\x0ePbAlterRestore\x123\n" +
 	"\arestore\x18\x01 \x01(\v2\x19.karst.metadata.PbRestoreR\arestore\x12\x12\n" +
-	"\x04with\x18\x02 \x01(\fR\x04with\"\xdf\x04\n" +
+	"\x04with\x18\x02 \x01(\fR\x04with\"\xce\x05\n" +
 	"\tPbRestore\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\x12\x12\n" +
@@ -480,7 +572,16 @@ const file_restore_proto_rawDesc = "" +
 	"\fended_millis\x18\x0f \x01(\x03R\vendedMillis\x12#\n" +
 	"\rgroups_millis\x18\x10 \x01(\x03R\fgroupsMillis\x12\x18\n" +
 	"\apartial\x18\x11 \x01(\bR\apartial\x121\n" +
-	"\x04lost\x18\x12 \x03(\v2\x1d.karst.metadata.PbRestoreLossR\x04lost\"c\n" +
+	"\x04lost\x18\x12 \x03(\v2\x1d.karst.metadata.PbRestoreLossR\x04lost\x12<\n" +
+	"\tundeleted\x18\x13 \x03(\v2\x1e.karst.metadata.PbUndeletedLogR\tundeleted\x12/\n" +
+	"\x13committed_producers\x18\x14 \x03(\x03R\x12committedProducers\"\x85\x01\n" +
+	"\x0ePbUndeletedLog\x12\x16\n" +
+	"\x06broker\x18\x01 \x01(\x05R\x06broker\x12\x14\n" +
+	"\x05start\x18\x02 \x01(\x03R\x05start\x12\x10\n" +
+	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x1d\n" +
+	"\n" +
+	"last_epoch\x18\x04 \x01(\x05R\tlastEpoch\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x03R\x05bytes\"c\n" +
 	"\x0fPbRestoredTopic\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\fR\x02id\x12\x16\n" +
@@ -508,25 +609,27 @@ func file_restore_proto_rawDescGZIP() []byte {
 	return file_restore_proto_rawDescData
 }
 
-var file_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_restore_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_restore_proto_goTypes = []any{
 	(*PbAlterRestore)(nil),  // 0: karst.metadata.PbAlterRestore
 	(*PbRestore)(nil),       // 1: karst.metadata.PbRestore
-	(*PbRestoredTopic)(nil), // 2: karst.metadata.PbRestoredTopic
-	(*PbRestoreNote)(nil),   // 3: karst.metadata.PbRestoreNote
-	(*PbRestoreLoss)(nil),   // 4: karst.metadata.PbRestoreLoss
+	(*PbUndeletedLog)(nil),  // 2: karst.metadata.PbUndeletedLog
+	(*PbRestoredTopic)(nil), // 3: karst.metadata.PbRestoredTopic
+	(*PbRestoreNote)(nil),   // 4: karst.metadata.PbRestoreNote
+	(*PbRestoreLoss)(nil),   // 5: karst.metadata.PbRestoreLoss
 }
 var file_restore_proto_depIdxs = []int32{
 	1, // 0: karst.metadata.PbAlterRestore.restore:type_name -> karst.metadata.PbRestore
-	2, // 1: karst.metadata.PbRestore.topics:type_name -> karst.metadata.PbRestoredTopic
-	3, // 2: karst.metadata.PbRestore.failure:type_name -> karst.metadata.PbRestoreNote
-	3, // 3: karst.metadata.PbRestore.notes:type_name -> karst.metadata.PbRestoreNote
-	4, // 4: karst.metadata.PbRestore.lost:type_name -> karst.metadata.PbRestoreLoss
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	3, // 1: karst.metadata.PbRestore.topics:type_name -> karst.metadata.PbRestoredTopic
+	4, // 2: karst.metadata.PbRestore.failure:type_name -> karst.metadata.PbRestoreNote
+	4, // 3: karst.metadata.PbRestore.notes:type_name -> karst.metadata.PbRestoreNote
+	5, // 4: karst.metadata.PbRestore.lost:type_name -> karst.metadata.PbRestoreLoss
+	2, // 5: karst.metadata.PbRestore.undeleted:type_name -> karst.metadata.PbUndeletedLog
+	6, // [6:6] is the sub-list for method output_type
+	6, // [6:6] is the sub-list for method input_type
+	6, // [6:6] is the sub-list for extension type_name
+	6, // [6:6] is the sub-list for extension extendee
+	0, // [0:6] is the sub-list for field type_name
 }
 
 func init() { file_restore_proto_init() }
@@ -540,7 +643,7 @@ func file_restore_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_restore_proto_rawDesc), len(file_restore_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

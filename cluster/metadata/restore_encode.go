@@ -23,6 +23,12 @@ func (r *Restore) toProto() *PbRestore {
 		Whole: r.Whole, Generation: r.Generation, Phase: int32(r.Phase), Attempt: r.Attempt, Partial: r.Partial,
 		Failure:       &PbRestoreNote{Topic: r.Failure.Topic, Text: r.Failure.Text},
 		StartedMillis: r.StartedMillis, EndedMillis: r.EndedMillis, GroupsMillis: r.GroupsMillis,
+		CommittedProducers: r.CommittedProducers,
+	}
+	for _, l := range r.Undeleted {
+		p.Undeleted = append(p.Undeleted, &PbUndeletedLog{
+			Broker: int32(l.Broker), Start: l.Start, End: l.End, LastEpoch: int32(l.LastEpoch), Bytes: l.Bytes,
+		})
 	}
 	for i := range r.Topics {
 		t := &r.Topics[i]
@@ -49,8 +55,14 @@ func restoreFromProto(p *PbRestore) (Restore, error) {
 		Phase:         RestorePhase(p.GetPhase()), Attempt: p.GetAttempt(), Partial: p.GetPartial(),
 		Failure:       RestoreNote{p.GetFailure().GetTopic(), p.GetFailure().GetText()},
 		StartedMillis: p.GetStartedMillis(), EndedMillis: p.GetEndedMillis(), GroupsMillis: p.GetGroupsMillis(),
+		CommittedProducers: p.GetCommittedProducers(),
 	}
 	err := rejectUnknownFields(p, p.GetFailure())
+	for _, l := range p.GetUndeleted() {
+		r.Undeleted = append(r.Undeleted,
+			UndeletedLog{BrokerID(l.GetBroker()), l.GetStart(), l.GetEnd(), LeaderEpoch(l.GetLastEpoch()), l.GetBytes()})
+		err = firstError(err, rejectUnknownFields(l))
+	}
 	for _, t := range p.GetTopics() {
 		id, idErr := idFromProto(t.GetId())
 		source, sourceErr := idFromProto(t.GetSource())

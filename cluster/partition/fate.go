@@ -64,7 +64,6 @@ type Stray struct {
 	TopicDeleted bool
 	Departure    Departure
 
-	InGrace bool // karst.delete.grace has not passed
 	Damaged bool // its end cannot be read, so the leader cannot be asked
 	Holding Holding
 }
@@ -80,8 +79,6 @@ func FateOf(s Stray) (fate Fate, reason string) {
 		return Pending, "the partition has no leader to copy from, so this log may be the last copy of its records"
 	case replaced && (s.ImageIndex < s.ReplacedAt || s.isOutOfSync()):
 		return Pending, "it is the previous log of a replica that is being rebuilt"
-	case deleted && s.InGrace:
-		return Pending, "its topic was deleted, and karst.delete.grace has not elapsed"
 	case deleted:
 		return Deleted, "its topic was deleted"
 	case m == nil:

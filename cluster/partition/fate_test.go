@@ -28,7 +28,6 @@ func TestFateOfAStray(t *testing.T) {
 		"after a restart":        {func(s *Stray) { s.Recent = false }, Expires, Deleted},
 		"the topic is forgotten": {func(s *Stray) { s.Partition = nil }, Expires, Expires},
 		"the topic was deleted":  {func(s *Stray) { s.Partition, s.TopicDeleted = nil, true }, Deleted, Deleted},
-		"a moment ago":           {func(s *Stray) { s.Partition, s.TopicDeleted, s.InGrace = nil, true, true }, Pending, Pending},
 		"nobody was asked":       {func(s *Stray) { s.Holding = "" }, AskLeader, AskLeader},
 		"it is damaged":          {func(s *Stray) { s.Holding, s.Damaged = "", true }, Expires, Expires},
 		"it has diverged":        {func(s *Stray) { s.Holding = NotHeld }, Expires, Deleted},

@@ -34,6 +34,8 @@ type machine struct {
 	snapshot func() quorumMembers // returns the members in the newest snapshot
 
 	deletion func(uint64, *metadata.Image, *metadata.Topic) // see Options.OnDeletion
+	// change is Options.OnChange.
+	change func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
 
 	self    raft.ServerID
 	member  bool   // this server is or was a member
@@ -109,6 +111,14 @@ func (m *machine) ApplyBatch(logs []*raft.Log) []any {
 	return out
 }
 
+// reportChange calls Options.OnTopics and Options.OnChange.
+func (m *machine) reportChange(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange) {
+	m.topics(topics)
+	if m.change != nil {
+		m.change(before, after, c, topics)
+	}
+}
+
 func (m *machine) reportDeletions(index uint64, before *metadata.Image, changes []metadata.TopicChange) {
 	for _, c := range changes {
 		if m.deletion != nil && c.Before != nil && c.After == nil {
@@ -143,7 +153,7 @@ func (m *machine) applyEntry(im *metadata.Image, l *raft.Log, changes *deltaMerg
 			before := im
 			if im, d, r.errs[i] = im.Apply(l.Index, cs[i]); r.errs[i] == nil {
 				changes.add(d)
-				m.topics(d.Topics)
+				m.reportChange(before, im, cs[i], d.Topics)
 				m.reportDeletions(l.Index, before, d.Topics)
 			}
 		}
@@ -250,7 +260,7 @@ func (m *machine) installSnapshot(head snapshotHead, im *metadata.Image) {
 	m.index, m.term = max(head.index, im.Index()), head.term
 	m.sums.add(im.Index(), im.Checksum())
 	d := metadata.Diff(m.image.Load(), im)
-	m.topics(d.Topics)
+	m.reportChange(m.image.Load(), im, nil, d.Topics)
 	m.publish(im, d)
 }
 

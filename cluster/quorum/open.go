@@ -124,7 +124,7 @@ func (q *Quorum) checkTerm(last, snapshot uint64) error {
 // newMachine creates the Raft state machine from the newest snapshot.
 func (q *Quorum) newMachine(snap restoredSnapshot) error {
 	m := newMachine(metadata.Empty(), q.fail)
-	m.deletion = q.o.OnDeletion
+	m.deletion, m.change = q.o.OnDeletion, q.o.OnChange
 	if q.o.OnTopics != nil {
 		m.topics = q.o.OnTopics
 	}

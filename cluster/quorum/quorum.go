@@ -89,6 +89,8 @@ type Options struct {
 	// OnDeletion is like OnTopics for each topic that the entry at index deletes. It gets the image
 	// from just before, and is called before anybody sees a later one.
 	OnDeletion func(index uint64, before *metadata.Image, t *metadata.Topic)
+	// OnChange is like OnDeletion for every command that takes effect. c is nil for a snapshot.
+	OnChange func(before, after *metadata.Image, c metadata.Command, topics []metadata.TopicChange)
 	// Applied is the newest result of Quorum.Applied that the caller has kept from an earlier run. A
 	// leader that lacks it is fatal (*GoneBackError); see also CheckApplied.
 	Applied Position

@@ -159,6 +159,7 @@ type Partition struct {
 
 // env holds the settings, callbacks and queues that all partitions of a Set share.
 type env struct {
+	incoming    *atomic.Pointer[metadata.Image] // Set.incoming
 	self        metadata.BrokerID
 	incarnation func() uuid.UUID // returns this process's registered id; zero before registration
 	mono        func() time.Time

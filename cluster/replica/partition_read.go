@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -76,6 +77,9 @@ func (p *Partition) Read(q ReadRequest) (ReadResult, error) {
 		return ReadResult{}, err
 	}
 	if err := r.checkEpoch(q.CurrentEpoch); err != nil {
+		return ReadResult{}, err
+	}
+	if err := p.checkReadable(r); err != nil {
 		return ReadResult{}, err
 	}
 	res := ReadResult{StableOffset: p.log.StableOffset(), HighWatermark: p.log.HighWatermark(), LogStart: p.log.Start()}
@@ -417,7 +421,7 @@ func (p *Partition) ConfirmedEnds(asked metadata.LeaderEpoch) (Ends, error) {
 	if err == nil && !p.Confirmed() {
 		return Ends{}, p.role.Load().unconfirmedError()
 	}
-	return e, err
+	return e, cmp.Or(err, p.CheckReadable())
 }
 
 // EpochAt returns the leader epoch in which the record at offset was appended, or -1 if that is not

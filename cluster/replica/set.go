@@ -82,8 +82,10 @@ type Options struct {
 	HeldBy func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
 	// Departures records which replicas were moved or deleted while this broker was down. If it is
 	// nil, their logs are not deleted before they expire.
-	Departures  *Departures
-	DeleteGrace time.Duration // karst.delete.grace
+	Departures *Departures
+	// Retain gets the logs of a topic that is no longer in the metadata, after their replicas have
+	// stopped. It may take them out of Dirs. It may be nil.
+	Retain func(topic uuid.UUID, logs []storage.FoundLog)
 	// Lease tells the leaders about process pauses and the controller's confirmations. If it is
 	// nil, no request waits for a confirmation.
 	Lease  Lease
@@ -123,6 +125,7 @@ type Set struct {
 	restarted bool // an earlier run has used the log directories
 	lacked    bool // see LackedAtStart
 	countLoss func()
+	retain    func(uuid.UUID, []storage.FoundLog)
 	witnesses witnesses
 	synced    syncedTopics
 
@@ -159,7 +162,7 @@ func NewSet(o Options) *Set {
 		maxProducers: max(o.MaxProducers, commitlog.DefaultMaxProducers),
 		others:       o.Others,
 		byName:       newTopicIndex[string](), byID: newTopicIndex[uuid.UUID](), restarted: len(o.Dirs.Start().Known) > 1,
-		countLoss: o.CountLoss, sampleOf: o.SampleOf,
+		countLoss: o.CountLoss, sampleOf: o.SampleOf, retain: o.Retain,
 	}
 	s.mu.changed = make(chan struct{})
 	s.synced.tracker.Store(durability.NewTracker(o.SyncedBefore))
@@ -194,6 +197,7 @@ func (s *Set) initReplication(o Options) {
 		outruns:     s.dirs.Outruns,
 		requestSync: s.dirs.RequestSync, fetchWait: o.Fetch.MaxWait, impaired: o.Impaired, failures: o.Failures,
 	}
+	s.env.incoming = &s.incoming
 	start := s.dirs.Start()
 	s.witnesses = witnesses{ask: o.EndInSyncOf, runs: start.Known, more: make(chan struct{}, 1)}
 	s.env.powerCut = !start.Clean && !start.SameBoot || len(start.Doubts) > 0

@@ -18,6 +18,7 @@ import (
 // Recover opens the logs that im assigns to this broker, without giving them roles. It runs before the broker registers, because
 // what recovery finds decides whether the broker stays in its ISRs. Apply reports the logs that cannot be opened.
 func (s *Set) Recover(ctx context.Context, im *metadata.Image) error {
+	s.retainFound(im)
 	var ifMissing mark.Causes
 	if b, known := im.Broker(s.self); known && !slices.Contains(s.dirs.Start().Known, b.Incarnation) ||
 		!known && len(im.Brokers()) > 0 { // a broker that was removed may have left replicas
@@ -70,6 +71,7 @@ func (s *Set) Apply(ctx context.Context, im *metadata.Image, delta metadata.Delt
 	}
 	if first {
 		s.applyThrottleRates(im)
+		s.retainFound(im)
 	}
 	for _, c := range delta.Topics {
 		if c.Before != nil && c.After == nil {
@@ -323,31 +325,18 @@ func (s *Set) fencedIn(im *metadata.Image) bool {
 
 // stopAndRemoveLog stops a replica and removes its log.
 func (s *Set) stopAndRemoveLog(p *Partition, why error, remove func(files.TopicPartition) error) {
+	s.stopReplica(p, why)
+	s.removeLog(p.topicPartition(), remove)
+}
+
+func (s *Set) stopReplica(p *Partition, why error) {
 	p.fail(why)
 	s.fetchers.drop(p)
-	tp := p.topicPartition()
+}
+
+func (s *Set) removeLog(tp files.TopicPartition, remove func(files.TopicPartition) error) {
 	if err := remove(tp); err != nil {
 		s.logger.Error("cannot remove this broker's replica of the partition",
 			"topic", tp.Topic, "partition", tp.Partition, "err", err)
-	}
-}
-
-// removeTopic stops the partitions of a deleted topic and deletes their logs in the background.
-func (s *Set) removeTopic(t *metadata.Topic) {
-	if s.dirs.HasStrayOf(t.ID) {
-		s.strays.departures.addDeleted(t.ID)
-	}
-	here, ok := s.byID.get(t.ID)
-	if !ok {
-		return
-	}
-	s.byID.remove(t.ID)
-	if named, ok := s.byName.get(t.Name); ok && named == here {
-		s.byName.remove(t.Name)
-	}
-	for i := range t.Partitions {
-		if p := here.partition(int32(i)); p != nil {
-			s.stopAndRemoveLog(p, &metadata.UnknownTopicIDError{ID: t.ID}, s.dirs.Delete)
-		}
 	}
 }

@@ -130,7 +130,6 @@ type strayCleaner struct {
 	set        *Set
 	departures *Departures
 	heldBy     func(context.Context, metadata.BrokerID, HoldRequest) (Holding, error)
-	grace      time.Duration
 	more       chan struct{} // signalled when a fate may have changed
 	mu         struct {
 		sync.Mutex
@@ -146,7 +145,7 @@ type strayVerdict struct {
 }
 
 func (j *strayCleaner) configure(s *Set, o Options) {
-	j.set, j.heldBy, j.grace, j.more = s, o.HeldBy, o.DeleteGrace, make(chan struct{}, 1)
+	j.set, j.heldBy, j.more = s, o.HeldBy, make(chan struct{}, 1)
 	j.departures = cmp.Or(o.Departures, NewDepartures(o.BrokerID))
 }
 
@@ -196,7 +195,7 @@ func (j *strayCleaner) checkAll(ctx context.Context) (open bool) {
 func (j *strayCleaner) factsOf(im *metadata.Image, stray storage.Stray) partition.Stray {
 	facts := partition.Stray{
 		Broker: j.set.self, HasKeepFile: stray.Kept, Recent: stray.Recent, ReplacedAt: stray.ReplacedAt,
-		ImageIndex: im.Index(), InGrace: j.set.env.mono().Sub(stray.Since) < j.grace,
+		ImageIndex: im.Index(),
 	}
 	facts.Departure, facts.TopicDeleted = j.departures.movedOrDeleted(partitionID(stray.TopicID, stray.Partition))
 	t, known := im.TopicByID(stray.TopicID)

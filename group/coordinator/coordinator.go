@@ -25,12 +25,14 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group"
 	"github.com/karstlog/karst/group/share"
 	"github.com/karstlog/karst/group/share/store"
 	"github.com/karstlog/karst/internal/failing"
 	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/batch"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -68,6 +70,8 @@ type Options struct {
 	Remote func(ctx context.Context, leader metadata.BrokerID, places []Place) []Distance
 	// Sync waits until Set has all metadata that was committed before the call. It may be nil.
 	Sync func(context.Context) error
+	// SaveDeleted stores the offsets of a deleted topic before they are dropped. It may be nil.
+	SaveDeleted func(ctx context.Context, topic uuid.UUID, offsets []*wire.PbRetainedOffset) error
 }
 
 // Coordinator coordinates the groups of this broker. It has one shard for each partition of
@@ -94,6 +98,9 @@ type Coordinator struct {
 	sync     func(context.Context) error
 	start    time.Time // the origin of the monotonic time that groups are given
 
+	deleted     deletedTopics
+	saveDeleted func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error
+
 	shards   atomic.Pointer[[]*shard] // by partition; nil where another broker leads
 	wake     chan struct{}            // capacity 1: wakes the scheduler
 	sleeping atomic.Int64             // the scheduler's next wake-up, on the monotonic clock
@@ -119,6 +126,9 @@ func New(o Options) *Coordinator {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
+	if o.SaveDeleted == nil {
+		o.SaveDeleted = func(context.Context, uuid.UUID, []*wire.PbRetainedOffset) error { return nil }
+	}
 	c := &Coordinator{
 		self: o.BrokerID, set: o.Set, remote: o.Remote, sub: o.Subscribe, wall: o.Wall, logger: o.Logger, conf: o.Config, codec: batch.Codec(o.Config.Codec),
 		groups: &group.Config{
@@ -129,7 +139,8 @@ func New(o Options) *Coordinator {
 		queues: o.ShareQueues, cutoff: o.Cutoff, record: o.Record, start: time.Now(), wake: make(chan struct{}, 1),
 		loading: make(tasks.Semaphore, maxLoading),
 	}
-	c.failures, c.sync = o.Failures, o.Sync
+	c.failures, c.sync, c.saveDeleted = o.Failures, o.Sync, o.SaveDeleted
+	c.deleted.wake, c.deleted.byID = make(chan struct{}, 1), map[uuid.UUID]deletedTopic{}
 	if o.Config.NewPartitionsFromStart {
 		c.groups.Image = o.Set.Image
 	}
@@ -147,6 +158,7 @@ func (c *Coordinator) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	wg.Go(func() { c.runTimers(ctx) })
 	wg.Go(func() { c.expireOffsetsLoop(ctx) })
+	wg.Go(func() { c.saveDeletedLoop(ctx) })
 	err := c.followMetadata(ctx, &wg)
 	cancel()
 	wg.Wait()

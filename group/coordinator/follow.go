@@ -33,15 +33,14 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 			}
 			return fmt.Errorf("failed to read cluster metadata updates: %w", err)
 		}
-		var deleted []string
-		var grown []*metadata.Topic
+		var deleted, grown []*metadata.Topic
 		for _, t := range delta.Topics {
 			switch {
 			case t.Name == Topic:
 				topic, _ = im.Topic(Topic) // a restore replaces it, which makes two changes
 				c.reconcileShards(ctx, wg, topic)
 			case t.Before != nil && t.After == nil:
-				deleted = append(deleted, t.Name)
+				deleted = append(deleted, t.Before)
 			case t.Before != nil && len(t.After.Partitions) > len(t.Before.Partitions):
 				grown = append(grown, t.Before)
 			}
@@ -49,7 +48,7 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 		if c.lacksLog(topic) {
 			c.reconcileShards(ctx, wg, topic)
 		}
-		c.dropOffsetsOfTopics(deleted)
+		c.topicsDeleted(deleted)
 		if len(grown) > 0 {
 			for _, s := range *c.shards.Load() {
 				s.followTopics(grown)
@@ -124,54 +123,9 @@ func (c *Coordinator) reconcileShards(ctx context.Context, wg *sync.WaitGroup, t
 	}
 }
 
-// dropOffsetsOfTopics removes the offsets of deleted topics, so that a recreated topic does not
-// inherit them. KIP-211 only lets them expire.
-func (c *Coordinator) dropOffsetsOfTopics(names []string) {
-	if len(names) == 0 {
-		return
-	}
-	inTopics := func(g *group.Group) (gone []group.TopicPartition) {
-		for _, name := range names {
-			gone = g.AppendCommitted(gone, name)
-		}
-		return gone
-	}
-	for _, s := range *c.shards.Load() {
-		if s != nil {
-			s.dropOffsets(inTopics)
-		}
-	}
-}
-
 // Current reports whether an offset was committed for the topic now, and not for a deleted topic of
-// the same name. now is nil if no topic has that name. The check is needed because the tombstones
-// of dropOffsetsOfTopics can be lost in a failover or a power failure.
+// the same name. now is nil if no topic has that name. The check is needed because the offsets of a
+// deleted topic are dropped only after they have been saved, and not at all after a failover.
 func Current(now *metadata.Topic, o *group.Offset) bool {
 	return o.IsOf(now)
-}
-
-// dropOrphanedOffsets removes offsets of deleted topics after a load. It is for the offsets that
-// Current cannot check: the record of an offset with its own retention time has no topic id.
-func (s *shard) dropOrphanedOffsets() {
-	s.dropOffsets(func(g *group.Group) (gone []group.TopicPartition) {
-		for topic := range g.CommittedTopics() {
-			if _, exists := s.c.set.Image().Topic(topic); !exists {
-				gone = g.AppendCommitted(gone, topic)
-			}
-		}
-		return slices.DeleteFunc(gone, func(tp group.TopicPartition) bool {
-			o, _ := g.Offset(tp.Topic, tp.Partition)
-			return o.ExpireTime < 0
-		})
-	})
-}
-
-func (s *shard) dropOffsets(choose func(*group.Group) []group.TopicPartition) {
-	s.decideForEachGroup(func(e *groupEntry, now group.Now) group.Decision {
-		gone := choose(e.Group)
-		if len(gone) == 0 {
-			return group.Decision{}
-		}
-		return e.Decide(now, 0, &group.DeleteOffsets{Partitions: gone, Gone: true})
-	})
 }

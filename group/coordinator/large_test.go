@@ -61,7 +61,7 @@ func TestOffsetsBeyondOneBatchAreRemoved(t *testing.T) {
 				r.t.Fatalf("%v, with %d offsets left", err, r.offsetCount("g"))
 			}
 		},
-		"with the topic": func(r *rig) { r.dropOffsetsOfTopics([]string{"other", "t"}) },
+		"with the topic": func(r *rig) { r.topicsDeleted([]*metadata.Topic{{Name: "other"}, {Name: "t"}}) },
 		"by age": func(r *rig) {
 			r.wall.Add(2 * time.Hour.Milliseconds())
 			(*r.shards.Load())[0].expireOffsets(r.t.Context())

@@ -70,7 +70,7 @@ func (s *shard) loadOnce(ctx context.Context) error {
 	}
 	s.activate(l.groups)
 	s.followTopics(nil)
-	s.dropOrphanedOffsets()
+	s.findDeletedTopics()
 	s.c.metrics.observeLoad(time.Since(began), l.records)
 	if l.damaged > 0 {
 		s.c.logger.Warn("skipped unreadable group records; some committed offsets or group state may be lost",

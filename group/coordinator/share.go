@@ -35,14 +35,27 @@ func (e shareEnv) Topic(name string) (uuid.UUID, int32) {
 
 // SharePartitions lists the partitions for which a group has share state; none unless it is a share group.
 func SharePartitions(g *group.Group) []share.Position {
+	if s := asShareGroup(g); s != nil {
+		return s.Partitions()
+	}
+	return nil
+}
+
+// sharePartitionsWithState is SharePartitions with the partitions of deleted topics.
+func sharePartitionsWithState(g *group.Group) []share.Position {
+	if s := asShareGroup(g); s != nil {
+		return s.PartitionsWithState()
+	}
+	return nil
+}
+
+func asShareGroup(g *group.Group) *share.Group {
 	if g.Type() != group.Share {
 		return nil
 	}
 	m, _ := g.As(group.Share)
-	if s, ok := m.(*share.Group); ok {
-		return s.Partitions()
-	}
-	return nil
+	s, _ := m.(*share.Group)
+	return s
 }
 
 // ShareLags returns the start offsets of a share group, not yet measured. It leaves out partitions that have none.

@@ -117,6 +117,16 @@ func (g *Group) Partitions() (out []Position) {
 	return out
 }
 
+// PartitionsWithState is Partitions in no order, and includes the partitions of deleted topics.
+func (g *Group) PartitionsWithState() (out []Position) {
+	for id, partitions := range g.ledger.initialized {
+		for _, p := range partitions {
+			out = append(out, Position{Name: g.ledger.names[id], TopicPartition: TopicPartition{id, p}})
+		}
+	}
+	return out
+}
+
 func (g *Group) needsSync(now group.Now) bool {
 	return len(g.ledger.initializing)+len(g.ledger.deleting) > 0 || now.Mono >= g.verifyAt
 }

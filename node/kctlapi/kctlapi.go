@@ -3,6 +3,7 @@ package kctlapi
 
 import (
 	"net"
+	"slices"
 	"time"
 
 	"github.com/karstlog/karst/broker"
@@ -10,6 +11,7 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/quorum"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/retained"
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/group/coordinator"
 	"github.com/karstlog/karst/internal/failing"
@@ -40,6 +42,7 @@ type Options struct {
 	Mirrors  *control.Service
 	Archive  *Archive // nil without a store
 	Restores Restores
+	Retained *retained.Service
 	Failures *failing.Tracker
 	Ledger   *refusal.Ledger
 	Crashes  func() []int64 // see private.Node.CrashesAgoMs
@@ -101,5 +104,5 @@ func (h *Handlers) APIs() []protocol.API {
 		private.Prune.Queue(w, private.Pruned{Failure: busy}, h.pruneStrayLogs),
 		private.DismissLosses.Queue(w, private.Losses{Failure: busy}, h.dismissLosses),
 		private.Revoke.Route(h.revoke),
-	}, append(h.mirrorAPIs(), h.archiveAPIs()...)...)
+	}, slices.Concat(h.mirrorAPIs(), h.archiveAPIs(), h.deletedAPIs())...)
 }

@@ -194,6 +194,8 @@ type RestoreRequest struct {
 	DryRun   bool   `json:"dry_run,omitempty"`
 	// OwnerIsGone makes a take-over skip the search for signs of life of the store's owner.
 	OwnerIsGone bool `json:"owner_is_gone,omitempty"`
+	// Deleted is the id of a deleted topic to restore instead of a backup. Only Undelete sets it.
+	Deleted string `json:"-"`
 }
 
 // RestorePlan says what a restore brings back. It is the response that is sent once the restore has
@@ -217,6 +219,8 @@ type RestorePlan struct {
 	// NewReaders are the principals that may read a topic under the name As, but not under its own.
 	// It is nil without As.
 	NewReaders []string `json:"new_readers,omitzero"`
+	// Groups are those whose offsets an undelete restores.
+	Groups []string `json:"groups,omitempty"`
 }
 
 // Busy reports whether the controller is still working on the request.

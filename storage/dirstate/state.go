@@ -110,7 +110,7 @@ func (s *State) findMissing(fsys vfs.FS) {
 	for _, e := range s.Entries {
 		if tp, kind := files.ParseDirName(e.Name()); kind == "" && vfs.IsDir(fsys, s.path, e) {
 			delete(s.Absent, tp)
-		} else if kind == files.SuffixDelete {
+		} else if kind == files.SuffixDelete || files.IsRetained(e.Name()) {
 			deleted[stem(e.Name())] = append(deleted[stem(e.Name())], e.Name())
 		}
 	}

@@ -117,6 +117,24 @@ func PartitionAside(dir string) TopicPartition {
 	return PartitionOf(name[:max(0, strings.LastIndexByte(name, '.'))])
 }
 
+// retainedPrefix begins the unique part of a retained log's name.
+const retainedPrefix = "de1e7ed0"
+
+// RetainedName returns a new name for the directory of a deleted topic's partition that is kept for
+// a restore. It is the name of a stray log, so that Kafka and earlier releases leave the directory
+// alone. Its prefix lets a starting broker skip any number of these directories without reading them.
+func RetainedName(tp TopicPartition, unique uuid.UUID) string {
+	name := AsideName(tp, unique, SuffixDelete)
+	at := strings.LastIndexByte(name, '.') + 1
+	return name[:at] + retainedPrefix + strings.TrimSuffix(name[at+len(retainedPrefix):], SuffixDelete) + SuffixStray
+}
+
+// IsRetained reports whether RetainedName has made a name.
+func IsRetained(name string) bool {
+	_, kind := ParseDirName(name)
+	return kind == SuffixStray && strings.HasPrefix(name[strings.LastIndexByte(name, '.')+1:], retainedPrefix)
+}
+
 // AsideName returns a new name for the directory of a partition that is deleted, stray or being
 // moved. The name is unique, and fits the file system's limit of 255 bytes.
 func AsideName(tp TopicPartition, unique uuid.UUID, suffix string) string {

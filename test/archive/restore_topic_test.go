@@ -30,6 +30,7 @@ func (s *site) dropTopic(topic string) {
 	s.T.Helper()
 	_, err := s.Admin.DeleteTopic(s.Ctx(), topic)
 	s.Must(err)
+	s.Client.PurgeTopicsFromProducing(topic) // it would insist on the old topic id
 	s.AwaitImage()
 }
 

@@ -171,6 +171,7 @@ func (w *world) judgeGrowth() {
 	w.deleteMirror(w.standby, w.main.name)
 	for _, s := range []*site{w.main, w.standby} {
 		w.kctl(s, append([]string{"topic", "delete", "--yes", probeTopic}, w.topicNames()...)...)
+		w.kctl(s, "config", "set", "broker", "default", "karst.delete.grace=1s")
 	}
 	w.attempt(finaleHeading, step{name: "prune", take: (*world).prune})
 	w.until(bounded, func() error {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/files"
 	"github.com/karstlog/karst/test/internal/proc"
 )
 
@@ -18,6 +19,7 @@ func awaitStrays(t *testing.T, b *proc.Broker, want ...string) {
 	t.Helper()
 	testkit.Eventually(t, "the strays are "+strings.Join(want, ", "), func() bool {
 		found, err := filepath.Glob(filepath.Join(b.Data, "log", "*-stray"))
+		found = slices.DeleteFunc(found, func(path string) bool { return files.IsRetained(filepath.Base(path)) })
 		for i, path := range found {
 			found[i], _, _ = strings.Cut(filepath.Base(path), ".")
 		}

@@ -46,6 +46,12 @@ func (c *Coordinator) Init(ctx context.Context, q txn.Init) (txn.Producer, error
 	})
 }
 
+// Abort aborts an open transaction as its timeout would, unless it has changed meanwhile.
+func (c *Coordinator) Abort(ctx context.Context, t *metadata.Txn) error {
+	_, err := c.propose(ctx, txn.Abort(t, c.wallMillis()))
+	return err
+}
+
 // Add adds partitions to a transaction (AddPartitionsToTxn, AddOffsetsToTxn).
 //
 // Errors: ErrNotCoordinator, ErrNotAvailable, and those of txn.Rules.Add; txn.ErrBusy.

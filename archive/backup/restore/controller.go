@@ -26,7 +26,7 @@ import (
 const stepCopy = "copying records"
 
 // describe returns the text for a step that the status of a restore shows.
-func describe(step plan.Step, whole bool) string {
+func describe(step plan.Step, commitsOffsets bool) string {
 	switch step {
 	case plan.Seize:
 		return "taking over the object store"
@@ -37,7 +37,7 @@ func describe(step plan.Step, whole bool) string {
 	case plan.WritePoint:
 		return "writing the first backup"
 	}
-	if step == plan.Open && !whole {
+	if step == plan.Open && commitsOffsets {
 		return "committing group offsets"
 	}
 	return "opening the topics"
@@ -83,7 +83,7 @@ func (a *attempt) runNextStep(ctx context.Context) (acted bool, _ error) {
 	}
 	p := a.collectProgress(ctx, r, im)
 	step, topics := plan.Next(r, im, p.Counts)
-	p.step = describe(step, r.Whole)
+	p.step = describe(step, !r.Whole && !r.IsUndelete())
 	waits := step == plan.AwaitCopies || step == plan.AwaitSyncs || step == plan.AwaitOpening
 	if last := a.lastProgress.Load(); waits || last == nil || last.step != p.step {
 		// While a failed step is retried, the status keeps showing its last error.
@@ -109,7 +109,7 @@ func (a *attempt) executeStep(ctx context.Context, step plan.Step, im *metadata.
 		return a.takeOverStore(ctx)
 	case step == plan.Drain:
 		return a.requestReplicaSyncs(ctx, topics)
-	case step == plan.Open && r.Whole:
+	case step == plan.Open && (r.Whole || r.IsUndelete()):
 		return a.openTopics(ctx, im, topics, nil)
 	case step == plan.Open:
 		return a.commitOffsetsAndOpen(ctx, r, im)

@@ -1,4 +1,5 @@
-// Package restore brings topics back from a backup. Package plan makes the decisions.
+// Package restore brings topics back from a backup, or from the logs that the brokers retain of a
+// deleted topic. Package plan makes the decisions.
 //
 // A restore begins with one metadata command, which creates its topics in a state that refuses
 // producers (metadata.Copy). Each leader then appends its partition's batches from the object
@@ -13,6 +14,7 @@
 //	adopted.go     checks the objects that a take-over leaves in the store
 //	controller.go  the controller's steps
 //	groups.go      the offsets of groups, for the restore of a single topic
+//	undelete.go    the differences for a deleted topic; undelete_logs.go chooses its logs
 //
 // Nothing expires or is compacted in the topics until they open. The controller's steps are:
 //
@@ -47,6 +49,7 @@ import (
 	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/cluster/replica"
+	"github.com/karstlog/karst/cluster/retained"
 	"github.com/karstlog/karst/cluster/wire"
 	"github.com/karstlog/karst/internal/tasks"
 	"github.com/karstlog/karst/internal/tick"
@@ -82,6 +85,11 @@ type Options struct {
 	Replicas *replica.Set
 	Peers    wire.Caller
 	Groups   Groups
+
+	// An undelete needs these.
+	Retained *retained.Service
+	Levels   func() metadata.Support
+	AbortTxn func(context.Context, *metadata.Txn) error
 
 	Store    objects.Store // the cluster's own object store; nil: it has none
 	StoreURL string
@@ -221,7 +229,7 @@ func (a *attempt) proposeChange(ctx context.Context, change func(*metadata.Image
 
 // withWayOn adds to the error of a lost object how the restore can go on.
 func (a *attempt) withWayOn(err error) error {
-	if a.first.Partial || !points.Lost(err) {
+	if a.first.Partial || a.first.IsUndelete() || !points.Lost(err) {
 		return err
 	}
 	const resume = "`kctl backup restore --resume --partial` continues without the unreadable data and lists what is lost"
@@ -240,9 +248,12 @@ func (a *attempt) failIfPermanent(ctx context.Context, topic string, err error) 
 		return
 	}
 	a.o.Logger.Error("restore has failed", "topic", topic, "err", err)
-	_ = a.proposeChange(ctx, func(_ *metadata.Image, c *metadata.AlterRestore) error {
+	_ = a.proposeChange(ctx, func(im *metadata.Image, c *metadata.AlterRestore) error {
 		// If this proposal fails, the next try meets the same error and proposes again.
 		c.Restore.Failure = metadata.RestoreNote{Topic: topic, Text: fmt.Sprintf("broker %d: %v", a.o.Self, err)}
+		if c.Restore.IsUndelete() && c.Restore.Phase == metadata.RestoreCopying { // a new one can choose other logs
+			a.cancel(im, c)
+		}
 		return nil
 	})
 }

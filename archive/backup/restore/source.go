@@ -8,7 +8,27 @@ import (
 	"github.com/karstlog/karst/archive/backup/restore/plan"
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/storage/producer"
 )
+
+// logReader reads the logs that a restore copies. *backupReader and retainedReader implement it.
+type logReader interface {
+	Part(topic uuid.UUID, partition int32) plan.Part
+	Commits(part plan.Part, producers []producer.Info, nowMillis int64) []batch.Batch
+	scanBatches(ctx context.Context, id metadata.PartitionID, span plan.Span, from int64, v visitor) error
+}
+
+// logs returns the reader of the restore's logs, or nil if its backup has not been read yet.
+func (a *attempt) logs() logReader {
+	if a.first.IsUndelete() {
+		return retainedReader{plan.Retained{Restore: a.first}, a.o.Retained}
+	} else if src := a.source.Load(); src != nil {
+		return src
+	}
+	return nil
+}
 
 // backupReader is an open object store, with the one or two backups in it that a restore reads.
 type backupReader struct {

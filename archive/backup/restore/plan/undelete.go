@@ -1,0 +1,127 @@
+package plan
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/karstlog/karst/archive"
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/config"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/protocol/batch"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/storage/producer"
+)
+
+// Deleted is a deleted topic, and the retained logs from which it is restored.
+type Deleted struct {
+	ID                uuid.UUID
+	ReplicationFactor int
+	Settings          map[string]string
+	LeaderEpoch       metadata.LeaderEpoch // the highest one that clients may have seen
+	Logs              []metadata.UndeletedLog
+	// CommittedProducers is as in metadata.Restore.
+	CommittedProducers []int64
+	// FreeBytes has the space on each broker that is known, if all retained logs are evicted.
+	FreeBytes map[metadata.BrokerID]int64
+}
+
+// MakeUndelete plans the restore of a deleted topic. Of in, it uses nothing that describes a backup.
+//
+// The topic gets a new id, as in the restore of a single topic from a backup. Its producers may still
+// be running, so it begins in the phase in which they get an error that they retry.
+func MakeUndelete(in Input, t Deleted) (Plan, error) {
+	p := newPlanner(in)
+	name := cmp.Or(in.Request.As, in.Request.Topic)
+	if _, exists := in.View.Image.Topic(name); exists {
+		return Plan{}, fmt.Errorf("%w If a client has created it again, stop its producers and consumers, delete "+
+			"the new topic, and repeat this command. Or use --as to restore the deleted topic under another name.",
+			&metadata.TopicExistsError{Name: name})
+	}
+	settings := maps.Clone(t.Settings)
+	maps.DeleteFunc(settings, func(setting, _ string) bool {
+		return !config.CarryOf(config.ScopeTopic, setting).Restored(in.HasStore) ||
+			setting == config.RegistryOwner && name != in.Request.Topic
+	})
+	create, err := p.placeTopic(name, len(t.Logs), t.ReplicationFactor, settings)
+	if err != nil {
+		return Plan{}, err
+	}
+	p.fitSettings(name, create.Configs)
+	p.warnOfFewerReplicas()
+	create.LeaderEpoch, create.Copy = t.LeaderEpoch+metadata.EpochGap, new(Copy(metadata.CopyDraining))
+	if err := t.checkRoom(create); err != nil {
+		return Plan{}, err
+	}
+	var bytes int64
+	for _, l := range t.Logs {
+		bytes += l.Bytes
+	}
+	r := &p.Begin.Restore
+	r.Undeleted, r.CommittedProducers = t.Logs, t.CommittedProducers
+	r.Topics = []metadata.RestoredTopic{{Name: name, ID: create.ID, Source: t.ID, Bytes: bytes}}
+	if err := p.addCommands(create); err != nil {
+		return Plan{}, err
+	}
+	p.Topics = Retained{r}.Describe(p.View.Image)
+	return p.Plan, nil
+}
+
+// checkRoom rejects a restore that would fill a disk. The logs that it reads stay until its end.
+func (t Deleted) checkRoom(create metadata.CreateTopic) error {
+	need, sources := map[metadata.BrokerID]int64{}, map[metadata.BrokerID]int64{}
+	for i, l := range t.Logs {
+		sources[l.Broker] += l.Bytes
+		for _, broker := range create.Partitions[i] {
+			need[broker] += l.Bytes
+		}
+	}
+	for _, broker := range slices.Sorted(maps.Keys(need)) {
+		if free, known := t.FreeBytes[broker]; known && need[broker] > free-sources[broker] {
+			return archive.Refusedf("the restore copies %s to broker %d, which has only %s of disk space for it; "+
+				"free up space or enlarge the disk first",
+				humanize.Size(need[broker]), broker, humanize.Size(max(0, free-sources[broker])))
+		}
+	}
+	return nil
+}
+
+// Retained is what Source is for a backup: the retained logs that an undelete reads.
+type Retained struct{ *metadata.Restore }
+
+// Part returns the range of offsets that the restore copies for one partition.
+func (r Retained) Part(topic uuid.UUID, partition int32) Part {
+	l := r.Undeleted[partition]
+	sizes := metadata.Pointer{Start: l.Start, End: l.End, LastEpoch: l.LastEpoch, Bytes: l.Bytes}
+	return Part{
+		ID:  metadata.PartitionID{Topic: topic, Partition: partition},
+		Cut: Span{Pointer: sizes, Start: l.Start, End: l.End, UntilMillis: NoLimit},
+	}
+}
+
+// Commits returns a commit marker for each producer of a restored log whose open transaction was
+// committed, possibly after the deletion.
+func (r Retained) Commits(_ Part, producers []producer.Info, nowMillis int64) (markers []batch.Batch) {
+	for _, p := range producers {
+		if p.TxnFirst >= 0 && slices.Contains(r.CommittedProducers, p.ID) {
+			markers = append(markers, commitMarker(p, nowMillis))
+		}
+	}
+	return markers
+}
+
+// Describe lists the topic of the undelete, unless it has been deleted again.
+func (r Retained) Describe(im *metadata.Image) []private.RestoredTopic {
+	restored := r.Topics[0]
+	t, ok := im.TopicByID(restored.ID)
+	if !ok {
+		return nil
+	}
+	return []private.RestoredTopic{{
+		Name: t.Name, Partitions: len(r.Undeleted), Replicas: len(t.Partitions[0].Replicas), Bytes: restored.Bytes,
+		CopyBytes: restored.Bytes,
+	}}
+}

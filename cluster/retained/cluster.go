@@ -1,0 +1,225 @@
+package retained
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/uuid"
+)
+
+// offsetsPerCall bounds the size of a call with offsets.
+const offsetsPerCall = 10_000
+
+// LostError means that a retained log is gone or corrupt.
+type LostError struct{ error }
+
+// Silent has the error of each broker that has not answered.
+type Silent map[metadata.BrokerID]error
+
+// IDs returns the brokers in order.
+func (s Silent) IDs() []metadata.BrokerID { return slices.Sorted(maps.Keys(s)) }
+
+// Err returns the error of the first broker, or nil.
+func (s Silent) Err() error {
+	if len(s) == 0 {
+		return nil
+	}
+	return s[s.IDs()[0]]
+}
+
+type answers map[metadata.BrokerID]*wire.PbRetainedAnswer
+
+// ask calls one broker, which may be this one. It repeats the call while the broker is busy.
+func (s *Service) ask(ctx context.Context, to metadata.BrokerID, q *wire.PbRetainedRequest,
+) (a *wire.PbRetainedAnswer, err error) {
+	for err == nil && (a == nil || a.Busy) {
+		limited, cancel := context.WithTimeout(ctx, callTimeout)
+		if to == s.self {
+			a, err = s.serve(limited, q), ctx.Err()
+		} else {
+			a, err = wire.Retained.Call(limited, s.o.Peers, to, q)
+		}
+		cancel()
+	}
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("broker %d did not respond: %v", to, err)
+	case a.Permanent:
+		return nil, LostError{fmt.Errorf("broker %d: %s", to, a.Error)}
+	case a.Error != "":
+		return nil, fmt.Errorf("broker %d: %s", to, a.Error)
+	}
+	return a, nil
+}
+
+// askAll calls all brokers, after they have applied the metadata that this one has. It omits the
+// brokers of the previous release, which retain nothing.
+func (s *Service) askAll(ctx context.Context, q *wire.PbRetainedRequest) (answers, Silent) {
+	im, levels := s.o.Image(), s.o.Levels()
+	q.MetadataIndex = im.Index()
+	all, silent := answers{}, Silent{}
+	var mu sync.Mutex
+	var calls sync.WaitGroup
+	for _, b := range im.Brokers() {
+		if level := levels[b.ID]; level != metadata.UnknownLevel && level < metadata.UndeleteLevel {
+			continue
+		}
+		calls.Go(func() {
+			a, err := (*wire.PbRetainedAnswer)(nil), fmt.Errorf("broker %d is down", b.ID)
+			if !b.Fenced || b.ID == s.self {
+				a, err = s.ask(ctx, b.ID, q)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				silent[b.ID] = err
+			} else {
+				all[b.ID] = a
+			}
+		})
+	}
+	calls.Wait()
+	return all, silent
+}
+
+func request(action wire.PbRetainedRequest_Action, id uuid.UUID, name string) *wire.PbRetainedRequest {
+	return &wire.PbRetainedRequest{Action: action, Topics: []*wire.PbRetainedRequest_Topic{{Id: id[:], Name: name}}}
+}
+
+// List returns the deleted topics that have one of the given names or ids, or all of them, ordered
+// by name and time.
+func (s *Service) List(ctx context.Context, wanted []string) ([]*Topic, Silent) {
+	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_LIST}
+	for _, name := range wanted {
+		id, _ := uuid.Parse(name) // zero for a name that is no id
+		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
+	}
+	all, silent := s.askAll(ctx, q)
+	return slices.DeleteFunc(topicsOf(all), func(t *Topic) bool {
+		return len(wanted) > 0 && !slices.Contains(wanted, t.Name) && !slices.Contains(wanted, t.ID.String())
+	}), silent
+}
+
+// Describe returns a deleted topic with its notes and the brokers' free space, or nil.
+func (s *Service) Describe(ctx context.Context, id uuid.UUID) (*Topic, Silent) {
+	all, silent := s.askAll(ctx, request(wire.PbRetainedRequest_DESCRIBE, id, ""))
+	topics := topicsOf(all)
+	if len(topics) == 0 {
+		return nil, silent
+	}
+	t := topics[0]
+	t.FreeBytes = map[metadata.BrokerID]int64{}
+	for broker, a := range all {
+		t.Notes, t.FreeBytes[broker] = mergeNotes(t.Notes, a.Notes), a.FreeBytes
+	}
+	return t, silent
+}
+
+// Verify checks every batch of a broker's retained log, and returns what can be read of it. Its
+// Bytes may include records below its Start. localStart is above Start if records are only in the
+// object store.
+func (s *Service) Verify(ctx context.Context, broker metadata.BrokerID, id metadata.PartitionID,
+) (_ metadata.UndeletedLog, localStart int64, _ error) {
+	q := request(wire.PbRetainedRequest_VERIFY, id.Topic, "")
+	q.Partition = id.Partition
+	a, err := s.ask(ctx, broker, q)
+	if err != nil || len(a.Logs) != 1 {
+		return metadata.UndeletedLog{}, 0, errors.Join(err, fmt.Errorf("cannot verify the log on broker %d", broker))
+	}
+	l := a.Logs[0]
+	return metadata.UndeletedLog{
+		Broker: broker, Start: l.Start, End: l.End, LastEpoch: metadata.LeaderEpoch(l.LeaderEpoch), Bytes: l.Bytes,
+	}, l.LocalStart, nil
+}
+
+// Read returns the next batches of a broker's retained log from an offset on, or none if no record
+// is left before the offset before.
+func (s *Service) Read(ctx context.Context, broker metadata.BrokerID, id metadata.PartitionID, from, before int64,
+) ([]byte, error) {
+	q := request(wire.PbRetainedRequest_READ, id.Topic, "")
+	q.Partition, q.From, q.Before = id.Partition, from, before
+	a, err := s.ask(ctx, broker, q)
+	return a.GetBatches(), err
+}
+
+// Purge erases deleted topics, given by id and name, on all brokers that answer.
+func (s *Service) Purge(ctx context.Context, topics map[uuid.UUID]string) Silent {
+	q := &wire.PbRetainedRequest{Action: wire.PbRetainedRequest_PURGE}
+	for id, name := range topics {
+		q.Topics = append(q.Topics, &wire.PbRetainedRequest_Topic{Id: id[:], Name: name})
+	}
+	_, silent := s.askAll(ctx, q)
+	return silent
+}
+
+// SaveOffsets stores the offsets of a deleted topic with its retained logs. It fails if no broker
+// has stored them, and a broker that may have logs has not answered.
+func (s *Service) SaveOffsets(ctx context.Context, topic uuid.UUID, offsets []*wire.PbRetainedOffset) error {
+	if s.o.Grace() == 0 {
+		return nil
+	}
+	for some := range slices.Chunk(offsets, offsetsPerCall) {
+		q := request(wire.PbRetainedRequest_SAVE_OFFSETS, topic, "")
+		q.Offsets = some
+		all, silent := s.askAll(ctx, q)
+		if !slices.ContainsFunc(slices.Collect(maps.Values(all)), (*wire.PbRetainedAnswer).GetSaved) && len(silent) > 0 {
+			return silent.Err()
+		}
+	}
+	return nil
+}
+
+// FlushOffsets makes all group coordinators save the offsets that they still have of a deleted
+// topic. It returns the producers whose open transactions have further offsets.
+func (s *Service) FlushOffsets(ctx context.Context, id uuid.UUID, name string) (openProducers []int64, _ error) {
+	offsets, exists := s.o.Image().Topic(metadata.OffsetsTopic)
+	if !exists {
+		return nil, nil
+	}
+	all, silent := s.askAll(ctx, request(wire.PbRetainedRequest_FLUSH_OFFSETS, id, name))
+	shards := 0
+	for _, a := range all {
+		shards, openProducers = shards+int(a.Shards), append(openProducers, a.OpenProducers...)
+	}
+	if shards < len(offsets.Partitions) {
+		return nil, errors.Join(errors.New("some groups have no coordinator"), silent.Err())
+	}
+	return openProducers, nil
+}
+
+// StaleGroups returns the groups whose members may have positions in another topic with the name
+// that a deleted topic is about to get.
+func (s *Service) StaleGroups(ctx context.Context, id uuid.UUID, name string) (groups []string) {
+	if s.o.Observer.wasLastNamed(id, name) {
+		return nil
+	}
+	// FlushOffsets has reported the coordinators that do not answer.
+	all, _ := s.askAll(ctx, request(wire.PbRetainedRequest_ASSIGNED_GROUPS, id, name))
+	for _, a := range all {
+		for _, id := range a.Groups {
+			groups = append(groups, string(id))
+		}
+	}
+	slices.Sort(groups)
+	return groups
+}
+
+// RestoreOffsets makes a group coordinator commit offsets for a topic that is about to be created.
+func (s *Service) RestoreOffsets(ctx context.Context, coordinator metadata.BrokerID, id uuid.UUID, name string,
+	offsets []*wire.PbRetainedOffset,
+) error {
+	for some := range slices.Chunk(offsets, offsetsPerCall) {
+		q := request(wire.PbRetainedRequest_RESTORE_OFFSETS, id, name)
+		q.Offsets, q.MetadataIndex = some, s.o.Image().Index()
+		if _, err := s.ask(ctx, coordinator, q); err != nil {
+			return err
+		}
+	}
+	return nil
+}

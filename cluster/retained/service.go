@@ -1,0 +1,118 @@
+package retained
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/cluster/wire"
+	"github.com/karstlog/karst/internal/tasks"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/storage"
+)
+
+// Replicas is the metadata as the broker's replicas have applied it. *replica.Set implements it.
+type Replicas interface {
+	Image() *metadata.Image
+	WaitApplied(ctx context.Context, index uint64) error
+}
+
+// Groups is the broker's group coordinator. *coordinator.Coordinator implements it.
+type Groups interface {
+	FlushDeleted(ctx context.Context, topic uuid.UUID, name string) (shards int32, openProducers []int64, _ error)
+	AssignedGroups(topic string) []string
+	RestoreOffsets(ctx context.Context, topic uuid.UUID, name string, offsets []*wire.PbRetainedOffset) error
+}
+
+// Options names the parts that a Service uses.
+type Options struct {
+	Observer *Observer
+	Dirs     *storage.Dirs
+	Peers    wire.Caller
+	Image    func() *metadata.Image // the newest one, which the replicas may not have applied yet
+	Levels   func() metadata.Support
+	Grace    func() time.Duration // karst.delete.grace
+	// Intact reports whether the last run of the broker has left the logs of a topic complete.
+	Intact func(topic string) bool
+	Logger *slog.Logger
+}
+
+// Service is one broker's part in retaining deleted topics.
+type Service struct {
+	// These are set before Run. They are built later, because they use the Service.
+	Replicas Replicas
+	Groups   Groups
+
+	o        Options
+	self     metadata.BrokerID
+	ready    chan struct{} // closed when Run begins
+	checks   *tasks.Group  // the verifications
+	checking sync.Map      // of *check, by *storage.RetainedLog
+	writing  sync.Mutex    // held while notes are written
+
+	mu struct {
+		sync.Mutex
+		// maybeEmpty has the topics of which this broker has retained only empty logs.
+		maybeEmpty []*wire.PbRetainedRequest_Topic
+	}
+}
+
+// New returns a Service.
+func New(o Options) *Service {
+	return &Service{o: o, self: o.Observer.self, ready: make(chan struct{}), checks: tasks.New()}
+}
+
+// Grace returns karst.delete.grace.
+func (s *Service) Grace() time.Duration { return s.o.Grace() }
+
+// RestoreChanged must be called whenever the state of the restore changes in the metadata.
+func (s *Service) RestoreChanged() { tick.Wake(s.o.Observer.wake) }
+
+// batchPause lets one round of Run serve many deletions.
+const batchPause = 100 * time.Millisecond
+
+// Run does the work that follows deletions and restores, until ctx ends. The replicas must have
+// applied their first image.
+func (s *Service) Run(ctx context.Context) error {
+	close(s.ready)
+	for ctx.Err() == nil {
+		if s.Replicas.WaitApplied(ctx, s.o.Observer.newest()) == nil {
+			s.noteOutcomes(ctx)
+			s.dropUndeleted(ctx)
+			s.dropEmptyTopics(ctx)
+		}
+		select {
+		case <-ctx.Done():
+		case <-s.o.Observer.wake:
+			tick.Sleep(ctx.Done(), batchPause)
+		}
+	}
+	s.noteOutcomes(context.WithoutCancel(ctx))
+	return s.checks.Run(ctx)
+}
+
+// undeletedTopic returns the id of the deleted topic that the last restore has brought back
+// completely, or the zero id.
+func undeletedTopic(im *metadata.Image) uuid.UUID {
+	if r := metadata.RestoreOf(im); r.IsUndelete() && r.Phase == metadata.RestoreDone && !r.Partial {
+		return r.Topics[0].Source
+	}
+	return uuid.UUID{}
+}
+
+// dropUndeleted deletes the retained logs of a topic that has been restored.
+func (s *Service) dropUndeleted(ctx context.Context) {
+	if id := undeletedTopic(s.o.Image()); !id.IsZero() {
+		_ = s.o.Dirs.DeleteRetained(ctx, id, "the topic was restored") // after an error, the logs expire
+	}
+}
+
+// Pinned reports whether a running undelete copies a partition from the retained log of a broker.
+func Pinned(im *metadata.Image, broker metadata.BrokerID, topic uuid.UUID, partition int32) bool {
+	r := metadata.RestoreOf(im)
+	return r.IsUndelete() && r.UnderWay() && r.Topics[0].Source == topic && uint(partition) < uint(len(r.Undeleted)) &&
+		r.Undeleted[partition].Broker == broker
+}

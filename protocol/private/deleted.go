@@ -1,0 +1,71 @@
+package private
+
+// The requests about deleted topics. The controller answers Undelete, and any broker the others.
+var (
+	ListDeleted = Method[ListDeletedRequest, DeletedTopics]{10087}
+	Undelete    = Method[UndeleteRequest, Undeleted]{10088}
+	Purge       = Method[PurgeRequest, Purged]{10089}
+)
+
+// ListDeletedRequest asks for the deleted topics that have one of some names or ids, or for all.
+type ListDeletedRequest struct {
+	Topics []string `json:"topics,omitempty"`
+}
+
+// DeletedTopics lists deleted topics by name and time.
+type DeletedTopics struct {
+	Failure
+	Topics  []DeletedTopic `json:"topics"`
+	GraceMs int64          `json:"grace_ms"` // karst.delete.grace, or 0 unless all brokers retain logs
+	// Silent says why brokers, which may retain more, have not answered.
+	Silent []string `json:"silent,omitempty"`
+}
+
+// DeletedTopic is a topic whose logs the brokers retain.
+type DeletedTopic struct {
+	TopicRef
+	Partitions int   `json:"partitions"`
+	Replicas   int   `json:"replication_factor"`
+	Bytes      int64 `json:"bytes"`
+	DeletedMs  int64 `json:"deleted_ms"`
+	ExpiresMs  int64 `json:"expires_ms"`
+	// Incomplete counts the partitions of which no log is known to have all records.
+	Incomplete int `json:"incomplete_partitions"`
+}
+
+// TopicRef identifies a deleted topic. Its name alone would not, because names are reused.
+type TopicRef struct {
+	Name string `json:"name"`
+	ID   string `json:"id"`
+}
+
+// UndeleteRequest restores a deleted topic. Its fields are those of RestoreRequest.
+type UndeleteRequest struct {
+	ID      string   `json:"id"`
+	Topic   TopicRef `json:"topic"`
+	As      string   `json:"as,omitempty"`
+	Partial bool     `json:"partial,omitempty"`
+	DryRun  bool     `json:"dry_run,omitempty"`
+	// Status only asks for the status of the restore with this ID.
+	Status bool `json:"status,omitempty"`
+}
+
+// Undeleted has the plan of an undelete, or its status. The status is nil if the controller's last
+// restore is another one.
+type Undeleted struct {
+	RestorePlan
+	Status *Restore `json:"status,omitempty"`
+}
+
+// PurgeRequest erases deleted topics.
+type PurgeRequest struct {
+	Topics []TopicRef `json:"topics"`
+	DryRun bool       `json:"dry_run,omitempty"`
+}
+
+// Purged is the answer to Purge.
+type Purged struct {
+	Failure
+	// Silent says why brokers, which may still retain the topics, have not erased them.
+	Silent []string `json:"silent,omitempty"`
+}

@@ -1,0 +1,259 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/karstlog/karst/internal/running"
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/dirstate"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// A retained log is a stray log of a deleted topic, which is kept so that the topic can be restored.
+// Unlike other stray logs, it indicates no problem and there can be very many. So it has a list of
+// its own, which is loaded in the background. This package does not interpret the files that its
+// caller stores in the log's directory.
+
+// suffixRetained stands for files.RetainedName among the suffixes of a removal.
+const suffixRetained = "retained"
+
+// RetainedLog is the log of a deleted topic's partition. It has no open files.
+type RetainedLog struct {
+	files.TopicPartition // a very long topic name is cut short
+	TopicID              uuid.UUID
+	Bytes                int64
+
+	dir        *directory
+	path       string
+	unlistedAt uint64       // see deletedDir
+	dated      atomic.Int64 // the time of the deletion in ms, or 0 while the clock is in doubt
+	removed    atomic.Bool
+
+	mu       sync.Mutex      // held while the files are in use
+	verified *commitlog.Ends // see Verify
+}
+
+// retainedList holds the retained logs of one log directory.
+type retainedList struct {
+	found     []string      // the paths that the startup has left to runRetained
+	loaded    chan struct{} // closed when those are in the list
+	wake      chan struct{} // wakes runRetained
+	bytes     atomic.Int64
+	mustEvict atomic.Bool // a write has failed although the disk reports free space, as under a quota
+	mu        struct {
+		sync.Mutex
+		byTopic  map[uuid.UUID][]*RetainedLog
+		unsynced []*RetainedLog
+	}
+}
+
+func (l *retainedList) add(r *RetainedLog, unsynced bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.byTopic[r.TopicID] = append(l.mu.byTopic[r.TopicID], r)
+	l.bytes.Add(r.Bytes)
+	if unsynced {
+		if len(l.mu.unsynced) == 0 {
+			tick.Wake(l.wake)
+		}
+		l.mu.unsynced = append(l.mu.unsynced, r)
+	}
+}
+
+// drop removes logs of one topic from the list.
+func (l *retainedList) drop(logs []*RetainedLog) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	topic := logs[0].TopicID
+	left := slices.DeleteFunc(slices.Clone(l.mu.byTopic[topic]), func(r *RetainedLog) bool {
+		gone := slices.Contains(logs, r)
+		if gone {
+			l.bytes.Add(-r.Bytes)
+		}
+		return gone
+	})
+	l.mu.byTopic[topic] = left
+	if len(left) == 0 {
+		delete(l.mu.byTopic, topic)
+	}
+}
+
+func (l *retainedList) of(topic uuid.UUID) []*RetainedLog {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Clone(l.mu.byTopic[topic])
+}
+
+// topics returns the logs of each topic. The caller must not modify the inner slices.
+func (l *retainedList) topics() [][]*RetainedLog {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Values(l.mu.byTopic))
+}
+
+// Retain is Delete, but it keeps the log for DeleteGrace, with one more file. After an error the
+// log may still be in service, and the caller deletes it.
+func (d *Dirs) Retain(tp files.TopicPartition, name string, content []byte) error {
+	s, err := d.table.acquire(tp)
+	if err != nil {
+		return err
+	}
+	defer func() { d.table.release(s) }()
+	if stall := s.stall(); stall != nil {
+		return stall
+	}
+	if s.dir == nil || s.hint.Missing {
+		return files.MissingDirectory(tp.String())
+	}
+	if s.log == nil && s.dir.isKept(s.path()) {
+		return fmt.Errorf("it has the file %s, so it becomes a stray log that does not expire", dirstate.KeepFile)
+	}
+	now := strconv.AppendInt(nil, d.o.Wall().UnixMilli(), 10)
+	if err := errors.Join(files.WriteUnsynced(s.dir.fs, filepath.Join(s.path(), name), content),
+		files.WriteUnsynced(s.dir.fs, filepath.Join(s.path(), strayFile), now)); err != nil {
+		return err
+	}
+	s.replacedAt = 0
+	s, err = d.setAside(s, suffixRetained)
+	return err
+}
+
+func (dir *directory) newRetainedLog(path string, topic uuid.UUID, unlistedAt uint64) *RetainedLog {
+	r := &RetainedLog{
+		TopicPartition: files.PartitionAside(path), TopicID: topic, Bytes: dir.sizeOf(path), dir: dir, path: path,
+		unlistedAt: unlistedAt,
+	}
+	r.readDate()
+	return r
+}
+
+func (r *RetainedLog) readDate() {
+	if at := r.dir.dateStray(Stray{Path: r.path}); !at.IsZero() {
+		r.dated.Store(at.UnixMilli())
+	}
+}
+
+// Deleted returns when the broker took the log out of service.
+func (r *RetainedLog) Deleted() time.Time {
+	if ms := r.dated.Load(); ms != 0 {
+		return time.UnixMilli(ms)
+	}
+	return r.dir.o.Wall()
+}
+
+// Left returns the time until the log expires. As for other stray logs, time in which the cluster
+// was off does not count.
+func (r *RetainedLog) Left(grace time.Duration) time.Duration {
+	if r.dated.Load() == 0 || grace == 0 {
+		return grace
+	}
+	return min(grace, running.Left(r.Deleted(), grace, r.dir.o.Cutoff))
+}
+
+// ReadFile returns a file in the log's directory, or nil if it does not exist.
+func (r *RetainedLog) ReadFile(name string) ([]byte, error) {
+	return files.ReadIfExists(r.dir.fs, filepath.Join(r.path, name))
+}
+
+// WriteFile durably replaces a file in the log's directory.
+func (r *RetainedLog) WriteFile(name string, content []byte) error {
+	return vfs.WriteAtomic(r.dir.fs, filepath.Join(r.path, name), content)
+}
+
+// Retained returns the retained logs of a topic, or those of all topics for the zero id. It omits
+// the directories that are offline or stalled. Run must have been called.
+func (d *Dirs) Retained(ctx context.Context, topic uuid.UUID) (logs []*RetainedLog, _ error) {
+	for _, dir := range d.dirs {
+		if dir.offline() != nil || dir.watch.stalled.Load() != nil {
+			continue
+		}
+		select {
+		case <-dir.retained.loaded:
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+		if topic.IsZero() {
+			logs = append(logs, slices.Concat(dir.retained.topics()...)...)
+		} else {
+			logs = append(logs, dir.retained.of(topic)...)
+		}
+	}
+	return logs, nil
+}
+
+// DeleteRetained unlinks the retained logs of a topic.
+func (d *Dirs) DeleteRetained(ctx context.Context, topic uuid.UUID, reason string) error {
+	if _, err := d.Retained(ctx, topic); err != nil {
+		return err
+	}
+	var errs []error
+	for _, dir := range d.dirs {
+		if logs := dir.retained.of(topic); len(logs) > 0 {
+			errs = append(errs, dir.deleteRetained(logs, reason))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// Erase removes all that the directories still have of deleted topics: retained logs, other stray
+// logs, logs that wait to be unlinked, and records in the journal.
+func (d *Dirs) Erase(ctx context.Context, topics []uuid.UUID) error {
+	const reason = "the topic was purged"
+	var errs []error
+	for _, topic := range topics {
+		errs = append(errs, d.DeleteRetained(ctx, topic, reason))
+	}
+	for _, s := range d.Strays() {
+		if slices.Contains(topics, s.TopicID) {
+			errs = append(errs, d.DeleteStray(s, reason))
+		}
+	}
+	for _, dir := range d.dirs {
+		if stall := dir.watch.stalled.Load(); stall != nil {
+			errs = append(errs, stall)
+		} else if err := dir.offline(); err != nil {
+			errs = append(errs, err)
+		} else {
+			dir.reaper.hurry()
+			errs = append(errs, dir.journal.erase(ctx), dir.fs.SyncDir(dir.path))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// deleteRetained unlinks logs of one topic. A log that cannot be unlinked stays in the list.
+func (dir *directory) deleteRetained(logs []*RetainedLog, reason string) (err error) {
+	var deleted []deletedDir
+	var bytes int64
+	for _, r := range logs {
+		r.removed.Store(true) // this ends a verification, which holds the lock
+		deleted, bytes = append(deleted, deletedDir{unlistedAt: r.unlistedAt}), bytes+r.Bytes
+	}
+	_ = dir.checkpoints.beforeUnlink(deleted) // as in runDeletions
+	for _, r := range logs {
+		r.mu.Lock()
+		failed := dir.fs.RemoveAll(r.path)
+		r.mu.Unlock()
+		dir.reportUnlink(r.path, failed)
+		err = errors.Join(err, failed)
+	}
+	if err != nil {
+		return fmt.Errorf("cannot remove the files of the deleted topic %s: %w", logs[0].Topic, err)
+	}
+	dir.retained.drop(logs)
+	dir.o.Logger.Info("removed the retained logs of a deleted topic",
+		"topic", logs[0].Topic, "dir", dir.path, "bytes", bytes, "reason", reason)
+	return nil
+}

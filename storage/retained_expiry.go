@@ -1,0 +1,199 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/karstlog/karst/internal/tick"
+	"github.com/karstlog/karst/storage/commitlog"
+	"github.com/karstlog/karst/storage/files"
+)
+
+// retainedSyncDelay is how long newly retained logs wait for their sync, so that many can share it.
+const retainedSyncDelay = time.Second
+
+// runRetained loads, syncs, expires and evicts the retained logs until ctx ends. It sleeps while
+// there are none.
+func (dir *directory) runRetained(ctx context.Context) {
+	dir.loadRetained(ctx)
+	var syncDue, expiryDue <-chan time.Time
+	defer dir.syncRetained()
+	for ctx.Err() == nil && dir.offline() == nil {
+		if dir.retained.bytes.Load() > 0 {
+			dir.evictRetained(ctx)
+		}
+		expiryDue = nil
+		if wait, more := dir.expireRetained(ctx); more {
+			expiryDue = time.After(wait)
+		}
+		if syncDue == nil && dir.retained.hasUnsynced() {
+			syncDue = time.After(retainedSyncDelay)
+		}
+		select {
+		case <-ctx.Done():
+		case <-dir.retained.wake:
+		case <-expiryDue:
+		case <-syncDue:
+			syncDue = nil
+			dir.syncRetained()
+		}
+	}
+}
+
+func (dir *directory) loadRetained(ctx context.Context) {
+	for _, path := range dir.retained.found {
+		if ctx.Err() != nil {
+			return
+		}
+		m, _ := files.ReadPartitionMetadata(dir.fs, path) // without its id, the log only expires
+		dir.retained.add(dir.newRetainedLog(path, m.TopicID, 0), false)
+	}
+	dir.retained.found = nil
+	close(dir.retained.loaded)
+}
+
+func (l *retainedList) hasUnsynced() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.mu.unsynced) > 0
+}
+
+// syncRetained makes the newly retained logs durable. Their newest records may have been synced only
+// in the journal, whose replay skips deleted logs. A sync at the deletion would delay all other
+// metadata changes. A failed sync takes the directory offline.
+func (dir *directory) syncRetained() {
+	dir.retained.mu.Lock()
+	logs := dir.retained.mu.unsynced
+	dir.retained.mu.unsynced = nil
+	dir.retained.mu.Unlock()
+	if len(logs) >= dir.o.ManyLogs && dir.disk != nil {
+		_ = dir.disk.Sync()
+		return
+	}
+	for _, r := range logs {
+		entries, _ := dir.fs.ReadDir(r.path) // the log may be gone already
+		for _, e := range entries {
+			if _, suffix, ofSegment := files.ParseSegmentName(e.Name()); !ofSegment || suffix == files.SuffixLog {
+				_ = files.Sync(dir.fs, filepath.Join(r.path, e.Name()))
+			}
+		}
+		_ = dir.fs.SyncDir(r.path)
+	}
+	if len(logs) > 0 {
+		_ = dir.fs.SyncDir(dir.path)
+	}
+}
+
+// unpinned returns the logs that no restore reads, and that no operator has marked to be kept.
+func (dir *directory) unpinned(logs []*RetainedLog) []*RetainedLog {
+	return slices.DeleteFunc(slices.Clone(logs), func(r *RetainedLog) bool {
+		return dir.o.Pinned(r.TopicID, r.Partition) || dir.isKept(r.path)
+	})
+}
+
+// oldestFirst returns the retained logs by topic, in the order of their deletion.
+func (dir *directory) oldestFirst() [][]*RetainedLog {
+	topics := dir.retained.topics()
+	for _, logs := range topics {
+		if r := logs[0]; r.dated.Load() == 0 || r.Deleted().After(dir.o.Wall()) {
+			r.readDate()
+		}
+	}
+	slices.SortFunc(topics, func(a, b []*RetainedLog) int { return a[0].Deleted().Compare(b[0].Deleted()) })
+	return topics
+}
+
+// expireRetained deletes the topics whose grace period has passed. It returns when to look again,
+// and false if no log is left.
+func (dir *directory) expireRetained(ctx context.Context) (wait time.Duration, more bool) {
+	for _, logs := range dir.oldestFirst() {
+		if left := logs[0].Left(dir.o.DeleteGrace()); left > 0 || ctx.Err() != nil {
+			return min(max(left, time.Second), time.Minute), true // the clock may stand still, or catch up
+		}
+		due := dir.unpinned(logs)
+		more = !dir.removeRetained(due, "karst.delete.grace has elapsed") || len(due) < len(logs) || more
+	}
+	return time.Minute, more
+}
+
+// evictRetained deletes the oldest topics until the disk is no longer filling up.
+func (dir *directory) evictRetained(ctx context.Context) {
+	total, free, err := dir.fs.Space(dir.path)
+	must := dir.retained.mustEvict.Swap(false)
+	if !must && (err != nil || !dir.isFilling(total, free)) {
+		return
+	}
+	for _, logs := range dir.oldestFirst() {
+		if !must && !dir.isFilling(total, free) || ctx.Err() != nil {
+			break
+		}
+		// Some file systems free the space only later, so it is not measured again.
+		before := dir.retained.bytes.Load()
+		if dir.removeRetained(dir.unpinned(logs), "the disk is filling up") {
+			must, free = false, free+max(0, before-dir.retained.bytes.Load())
+			dir.watch.space.Set(total, free, dir.limits.Load().Reserve.bytesFor(total))
+		}
+	}
+}
+
+// removeRetained is deleteRetained for background work. It reports whether it has removed logs.
+func (dir *directory) removeRetained(logs []*RetainedLog, reason string) bool {
+	if len(logs) == 0 {
+		return false
+	}
+	err := dir.deleteRetained(logs, reason)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		dir.o.Logger.Warn("cannot remove the files of a deleted log", "dir", logs[0].path, "err", err)
+	}
+	return err == nil
+}
+
+// isFilling reports whether retained logs must be evicted from a disk. That begins at 80 % of its
+// size, well before monitoring warns. Up to 1 % of the disk stays until the disk is tight, so that a
+// laptop whose disk is always well filled can still restore its topics.
+func (dir *directory) isFilling(total, free int64) bool {
+	retained := dir.retained.bytes.Load()
+	if retained == 0 || total == 0 {
+		return false
+	}
+	var space commitlog.Space
+	space.Set(total, free, dir.limits.Load().Reserve.bytesFor(total))
+	return space.Tight() || free < total/5 && retained > total/100
+}
+
+// wakeIfTight evicts logs without waiting for the next measurement, which a fast producer on a small
+// disk would outrun.
+func (l *retainedList) wakeIfTight(space *commitlog.Space) {
+	if l.bytes.Load() > 0 && space.Tight() {
+		tick.Wake(l.wake)
+	}
+}
+
+// usable returns the free bytes of the disk, including those that eviction can free, or -1.
+func (dir *directory) usable() int64 {
+	free := dir.free.Load()
+	if free < 0 {
+		return free
+	}
+	return min(free+dir.retained.bytes.Load(), dir.total.Load())
+}
+
+// RoomForRestore returns how many bytes producers can still write if all retained logs are evicted.
+func (d *Dirs) RoomForRestore() (bytes int64) {
+	var devices []string
+	for _, dir := range d.dirs {
+		if dir.offline() != nil {
+			continue
+		}
+		bytes += dir.retained.bytes.Load()
+		if dir.device == "" || !slices.Contains(devices, dir.device) {
+			const plenty = 1 << 50 // the budget of a disk of unknown size would overflow the sum
+			bytes, devices = bytes+min(dir.watch.space.Budget(), plenty), append(devices, dir.device)
+		}
+	}
+	return max(0, bytes)
+}
