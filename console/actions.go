@@ -70,7 +70,7 @@ func (v *visit) run(f *page.Form, ch ops.Change) error {
 	}
 	status, err := ops.Runner{
 		NoWait: ch.Confirm == nil,
-		Ask:    func(losses []string) error { return v.ask(f, losses, ch.Word) },
+		Ask:    func(losses []string) error { return v.ask(f, losses, ch) },
 	}.Run(v.ctx, ch)
 	switch {
 	case status == ops.Unchanged:
@@ -89,7 +89,8 @@ func (v *visit) run(f *page.Form, ch ops.Change) error {
 
 // ask turns f into the question about its losses. The question carries the submitted values hidden,
 // so that the answer is about exactly those.
-func (v *visit) ask(f *page.Form, losses []string, word string) error {
+func (v *visit) ask(f *page.Form, losses []string, ch ops.Change) error {
+	word := ch.Word
 	var fields []page.Field
 	for _, field := range f.Fields {
 		fields = append(fields, hiddenField(field.Name, v.input(field.Name)))
@@ -97,7 +98,7 @@ func (v *visit) ask(f *page.Form, losses []string, word string) error {
 	mistyped := f.Danger && v.input("confirm") != ""
 	*f = page.Form{
 		Title: f.Title, Losses: losses, Danger: true, Main: true, // so that no other button looks like an answer
-		Help:   "This cannot be undone. You are connected to cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
+		Help:   ch.Finality() + "You are connected to cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
 		Fields: append(fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"}),
 	}
 	if mistyped {

@@ -95,6 +95,7 @@ func routes() []route {
 		{"/brokers", "Brokers", true, brokersPage},
 		{"/broker", "Brokers", true, brokerPage},
 		{"/topics", "Topics", false, topicsPage},
+		{"/topics/deleted", "Topics", false, deletedTopicsPage},
 		{"/topic", "Topics", false, topicTab("Overview", topicPage)},
 		{"/topic/messages", "Topics", false, topicTab("Records", messagesPage)},
 		{"/topic/record", "Topics", false, topicTab("Records", recordPage)},

@@ -197,7 +197,7 @@ func topicForms(v *visit, t *metadata.Topic) {
 	})
 	v.action(page.Form{
 		Title: "Delete topic", Danger: true, Button: review, Help: "All records in the topic will be deleted. The " +
-			"next step shows how many.",
+			"next step shows how many, and for how long you can restore them.",
 	}, func() (ops.Change, error) {
 		topics, err := v.ops().Topics(v.ctx, []string{t.Name}, true)
 		if err != nil {

@@ -55,7 +55,7 @@ func replicationBadge(v *visit, t *readmodel.Topic) page.Badge {
 func topicsPage(v *visit) error {
 	noteMissingGroups(v)
 	internal := v.param("internal") != ""
-	v.Tab, v.Tabs = "Application", []page.Link{link("Application", "/topics"), link("Internal", "/topics?internal=1")}
+	topicsTabs(v, "Application")
 	if internal {
 		v.Tab = "Internal"
 	}

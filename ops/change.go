@@ -46,6 +46,8 @@ type Change struct {
 	// needed.
 	Losses func(context.Context) ([]string, error)
 	Word   string
+	// Reversible says that the losses include how to undo the change.
+	Reversible bool
 	// Ordered says that the command itself spells the loss out, as a shorter retention does. A script
 	// is then warned, and needs no agreement.
 	Ordered bool
@@ -65,6 +67,14 @@ type Change struct {
 	Running func() bool
 	// Unbounded says that the steps may take hours, and limit their requests themselves.
 	Unbounded bool
+}
+
+// Finality returns the warning with which a question about the change begins, if it needs one.
+func (ch Change) Finality() string {
+	if ch.Reversible {
+		return ""
+	}
+	return "This cannot be undone. "
 }
 
 // Loses returns Change.Losses for losses that are known already.

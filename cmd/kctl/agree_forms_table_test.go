@@ -19,6 +19,7 @@ var uncompared = map[string]string{
 	"Resend":          "kctl has no such command",
 	"Set throttle":    "kctl's throttle belongs to a move, and ends with it",
 	"Remove throttle": "likewise",
+	"Restore topic":   "its address has an id that the table cannot know; see TestConsoleRestoresADeletedTopic",
 	"Set log level":   "only kafka-configs has it, and an embedded broker has no level",
 }
 

@@ -94,7 +94,12 @@ var recordUses = []use{
 	{line: "config get topic fresh", missing: missing("topic nope", "broker 9", "topic fresh nope")},
 	{line: "config unset topic fresh retention.ms", missing: missing("broker 9 log.cleaner.threads"), sees: "!172800000"},
 	{line: "config list"},
-	{line: "topic delete fresh", missing: missing("nope", "--regex nope"), sees: "!fresh,"},
+	{
+		line: "topic delete fresh", missing: missing("nope", "--regex nope"), sees: "!fresh,",
+		before: func(s *stage) { s.fill("fresh", "v", 1) },
+	},
+	{line: "topic undelete fresh", missing: missing("nope"), sees: "fresh,2"},
+	{line: "topic delete fresh --purge", missing: missing("nope --purge", "--regex nope --purge"), sees: "!fresh,"},
 	{line: "apply -f $DIR/cluster.yaml", sees: "topic orders +retention"},
 	{line: "group list", missing: missing("nope")},
 	{line: "group describe billing", missing: missing("nope")},
@@ -543,7 +548,7 @@ func (s *stage) write(name, text string) {
 func startRecords(s *stage) {
 	b := karsttest.Start(s.T, quickGroups(karsttest.Topic("orders", 2),
 		karsttest.Setting("karst.http.addr", "127.0.0.1:0"),
-		karsttest.Setting("auto.create.topics.enable", "false"),
+		karsttest.Setting("auto.create.topics.enable", "false"), karsttest.Setting("karst.delete.grace", "1d"),
 		karsttest.Setting("transaction.partition.verification.enable", "false"), // for a transaction that hangs
 		karsttest.Setting("share.coordinator.state.topic.num.partitions", "1"))...)
 	s.witness = newWitness(s.T, b.Bootstrap()[0])

@@ -36,6 +36,16 @@ func (c *Client) CancelRestore(ctx context.Context, id string, dryRun bool) ([]s
 // FollowRestore waits until a restore has ended, and returns its last status. The error is nil only
 // if the controller has reported this very restore as done.
 func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Progress),
+) (private.Restore, error) {
+	return c.follow(ctx, id, func(ctx context.Context) (*private.Restore, error) {
+		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+		return a.Restore, err
+	}, progress)
+}
+
+// follow is FollowRestore with the function that returns the controller's last restore.
+func (c *Client) follow(ctx context.Context, id string, status func(context.Context) (*private.Restore, error),
+	progress func(Progress),
 ) (last private.Restore, _ error) {
 	defer func() {
 		for _, l := range last.Lost {
@@ -44,12 +54,12 @@ func (c *Client) FollowRestore(ctx context.Context, id string, progress func(Pro
 		}
 	}()
 	for seen := time.Now(); ; {
-		a, err := call(ctx, c, private.DescribeArchive, statusOnly)
+		r, err := status(ctx)
 		switch {
 		case err != nil:
 			return last, fault.About("the result of the restore is unknown", err)
-		case a.Restore != nil && a.Restore.ID == id:
-			last, seen = *a.Restore, time.Now()
+		case r != nil && r.ID == id:
+			last, seen = *r, time.Now()
 			if last.State != private.RestoreRunning {
 				return last, restoreOutcome(last)
 			}
@@ -73,6 +83,9 @@ func restoreOutcome(r private.Restore) error {
 	case private.RestoreDone:
 		return nil
 	case private.RestoreCancelled:
+		if len(r.Errors) > 0 { // an undelete cancels itself
+			return &fault.Error{Text: "the restore was cancelled: " + r.Errors[0].Text, Advice: "run the command again"}
+		}
 		return &fault.Error{Text: "the restore was cancelled"}
 	}
 	lines := []string{"the restore has failed, and " + health.RestoreEffect}

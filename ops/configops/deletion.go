@@ -3,6 +3,7 @@ package configops
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -14,6 +15,22 @@ import (
 
 // Deletion deletes one or more topics. judge gets the outcome of each, as in ops.TopicCreation.
 func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
+	judge func(ops.TopicOutcome) error,
+) ops.Change {
+	ch := deletion(ctx, c, topics, judge)
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	// After an error, or with other brokers than Karst's, the deletion counts as final.
+	retention, _ := (&archiveops.Client{Client: c}).ListDeleted(ctx, *topics[0].Topic)
+	if grace := time.Duration(retention.GraceMs) * time.Millisecond; grace > 0 {
+		ch.Reversible = true
+		ch.Losses = withLosses(ch.Losses, "`kctl topic undelete` can restore the records for "+humanize.Duration(grace)+
+			", unless a disk fills up first")
+	}
+	return ch
+}
+
+func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseTopic,
 	judge func(ops.TopicOutcome) error,
 ) ops.Change {
 	var names []string

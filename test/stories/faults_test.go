@@ -21,11 +21,13 @@ import (
 	"github.com/karstlog/karst/test/internal/workload"
 )
 
-// accidents are the faults after which three brokers with default settings must have lost nothing.
-var accidents = []struct {
+type accident struct {
 	name  string
 	cause func(*story, *rig.Broker) (mend func())
-}{
+}
+
+// accidents are the faults after which three brokers with default settings must have lost nothing.
+var accidents = []accident{
 	{"is stopped", func(_ *story, b *rig.Broker) func() { b.Stop(); return b.Restart }},
 	{"is killed", func(s *story, b *rig.Broker) func() { s.Kill(b); return b.Restart }},
 	{"is cut off", func(_ *story, b *rig.Broker) func() { return b.Isolate() }},

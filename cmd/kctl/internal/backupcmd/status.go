@@ -147,7 +147,11 @@ func restoreText(r *private.Restore, now time.Time) string {
 	if r == nil {
 		return ""
 	}
-	text := fmt.Sprintf("%s from backup %s: %s", archiveops.Subject(*r), r.Point, r.State)
+	source := "backup " + r.Point
+	if r.Point == "" {
+		source = "the retained logs"
+	}
+	text := fmt.Sprintf("%s from %s: %s", archiveops.Subject(*r), source, r.State)
 	if r.State == private.RestoreRunning {
 		text += ", " + archiveops.RestoreProgress(*r, now).String()
 	} else if r.EndedMs > 0 {

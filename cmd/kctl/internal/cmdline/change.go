@@ -17,7 +17,7 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 		NoWait:  FindFlag(c.Command.Flags, "wait") != nil && !c.Bool("wait"),
 		Timeout: on.Timeout,
 		Ask: func(losses []string) error {
-			return s.Confirm(c, append([]string{"in " + on.Where + ":"}, losses...), ch.Word)
+			return s.Confirm(c, append([]string{"in " + on.Where + ":"}, losses...), ch)
 		},
 		Show: func(losses []string) {
 			for _, loss := range losses {

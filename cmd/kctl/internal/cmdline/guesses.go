@@ -20,7 +20,9 @@ var Guesses = map[string][]string{
 	"start": {"serve"}, "run": {"serve"}, "server": {"serve"}, "producer": {"produce TOPIC"},
 	"send": {"produce TOPIC"}, "write": {"produce TOPIC"}, "read": {"consume TOPIC"}, "tail": {"consume TOPIC"},
 	"cat": {"consume TOPIC"}, "setting": {"config get"}, "subject": {"schema list"}, "registry": {"schema list"},
-	"login": {"profile"}, "context": {"profile"}, "purge": {"topic trim"}, "truncate": {"topic trim"},
+	"login": {"profile"}, "context": {"profile"}, "truncate": {"topic trim"},
+	"purge": {"topic trim", "topic delete TOPIC --purge"}, "undo": {"topic undelete"},
+	"restore": {"backup restore", "topic undelete"},
 	"produce": {"produce TOPIC"}, "consume": {"consume TOPIC"},
 
 	// rpk

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/storage/inspect"
 	"github.com/karstlog/karst/storage/journal"
 )
@@ -69,7 +70,7 @@ func repairJournals(s *ui.Session, c *cli.Context, partitions []string) ([]repai
 		return damage, err
 	}
 	if len(damage) > 0 {
-		if err := s.Confirm(c, lossesOf(damage), "repair"); err != nil {
+		if err := s.Confirm(c, lossesOf(damage), ops.Change{Word: "repair"}); err != nil {
 			return nil, err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/vfs"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/storage/commitlog"
 	"github.com/karstlog/karst/storage/inspect"
 )
@@ -86,7 +87,7 @@ func storageRepair(s *ui.Session, c *cli.Context) ([]repairedRange, error) {
 			"marker from the same producer determines whether the transaction is committed or aborted")
 	}
 	if err == nil && len(found) > 0 && !c.Bool("dry-run") {
-		if err := s.Confirm(c, lossesOf(found), "repair"); err != nil {
+		if err := s.Confirm(c, lossesOf(found), ops.Change{Word: "repair"}); err != nil {
 			return ofJournals, err
 		}
 		found, err = repairAll(c, dirs, false)

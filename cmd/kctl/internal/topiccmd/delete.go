@@ -30,6 +30,9 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 		ArgsUsage: "TOPIC... | --regex REGEX",
 		Description: cmdline.Describe("Deletes topics and all their records. The command asks for confirmation; use "+
 			"--yes in scripts, or --dry-run to preview.\n\n"+
+			"kctl topic undelete can restore a deleted topic for karst.delete.grace (a day by default). --purge erases "+
+			"the records from the brokers' disks immediately instead. It also accepts the name or id of a topic that "+
+			"is already deleted.\n\n"+
 			"--regex matches any part of a topic name, so 'test-' selects both test-1 and latest-orders. Use "+
 			"'^test-' to match only at the start.\n\n"+
 			"As a safeguard, a pattern that ends in .* or can match an empty string must match the whole name of "+
@@ -38,11 +41,13 @@ func topicDeleteCommand(s *ui.Session) *cli.Command {
 			"--regex never selects internal topics, _schemas, or the built-in schema registry's topic.",
 			"kctl topic delete orders",
 			"kctl topic delete --regex '^test-' --dry-run",
+			"kctl topic delete orders --purge",
 			"kctl topic delete orders --yes --if-exists"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.StringFlag{Name: "regex", Usage: "delete all topics whose name contains a match for `REGEX`, except " +
 				"internal topics"},
 			&cli.BoolFlag{Name: "if-exists", Usage: "do not fail if a topic does not exist"},
+			&cli.BoolFlag{Name: "purge", Usage: "erase the records immediately, so that the topics cannot be restored"},
 			cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, append(changeColumns(
@@ -69,6 +74,9 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 		return nil, err
 	}
 	defer closeClient()
+	if c.Bool("purge") {
+		return topicPurge(ctx, l, c)
+	}
 	topics, missing, err := chosenTopics(ctx, l, c)
 	if err != nil {
 		return nil, err
@@ -76,23 +84,32 @@ func topicDelete(s *ui.Session, c *cli.Context) ([]change, error) {
 	if len(missing) > 0 && !c.Bool("if-exists") {
 		return nil, exit.Each(missing, ops.MissingTopic)
 	}
-	plan, err := deletionRows(ctx, l, topics)
-	if err != nil || len(plan) == 0 {
-		return unchangedRows(missing, "delete"), err
+	if len(topics) == 0 {
+		return unchangedRows(missing, "delete"), nil
+	}
+	rows, err := runDeletion(ctx, l, c, topics, nil, func(judge func(ops.TopicOutcome) error) ops.Change {
+		return configops.Deletion(ctx, l.Ops(), topics, judge)
+	})
+	return append(rows, unchangedRows(missing, "delete")...), err
+}
+
+// runDeletion runs the change that plan returns, and adds a row for each topic that it deletes.
+func runDeletion(ctx context.Context, l *admin.Client, c *cli.Context, topics []kmsg.MetadataResponseTopic,
+	rows []change, plan func(judge func(ops.TopicOutcome) error) ops.Change,
+) ([]change, error) {
+	planned, err := deletionRows(ctx, l, topics)
+	if err != nil {
+		return nil, err
 	}
 	used := clientsForScripts(ctx, l, c, topics)
-	for i := range plan {
-		plan[i].clients = used[plan[i].topic]
-	}
-	var rows []change
-	ch := configops.Deletion(ctx, l.Ops(), topics, func(t ops.TopicOutcome) error {
-		if i := slices.IndexFunc(plan, func(p change) bool { return p.topic == t.Topic }); i >= 0 && t.Err == nil {
-			rows = append(rows, plan[i])
+	status, err := l.Run(c, plan(func(t ops.TopicOutcome) error {
+		if i := slices.IndexFunc(planned, func(p change) bool { return p.topic == t.Topic }); i >= 0 && t.Err == nil {
+			planned[i].clients = used[t.Topic]
+			rows = append(rows, planned[i])
 		}
 		return t.Failure()
-	})
-	status, err := l.Run(c, ch)
-	return append(withStatus(rows, status), unchangedRows(missing, "delete")...), err
+	}))
+	return withStatus(rows, status), err
 }
 
 func unchangedRows(topics []string, action string) []change {
@@ -104,6 +121,9 @@ func unchangedRows(topics []string, action string) []change {
 }
 
 func deletionRows(ctx context.Context, l *admin.Client, topics []kmsg.MetadataResponseTopic) (plan []change, _ error) {
+	if len(topics) == 0 {
+		return nil, nil
+	}
 	rows, err := topicRows(ctx, l, topics, "")
 	archived := archiveops.TieredBytes(ctx, l.Ops())
 	for _, r := range rows {

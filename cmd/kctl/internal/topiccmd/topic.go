@@ -27,13 +27,14 @@ import (
 func Command(s *ui.Session) *cli.Command {
 	return &cli.Command{
 		Name:  "topic",
-		Usage: "list, create, describe, alter and delete topics; add partitions; delete records",
+		Usage: "list, create, describe, alter, delete and undelete topics; add partitions; delete records",
 		Subcommands: []*cli.Command{
 			topicListCommand(s),
 			topicCreateCommand(s),
 			topicDescribeCommand(s),
 			topicAlterCommand(s),
 			topicDeleteCommand(s),
+			topicUndeleteCommand(s),
 			topicAddPartitionsCommand(s),
 			topicTrimCommand(s),
 		},
@@ -100,35 +101,43 @@ func sizeOrNothing(n *int64) string {
 }
 
 func topicListCommand(s *ui.Session) *cli.Command {
-	usage := columnsOf(usageColumns(func() time.Time { return s.Now() }), func(t topicRow) *ops.Usage { return t.usage })
-	cols := append(topicColumns(), usage...)
+	now := func() time.Time { return s.Now() }
+	cols := append(topicColumns(), columnsOf(usageColumns(now), func(t topicRow) *ops.Usage { return t.usage })...)
 	return cmdline.Reports.Command(&cli.Command{
 		Name:      "list",
 		Usage:     "list topics",
 		ArgsUsage: "[TOPIC...]",
 		Description: cmdline.Describe("Lists topics with their partition count, replication factor and size. To find "+
 			"unused topics, use -o wide, which adds the number of groups and the time of the last write.",
-			"kctl topic list",
 			"kctl topic list -o wide --sort last_write",
 			"kctl topic list --regex '^orders' -o wide",
+			"kctl topic list --deleted",
 			"kctl topic list -o name"),
 		Flags: cmdline.FlagSet([]cli.Flag{
 			&cli.BoolFlag{Name: "internal", Usage: "include internal topics"},
+			&cli.BoolFlag{Name: "deleted", Usage: "list the deleted topics that can be restored"},
 			&cli.StringFlag{Name: "regex", Usage: "list only topics whose name contains a match for `REGEX`"},
 		}, output.Flags(), admin.Flags()),
-		Action: output.Listing(s, cols, func(s *ui.Session, c *cli.Context) ([]topicRow, error) {
-			l, ctx, closeClient, err := admin.Open(s, c)
-			if err != nil {
-				return nil, err
+		Action: func(c *cli.Context) error {
+			if c.Bool("deleted") {
+				return output.Listing(s, deletedColumns(now), listDeleted)(c)
 			}
-			defer closeClient()
-			topics, err := l.MatchingTopics(ctx, c.Args().Slice(), c.String("regex"), c.Bool("internal"))
-			if err != nil {
-				return nil, err
-			}
-			return listRows(ctx, l, c, topics)
-		}),
+			return output.Listing(s, cols, listTopics)(c)
+		},
 	})
+}
+
+func listTopics(s *ui.Session, c *cli.Context) ([]topicRow, error) {
+	l, ctx, closeClient, err := admin.Open(s, c)
+	if err != nil {
+		return nil, err
+	}
+	defer closeClient()
+	topics, err := l.MatchingTopics(ctx, c.Args().Slice(), c.String("regex"), c.Bool("internal"))
+	if err != nil {
+		return nil, err
+	}
+	return listRows(ctx, l, c, topics)
 }
 
 // runningMoves asks for the running moves, which may be why a replica is out of sync. If the

@@ -11,8 +11,10 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-// Confirm lists what will be destroyed and asks the user to type the name. Without a terminal it requires --yes.
-func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
+// Confirm lists what will be destroyed and asks the user to type the change's word. Without a terminal
+// it requires --yes.
+func (s *Session) Confirm(c *cli.Context, losses []string, ch ops.Change) error {
+	name := ch.Word
 	if c.Bool("yes") {
 		return nil
 	}
@@ -28,7 +30,7 @@ func (s *Session) Confirm(c *cli.Context, losses []string, name string) error {
 	for _, l := range losses {
 		s.Say("  %s", OneLine(l))
 	}
-	fmt.Fprintf(s.Stderr, "This cannot be undone. Type %s to confirm: ", s.Paint("1", name))
+	fmt.Fprintf(s.Stderr, "%sType %s to confirm: ", ch.Finality(), s.Paint("1", name))
 	line, err := s.ReadLine()
 	if err != nil {
 		return errors.Join(err, ops.ErrNotAgreed)

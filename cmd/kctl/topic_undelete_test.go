@@ -1,0 +1,91 @@
+package main
+
+import (
+	"net/http"
+	"net/http/cookiejar"
+	"strings"
+	"testing"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/testkit"
+	"github.com/karstlog/karst/karsttest"
+)
+
+var retainsDeleted = karsttest.Setting("karst.delete.grace", "1d")
+
+func TestUndeleteAfterAProducerHasRecreatedTheTopic(t *testing.T) {
+	testkit.SlowParallel(t)
+	s := sceneOf(t, 1, retainsDeleted, karsttest.Topic("orders", 2))
+	s.fill("orders", "v", 3, 3)
+	s.commit("billing", "orders", 1, 1)
+	s.says("topic delete orders --dry-run", 0, "`kctl topic undelete` can restore the records for 24h")
+	s.says("topic delete orders --yes", 0)
+	s.says("topic list --deleted", 0, `orders +\S+ +2 `)
+	original := strings.TrimSpace(s.says("topic list --deleted -o go={{.id}}", 0))
+
+	s.says("topic create orders -p 1", 0)
+	newWitness(t, s.addr).fill("orders", "new", 1)
+	s.says("topic undelete orders", exit.Conflict, "--as")
+	s.says("topic delete orders --yes", 0)
+	s.says("topic undelete orders", exit.Conflict, "2 deleted topics have the name orders", "specify the id")
+	s.says("topic undelete --dry-run "+original, 0, "planned")
+	s.says("topic describe orders", exit.NotFound)
+	s.says("topic undelete "+original, 0, `orders +2 +1 .* billing +done`)
+	s.says("group list -o go={{.lag}}", 0, "^4\n$")
+
+	// The name of an existing topic does not stand for the deleted ones.
+	s.says("topic delete orders --purge --yes", 0, "an earlier topic named orders", `orders +purge`)
+	s.says("topic list --deleted -o go={{.partitions}}", 0, "^1\n$")
+	s.says("topic delete orders --purge --yes", 0)
+	s.says("topic undelete orders", exit.NotFound, "there is no deleted topic orders")
+}
+
+func TestKarsttestRetainsNothing(t *testing.T) {
+	s := sceneOf(t, 1, karsttest.Topic("orders", 1))
+	s.fill("orders", "v", 1)
+	s.says("topic delete orders --dry-run", 0, "!undelete")
+	s.says("topic delete orders --yes", 0)
+	s.says("topic list --deleted -o name", 0, "^$")
+}
+
+func TestDeletedTopicsAreAuthorizedByTheirNames(t *testing.T) {
+	a := startAudited(t)
+	a.says("config set broker default karst.delete.grace=1d", 0)
+	a.says("topic create team.in salaries visible", 0)
+	for _, topic := range []string{"team.in", "salaries", "visible"} {
+		a.fill(topic, "v", 1)
+		a.commit("hidden", topic, 1)
+	}
+	a.says("topic delete team.in salaries visible --yes", 0)
+	id := func(topic string) string {
+		return strings.TrimSpace(a.says("topic list --deleted -o go={{.id}} "+topic, 0))
+	}
+	team := a.user("team", "--op all --topic team.*", "--op describe --topic visible")
+
+	team.says("topic list --deleted -o name", 0, "^team.in\nvisible\n$")
+	team.says("topic undelete salaries --as team.stolen", exit.NotFound)
+	team.says("topic undelete --as team.stolen "+id("salaries"), exit.NotFound, "!salaries")
+	team.says("topic undelete visible --as team.stolen", exit.Denied, "Read")
+	team.says("topic undelete team.in --as elsewhere", exit.Denied, "Create")
+	team.says("topic delete visible --purge --yes", exit.Denied, "Delete")
+	team.says("topic undelete team.in -o json", 0, `"status": "done"`, "!hidden")
+	a.says("topic list --deleted -o name", 0, "^salaries\nvisible\n$")
+}
+
+func TestConsoleRestoresADeletedTopic(t *testing.T) {
+	testkit.SlowParallel(t)
+	b := karsttest.Start(t, withConsole(retainsDeleted, karsttest.Topic("orders", 2))...)
+	jar, _ := cookiejar.New(nil) // it does not fail
+	s := surfaces{newWitness(t, b.Bootstrap()[0]), "http://" + b.Broker().HTTPAddr(), &http.Client{Jar: jar}}
+	s.fill("orders", "v", 3, 3)
+	s.says("topic delete orders --yes", 0)
+	_, list := s.read(s.browser.Get(s.url + "/topics/deleted"))
+	links := captures(`href="(/topics/deleted\?id=[^"]+)">orders<`, list)
+	if len(links) != 1 {
+		t.Fatalf("the list has no link to the topic: %s", list)
+	}
+	if status, page := s.submit(links[0], "Restore topic", "as=again"); status != http.StatusOK {
+		t.Fatalf("status %d: %s", status, page)
+	}
+	s.says("consume again -s start --exit", 0, `^(v.*\n){6}$`)
+}

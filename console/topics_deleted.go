@@ -1,0 +1,80 @@
+package console
+
+import (
+	"cmp"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/karstlog/karst/console/page"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/archiveops"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+func topicsTabs(v *visit, tab string) {
+	v.Tab, v.Tabs = tab, []page.Link{
+		link("Application", "/topics"), link("Internal", "/topics?internal=1"), link("Deleted", "/topics/deleted"),
+	}
+}
+
+// deletedTopicsPage lists the deleted topics, or shows the one with the id in the address.
+func deletedTopicsPage(v *visit) error {
+	topicsTabs(v, "Deleted")
+	v.Command = "kctl topic list --deleted"
+	cluster, err := archiveops.Open(v.ops())
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	id := v.param("id")
+	list, err := cluster.ListDeleted(v.ctx, strings.Fields(id)...)
+	if err != nil {
+		return err
+	}
+	if len(list.Silent) > 0 {
+		v.Incomplete("The list may be incomplete: " + strings.Join(list.Silent, "; "))
+	}
+	var rows [][]any
+	for _, t := range list.Topics {
+		state := badge(page.Good, "complete")
+		if t.Incomplete > 0 {
+			state = badge(page.Warn, "incomplete")
+		}
+		rows = append(rows, []any{
+			link(t.Name, "/topics/deleted?id="+t.ID), t.ID, t.Partitions, page.Bytes(t.Bytes),
+			time.UnixMilli(t.DeletedMs), time.UnixMilli(t.ExpiresMs), state,
+		})
+	}
+	v.Table("Deleted topics", "Topic, ID, Partitions, Size, Deleted, Expires, State", rows).Empty = "No deleted " +
+		"topics are retained."
+	switch {
+	case id == "" && len(rows) > 0:
+		v.Note(page.Info, "Select a topic to restore it. A topic expires early if a disk is filling up.")
+	case id != "" && len(rows) != 1:
+		return refuse(http.StatusNotFound, "No broker retains a deleted topic with the id %q.", id)
+	case id != "":
+		undeleteForm(v, cluster, list.Topics[0])
+	}
+	return nil
+}
+
+func undeleteForm(v *visit, cluster *archiveops.Client, t private.DeletedTopic) {
+	v.action(page.Form{
+		Title: "Restore topic", Open: true,
+		Help: "Restores the records, the settings and the committed offsets of groups. Clients can use the topic " +
+			"when all records have been copied.",
+		Fields: []page.Field{{Name: "as", Label: "Name", Hint: t.Name}},
+	}, func() (ops.Change, error) {
+		job := archiveops.Undeletion{Topic: t.TopicRef, As: v.input("as"), Progress: func(archiveops.Progress) {}}
+		ch, err := job.Change(v.ctx, cluster)
+		for _, n := range job.Plan.Notes {
+			v.Note(page.Warn, strings.TrimSuffix(n.Text, "."))
+		}
+		name := cmp.Or(job.As, t.Name)
+		v.redirect = addressByName("/topic", name)
+		v.setSuccessMessage("The restore of %s has started.", name)
+		ch.Confirm = ch.Confirm.Then(ops.Tell(func() { v.setSuccessMessage("Topic %s was restored.", name) }))
+		return ch, err
+	})
+}

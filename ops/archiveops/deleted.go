@@ -1,0 +1,143 @@
+package archiveops
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// ErrRetainsNothing means that the brokers are Apache Kafka, or of the previous release.
+var ErrRetainsNothing error = &fault.Error{
+	Kind: fault.Precondition, Text: "these brokers do not retain deleted topics, which requires Karst 0.9.0 or later",
+	Advice: "if the topic was backed up, use `kctl backup restore --topic`",
+}
+
+// askAnyBroker sends a request about deleted topics.
+func askAnyBroker[Q any, A answer](ctx context.Context, c *Client, m private.Method[Q, A], q Q) (a A, _ error) {
+	b, err := c.BrokerWith(ctx, m.Key(), ErrRetainsNothing)
+	if err == nil {
+		a, err = m.Call(ctx, b, q)
+	}
+	return a, cmp.Or(err, refusalError(a.Refusal()))
+}
+
+// ListDeleted returns the deleted topics that have one of the given names or ids, or all of them.
+func (c *Client) ListDeleted(ctx context.Context, wanted ...string) (private.DeletedTopics, error) {
+	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+	defer cancel()
+	return askAnyBroker(ctx, c, private.ListDeleted, private.ListDeletedRequest{Topics: wanted})
+}
+
+// Named returns the deleted topics with a name, or else the one with that id.
+func Named(list private.DeletedTopics, nameOrID string) []private.DeletedTopic {
+	named := slices.DeleteFunc(slices.Clone(list.Topics), func(t private.DeletedTopic) bool { return t.Name != nameOrID })
+	if len(named) > 0 {
+		return named
+	}
+	return slices.DeleteFunc(slices.Clone(list.Topics), func(t private.DeletedTopic) bool { return t.ID != nameOrID })
+}
+
+// FindDeleted returns the one deleted topic with a name or id. It does not guess among several: the
+// newest is often one that a producer created after the deletion by mistake.
+func (c *Client) FindDeleted(ctx context.Context, nameOrID string) (private.DeletedTopic, error) {
+	list, err := c.ListDeleted(ctx, nameOrID)
+	found := Named(list, nameOrID)
+	switch {
+	case err != nil:
+		return private.DeletedTopic{}, err
+	case len(found) == 0:
+		return private.DeletedTopic{}, notRetained(nameOrID, list)
+	case len(found) == 1:
+		return found[0], nil
+	}
+	text := fmt.Sprintf("%d deleted topics have the name %s:", len(found), nameOrID)
+	for _, t := range found {
+		text += fmt.Sprintf("\n  %s: %s, %s, deleted at %s",
+			t.ID, humanize.Count(t.Partitions, "partition"), humanize.Size(t.Bytes), humanize.Timestamp(t.DeletedMs))
+	}
+	return private.DeletedTopic{}, &fault.Error{
+		Kind: fault.Conflict, Text: text, Advice: "specify the id instead of the name",
+	}
+}
+
+func notRetained(name string, list private.DeletedTopics) error {
+	err := &fault.Error{
+		Kind: fault.NotFound,
+		Text: fmt.Sprintf("there is no deleted topic %s that you are authorized to describe; a deleted topic is not "+
+			"retained if it was empty, after it has been restored or purged, after karst.delete.grace, or if a disk "+
+			"was filling up", name),
+		Advice: "`kctl topic list --deleted` lists the retained topics. If the topic was backed up, use `kctl backup " +
+			"restore --topic NAME`",
+	}
+	if len(list.Silent) > 0 {
+		err.Text += ". It may be on a broker that is unavailable: " + strings.Join(list.Silent, "; ")
+	}
+	return err
+}
+
+// Purge erases deleted topics, and fails unless every broker has done so.
+func (c *Client) Purge(ctx context.Context, topics []private.TopicRef, dryRun bool) error {
+	a, err := askAnyBroker(ctx, c, private.Purge, private.PurgeRequest{Topics: topics, DryRun: dryRun})
+	if err != nil || len(a.Silent) == 0 {
+		return err
+	}
+	return &fault.Error{
+		Kind: fault.Precondition,
+		Text: "the deleted records may still be on some brokers: " + strings.Join(a.Silent, "; "),
+		Advice: "run `kctl topic delete --purge` again when those brokers are available; otherwise they erase the " +
+			"records when karst.delete.grace has elapsed",
+	}
+}
+
+// Undeletion is the restore of a deleted topic from its plan to its end.
+type Undeletion struct {
+	Topic    private.TopicRef
+	As       string
+	Partial  bool
+	Progress func(Progress)
+
+	Plan private.RestorePlan
+}
+
+// Change plans the restore. It is confirmed when clients can use the topic on every broker.
+func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) {
+	q := private.UndeleteRequest{ID: rand.Text(), Topic: u.Topic, As: u.As, Partial: u.Partial}
+	start := func(ctx context.Context, dryRun bool) error {
+		for q.DryRun = dryRun; ; {
+			a, err := call(ctx, c, private.Undelete, q)
+			u.Plan = a.RestorePlan
+			if err != nil || !a.Busy() {
+				return err
+			}
+			u.Progress(Progress{Step: a.Waiting, Left: -1})
+		}
+	}
+	status := func(ctx context.Context) (*private.Restore, error) {
+		q := private.UndeleteRequest{ID: u.Plan.ID, Topic: u.Topic, As: u.As, Status: true}
+		a, err := call(ctx, c, private.Undelete, q)
+		return a.Status, err
+	}
+	ch := ops.Change{
+		Apply: func(ctx context.Context) error { return start(ctx, false) },
+		Confirm: func(ctx context.Context) error {
+			if _, err := c.follow(ctx, u.Plan.ID, status, u.Progress); err != nil {
+				return err
+			}
+			return c.WaitForRestored(ctx, u.Plan)
+		},
+		Running: ops.UntilConfirmed, Unbounded: true,
+	}
+	err := start(ctx, true)
+	if len(u.Plan.NewReaders) > 0 && !u.Plan.Resumed {
+		ch.Losses, ch.Word, ch.Ordered = ops.Loses(exposure(u.Topic.Name, u.As, u.Plan.NewReaders)), u.As, true
+	}
+	return ch, err
+}
