@@ -167,6 +167,11 @@ func TestPreviousReleaseOpensTheDataOnlyAfterACleanShutdown(t *testing.T) {
 
 			s.load.start()
 			s.load.interrupt()
+			// The previous release would report the retained logs of the load's deleted topics as stray logs.
+			s.MustKctl("config", "set", "broker", "default", "karst.delete.grace=0")
+			m.Await("remove its retained logs", func() bool {
+				return s.MustKctl("topic", "list", "--deleted", "-o", "name") == ""
+			})
 			m.Stop()
 			m.SetBinary(released)
 			s.recoverAndVerify()
