@@ -136,6 +136,12 @@ func (u *Undeletion) Change(ctx context.Context, c *Client) (ops.Change, error) 
 		Running: ops.UntilConfirmed, Unbounded: true,
 	}
 	err := start(ctx, true)
+	if fault.IsUnsupported(err) {
+		return ch, &fault.Error{
+			Kind: fault.Precondition, Text: "the controller runs an older release, which cannot restore a deleted topic",
+			Advice: "upgrade all brokers, and then repeat the command",
+		}
+	}
 	if len(u.Plan.NewReaders) > 0 && !u.Plan.Resumed {
 		ch.Losses, ch.Word, ch.Ordered = ops.Loses(exposure(u.Topic.Name, u.As, u.Plan.NewReaders)), u.As, true
 	}

@@ -1,7 +1,7 @@
 package process
 
 import (
-	"strings"
+	"regexp"
 	"testing"
 
 	"github.com/karstlog/karst/internal/testkit"
@@ -11,8 +11,10 @@ import (
 func TestDeletedTopicsOutlastAnUpgradeAndRollback(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, current := proc.PreviousRelease(t), proc.Binary(t)
-	c := proc.NewCluster(t, 3)
-	c.SetBinary(old)
+	c := proc.NewCluster(t, 3, "offsets.topic.num.partitions=3")
+	for _, b := range c.Brokers { // the commands are those of this build
+		b.SetBinary(old)
+	}
 	c.Start()
 	c.AwaitHealth()
 	restart := func(binary string, ids ...int) {
@@ -29,7 +31,8 @@ func TestDeletedTopicsOutlastAnUpgradeAndRollback(t *testing.T) {
 	restart(current, 1)
 	c.MustKctl("topic", "delete", "during", "--yes")
 	awaitKctl(t, c, "during", "topic", "list", "--deleted")
-	if _, stderr, status := c.Kctl("topic", "undelete", "during"); status == 0 || !strings.Contains(stderr, "upgrade") {
+	_, stderr, status := c.Kctl("topic", "undelete", "during") // the error depends on the controller's release
+	if status == 0 || !regexp.MustCompile(`upgrade\s+all\s+brokers|cluster\s+level\s+7`).MatchString(stderr) {
 		t.Errorf("an undelete during the upgrade: status %d: %s", status, stderr)
 	}
 	restart(current, 2, 3)
