@@ -38,7 +38,7 @@ func MakeUndelete(in Input, t Deleted) (Plan, error) {
 	name := cmp.Or(in.Request.As, in.Request.Topic)
 	if _, exists := in.View.Image.Topic(name); exists {
 		return Plan{}, fmt.Errorf("%w If a client has created it again, stop its producers and consumers, delete "+
-			"the new topic, and repeat this command. Or use --as to restore the deleted topic under another name.",
+			"the new topic, and repeat this command. Or use --as to restore the deleted topic under another name",
 			&metadata.TopicExistsError{Name: name})
 	}
 	settings := maps.Clone(t.Settings)
