@@ -72,6 +72,9 @@ mirror delete m
 broker drain 1 --no-wait
 broker drain 1 --undo`
 
+// addedKeys matches the keys that this release adds to the JSON of `topic delete` and `topic trim`.
+var addedKeys = regexp.MustCompile(`(?s),\s+"writers":.*?"group_details": (\[\]|null)`)
+
 func TestChangesGiveTheStatusesAndJSONOfThePreviousRelease(t *testing.T) {
 	testkit.SlowParallel(t)
 	released := proc.PreviousRelease(t)
@@ -86,7 +89,7 @@ func TestChangesGiveTheStatusesAndJSONOfThePreviousRelease(t *testing.T) {
 			continue
 		}
 		for _, flag := range []string{" --dry-run", "", " --yes", " --yes"} {
-			want, got := old(line+flag, input), current(line+flag, input)
+			want, got := old(line+flag, input), addedKeys.ReplaceAllString(current(line+flag, input), "")
 			if got != want {
 				t.Errorf("kctl %s gives %s\nbut the release gives %s", line+flag, got, want)
 			}
