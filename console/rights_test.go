@@ -167,6 +167,9 @@ func grants(rows []rightsRow) map[string][]kmsg.CreateACLsRequestCreation {
 		for i, r := range row.rights {
 			all[exact] = append(all[exact], with(kmsg.ACLPermissionTypeAllow, r))
 			all[denied[i]] = append(slices.Clone(everything), with(kmsg.ACLPermissionTypeDeny, r))
+			if r.Operation == kmsg.ACLOperationCreate { // Create on the cluster would cover every topic
+				all[denied[i]] = append(all[denied[i]], with(kmsg.ACLPermissionTypeDeny, right("Create", "cluster", "")))
+			}
 		}
 	}
 	return all

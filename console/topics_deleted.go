@@ -27,7 +27,7 @@ func deletedTopicsPage(v *visit) error {
 		return err
 	}
 	defer cluster.Close()
-	id := v.param("id")
+	id := v.param("topic")
 	list, err := cluster.ListDeleted(v.ctx, strings.Fields(id)...)
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func deletedTopicsPage(v *visit) error {
 			state = badge(page.Warn, "incomplete")
 		}
 		rows = append(rows, []any{
-			link(t.Name, "/topics/deleted?id="+t.ID), t.ID, t.Partitions, page.Bytes(t.Bytes),
+			link(t.Name, "/topics/deleted?topic="+t.ID), t.ID, t.Partitions, page.Bytes(t.Bytes),
 			time.UnixMilli(t.DeletedMs), time.UnixMilli(t.ExpiresMs), state,
 		})
 	}

@@ -80,7 +80,7 @@ func TestConsoleRestoresADeletedTopic(t *testing.T) {
 	s.fill("orders", "v", 3, 3)
 	s.says("topic delete orders --yes", 0)
 	_, list := s.read(s.browser.Get(s.url + "/topics/deleted"))
-	links := captures(`href="(/topics/deleted\?id=[^"]+)">orders<`, list)
+	links := captures(`href="(/topics/deleted\?topic=[^"]+)">orders<`, list)
 	if len(links) != 1 {
 		t.Fatalf("the list has no link to the topic: %s", list)
 	}
