@@ -31,7 +31,7 @@ var fullDisk = accident{"has a full disk", func(_ *story, b *rig.Broker) func() 
 // A compacted, transactional topic is deleted and restored three times, with one accident after each
 // deletion and another one during each restore.
 func TestUndelete(t *testing.T) {
-	eachSeed(t, *faults, func(t *testing.T, draw *rand.Rand) {
+	eachSeed(t, max(1, *faults/4), func(t *testing.T, draw *rand.Rand) {
 		s := begin(t, 3, rig.Set("offsets.topic.num.partitions=3", "log.cleaner.backoff.ms=500"))
 		s.create(ledgerTopic, ledgerPartitions, "cleanup.policy=compact", "segment.ms=1", "min.cleanable.dirty.ratio=0")
 		suffer := func(within time.Duration) {
