@@ -40,7 +40,7 @@ var (
 	// A person ends them with Ctrl-C.
 	runsLong = regexp.MustCompile(`--follow|--watch|group watch|bench (produce|e2e|tail)|console-consumer.*--group`)
 	// They remove topics, records or offsets that later examples need.
-	destroys = regexp.MustCompile(`topic (create|delete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
+	destroys = regexp.MustCompile(`topic (create|delete|undelete|trim|add-partitions) orders|group delete|apply|--create --topic|delete-records|reassign.*--(yes|execute)`)
 	// Their documented exit status reports a finding.
 	findings = map[string]int{"notify test": exit.Unhealthy, "--detailed-exitcode": exit.Changes, "kctl doctor": exit.Unhealthy}
 )
@@ -151,6 +151,10 @@ func (e *examples) arrange(line string) (undo func()) {
 		return e.arrangeSchemas(has)
 	case has(`topic create orders|--create --topic orders`):
 		e.says("topic delete orders --yes", 0)
+	case has(`topic undelete`):
+		e.says("config set broker default karst.delete.grace=1d", 0)
+		e.says("topic delete orders --yes", 0)
+		return func() { e.says("config unset broker default karst.delete.grace", 0) }
 	case has(`bench produce load --create`):
 		e.says("topic delete load --if-exists --yes", 0)
 	case has(`bench produce load`):
