@@ -91,18 +91,39 @@ func (w witness) get(b *karsttest.Broker, path string) string {
 	return html.UnescapeString(string(body))
 }
 
+// incomplete matches the output of kctl and the console when a broker has missed a timeout.
+var incomplete = regexp.MustCompile(`did not respond|not-checked|may be missing|could not be measured`)
+
+// whenMeasured runs checks that change nothing. On a busy machine, a broker can miss the timeout of a
+// measurement. The checks are repeated only if each failure includes output that reports this.
+func (s scene) whenMeasured(checks func(s scene)) {
+	s.Helper()
+	var failures []string
+	s.failures = &failures
+	s.until("every broker responds in time", func() bool {
+		failures = nil
+		checks(s)
+		return len(failures) == 0 || slices.ContainsFunc(failures, func(f string) bool { return !incomplete.MatchString(f) })
+	})
+	for _, f := range failures {
+		s.Error(f)
+	}
+}
+
 // explains demands a sentence as kctl's first line, in its list, and as the console's lead.
 func (s scene) explains(group, reason, sentence string) {
 	s.Helper()
-	if first, _, _ := strings.Cut(s.says("group describe "+group, 0), "\n"); first != sentence {
-		s.Errorf("kctl says of %s: %q, want %q", group, first, sentence)
-	}
-	if row := s.says("group list -o jsonl "+group, 0); !strings.Contains(row, `"progress":"`+reason+`","why":"`+sentence) {
-		s.Errorf("the list has %s, want %s: %q", row, reason, sentence)
-	}
-	if page := s.page("/group?name=" + group); !strings.Contains(page, ">"+sentence+"<") {
-		s.Errorf("the console lacks %q in\n%s", sentence, page)
-	}
+	s.whenMeasured(func(s scene) {
+		if text := s.says("group describe "+group, 0); !strings.HasPrefix(text, sentence+"\n") {
+			s.Errorf("kctl says of %s: %q, want %q", group, text, sentence)
+		}
+		if row := s.says("group list -o jsonl "+group, 0); !strings.Contains(row, `"progress":"`+reason+`","why":"`+sentence) {
+			s.Errorf("the list has %s, want %s: %q", row, reason, sentence)
+		}
+		if page := s.page("/group?name=" + group); !strings.Contains(page, ">"+sentence+"<") {
+			s.Errorf("the console lacks %q in\n%s", sentence, page)
+		}
+	})
 }
 
 // member speaks for a consumer, so that the test decides what it commits and when it leaves.

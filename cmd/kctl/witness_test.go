@@ -24,6 +24,17 @@ type witness struct {
 	config string // client properties of the commands, if any
 	cl     *kgo.Client
 	adm    *kadm.Client
+	// failures, if set, collects the messages of Errorf instead of failing the test.
+	failures *[]string
+}
+
+func (w witness) Errorf(format string, args ...any) {
+	w.Helper()
+	if w.failures != nil {
+		*w.failures = append(*w.failures, fmt.Sprintf(format, args...))
+	} else {
+		w.T.Errorf(format, args...)
+	}
 }
 
 // quickGroups adds settings that make the first group of a cluster start without delay.
