@@ -38,7 +38,7 @@ type RetainedLog struct {
 	dir        *directory
 	path       string
 	unlistedAt uint64       // see deletedDir
-	dated      atomic.Int64 // the time of the deletion in ms, or 0 while the clock is in doubt
+	dated      atomic.Int64 // the time of the deletion in ms, or 0 while the clock is not trusted
 	removed    atomic.Bool
 
 	mu       sync.Mutex      // held while the files are in use

@@ -112,7 +112,7 @@ func (dir *directory) oldestFirst() [][]*RetainedLog {
 func (dir *directory) expireRetained(ctx context.Context) (wait time.Duration, more bool) {
 	for _, logs := range dir.oldestFirst() {
 		if left := logs[0].Left(dir.o.DeleteGrace()); left > 0 || ctx.Err() != nil {
-			return min(max(left, time.Second), time.Minute), true // the clock may stand still, or catch up
+			return min(max(left, time.Second), time.Minute), true // the clock may stall, or catch up
 		}
 		due := dir.unpinned(logs)
 		more = !dir.removeRetained(due, "karst.delete.grace has elapsed") || len(due) < len(logs) || more

@@ -28,7 +28,7 @@ type deletedTopic struct {
 	name string
 	// drop is false for an unknown topic id that a load has found. Its topic may be about to be created.
 	drop bool
-	// withoutID has the offsets that were stored without a topic id, and had to be dropped at once.
+	// withoutID has the offsets that were stored without a topic id, and had to be dropped immediately.
 	withoutID []*wire.PbRetainedOffset
 }
 

@@ -81,8 +81,8 @@ func (s *site) undelete(q private.UndeleteRequest) private.RestorePlan {
 	return plan
 }
 
-// refusesUndelete also checks that the refusal has created no topic.
-func (s *site) refusesUndelete(q private.UndeleteRequest, words string) {
+// rejectsUndelete checks that an undelete fails, and that it has created no topic.
+func (s *site) rejectsUndelete(q private.UndeleteRequest, words string) {
 	s.T.Helper()
 	before := s.detailOf(q.Topic.Name).ID
 	if _, err := s.startUndelete(q); err == nil || !strings.Contains(err.Error(), words) {

@@ -72,7 +72,7 @@ func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 	s.commitOffset("billing", "orders", 1)
 
 	q := undeleteOf("orders")
-	s.refusesUndelete(q, "--as")
+	s.rejectsUndelete(q, "--as")
 	q.As = "old"
 	s.undelete(q)
 	s.checkFilled("old", 0, 0, 20)
@@ -233,8 +233,8 @@ func TestUndeleteChecksEveryLogBeforeItChangesAnything(t *testing.T) {
 	s.checkFilled("one", 0, 0, 50)
 
 	q := undeleteOf("all")
-	s.refusesUndelete(q, "partition 1: ")
-	s.refusesUndelete(q, "partition 1: ") // the first check has not truncated the log
+	s.rejectsUndelete(q, "partition 1: ")
+	s.rejectsUndelete(q, "partition 1: ") // the first check has not truncated the log
 	q.Partial = true
 	s.wantNote(s.undelete(q).Notes, "Records may be missing in partition 1")
 	s.checkFilled("all", 0, 0, 50)
@@ -254,7 +254,7 @@ func TestUndeleteDoesNotTrustAReplicaThatWasOutOfSync(t *testing.T) {
 	for _, b := range s.Brokers[:2] {
 		s.corruptRetained(b, "orders-0")
 	}
-	s.refusesUndelete(undeleteOf("orders"), "cannot be restored completely")
+	s.rejectsUndelete(undeleteOf("orders"), "cannot be restored completely")
 	q := undeleteOf("orders")
 	q.Partial = true
 	s.undelete(q)
@@ -275,7 +275,7 @@ func TestUndeleteOfATieredTopicPointsToTheStore(t *testing.T) {
 
 	s.undelete(undeleteOf("local"))
 	s.checkFilled("local", 0, 0, 50)
-	s.refusesUndelete(undeleteOf("remote"), "`kctl backup restore --topic remote --partial`")
+	s.rejectsUndelete(undeleteOf("remote"), "`kctl backup restore --topic remote --partial`")
 	s.Eventually(func() error { // the point of the deletion is written in the background
 		_, err := s.startRestore(private.RestoreRequest{Topic: "remote", Partial: true, DryRun: true})
 		return err
@@ -345,7 +345,7 @@ func (l noDiskWarnings) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestDeletedTopicsGiveWayToWrites(t *testing.T) {
+func TestDeletedTopicsAreEvictedBeforeAWriteFails(t *testing.T) {
 	testkit.SlowParallel(t)
 	s := startPlainSite(t, 1, rig.Logs(noDiskWarnings{t}), func(b *rig.Broker) { b.Disk.SetCapacity(200 << 20) },
 		rig.Topic("first", 1), rig.Topic("second", 1), rig.Topic("live", 1))
@@ -356,7 +356,7 @@ func TestDeletedTopicsGiveWayToWrites(t *testing.T) {
 	s.awaitDeleted("first", "second")
 	s.write("live", 65)
 	s.awaitDeleted("second")
-	s.refusesUndelete(undeleteOf("second"), "disk space")
+	s.rejectsUndelete(undeleteOf("second"), "disk space")
 	s.write("live", 70)
 	s.awaitDeleted()
 }

@@ -39,9 +39,9 @@ func TestUndelete(t *testing.T) {
 			b, accident := s.Brokers[draw.IntN(3)], choices[draw.IntN(len(choices))]
 			time.Sleep(time.Duration(draw.Int64N(int64(within))))
 			s.say("broker %d %s", b.ID, accident.name)
-			mend := accident.cause(s, b)
+			repair := accident.cause(s, b)
 			time.Sleep(time.Duration(draw.Int64N(int64(6 * time.Second))))
-			mend()
+			repair()
 		}
 		want := map[string]string{}
 		for round := range 3 {
