@@ -22,6 +22,8 @@ var (
 	errNoTopics    = errors.New("either topics or partitions must be specified")
 	errBoth        = errors.New("a consumer group assigns its own partitions; set either Topics with Group, or " +
 		"Partitions without Group")
+	errNoResetStart = errors.New("the start offset in Extra is AtCommitted or NoResetOffset, so set FailOutOfRange; " +
+		"to resume at the start of the log instead, add kgo.ConsumeResetOffset(kgo.NewOffset().At(0))")
 )
 
 // ErrNoGroup is returned when a consumer without a group commits. Such a program stores its offsets itself.
@@ -56,6 +58,9 @@ type ConsumerOptions struct {
 	// Start is where to begin when the group has no offset yet, and without a group; zero: Earliest. A group commits Earliest
 	// and Latest when it gets the partition (with Manual, at the next Commit), so a restart skips nothing.
 	Start Position
+	// FailOutOfRange makes Poll and Run return OFFSET_OUT_OF_RANGE if the consumer's offset is not in
+	// the log. By default, the consumer resumes at the start of the log.
+	FailOutOfRange bool
 
 	CommitInterval  time.Duration // longest time between commits (auto.commit.interval.ms); 0: 5 s
 	SessionTimeout  time.Duration // until a silent member is replaced (session.timeout.ms); 0: 45 s
@@ -122,10 +127,14 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 	c.mu.seeks.to = map[topicPartition]int64{}
 	c.mu.assigned, c.mu.changed = map[string]map[int32]bool{}, make(chan struct{})
 	c.mu.starts = groupstart.Offsets{}
-	start := o.Start.offset()
+	// franz-go's default reset would skip records if the offset is beyond the end of the log.
+	start, reset := o.Start.offset(), kgo.NewOffset().AtStart()
+	if o.FailOutOfRange {
+		reset = kgo.NoResetOffset()
+	}
 	opts := []kgo.Opt{
 		kgo.SeedBrokers(o.Bootstrap...), kgo.ClientID(cmp.Or(o.ClientID, "karst")),
-		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(resetOffset(o.Extra)),
+		kgo.ConsumeTopics(o.Topics...), kgo.ConsumeStartOffset(start), kgo.ConsumeResetOffset(reset),
 		kgo.FetchMinBytes(int32(cmp.Or(o.MinBytes, 1))), kgo.FetchMaxWait(cmp.Or(o.MaxWait, 500*time.Millisecond)),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 	}
@@ -148,11 +157,25 @@ func NewConsumer(o ConsumerOptions) (*Consumer, error) {
 		opts = append(opts, kgo.WithHooks(c.outages))
 	}
 	var err error
-	c.cl, err = kgo.NewClient(slices.Concat(opts, o.Extra)...)
-	if err == nil && c.outages != nil {
+	if c.cl, err = kgo.NewClient(slices.Concat(opts, o.Extra)...); err != nil {
+		return nil, err
+	}
+	if resetContradictsStart(c.cl) {
+		c.Close()
+		return nil, errNoResetStart
+	}
+	if c.outages != nil {
 		c.watching.Go(func() { c.outages.run(c.cl) })
 	}
-	return c, err
+	return c, nil
+}
+
+// resetContradictsStart reports whether the client has the default reset offset, although its start
+// offset asks for no reset. franz-go would silently reset.
+func resetContradictsStart(cl *kgo.Client) bool {
+	start, _ := cl.OptValue(kgo.ConsumeStartOffset).(kgo.Offset)
+	return cl.OptValue(kgo.ConsumeResetOffset) == kgo.NewOffset().AtStart() &&
+		start.AtEnd().Relative(0).WithEpoch(-1) == kgo.NoResetOffset()
 }
 
 func (c *Consumer) groupOpts(o ConsumerOptions) []kgo.Opt {

@@ -1,14 +1,11 @@
 package client
 
 import (
-	"context"
 	"fmt"
 	"net"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -18,8 +15,6 @@ import (
 const (
 	outageTime   = 5 * time.Second // until an outage is reported; a leader change takes less
 	outageRepeat = 30 * time.Second
-	checkPause   = time.Second
-	checkTimeout = 5 * time.Second
 )
 
 // outageWatch detects that a consumer cannot read its topics. franz-go retries in that case without
@@ -28,16 +23,16 @@ const (
 // The watch sends requests only after franz-go has failed to connect or has reloaded the metadata,
 // as it does after every failed fetch, and only until a check succeeds.
 type outageWatch struct {
-	partitions map[string][]int32 // ConsumerOptions.Partitions
-	suspect    chan struct{}      // wakes run
-	connectErr atomic.Pointer[error]
+	checker
+	partitions map[string][]int32    // ConsumerOptions.Partitions
+	suspect    chan struct{}         // wakes run
 	pending    atomic.Pointer[error] // for the next poll to report
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (w *outageWatch) OnBrokerConnect(_ kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+func (w *outageWatch) OnBrokerConnect(b kgo.BrokerMetadata, took time.Duration, conn net.Conn, err error) {
+	w.checker.OnBrokerConnect(b, took, conn, err)
 	if err != nil {
-		w.connectErr.Store(&err)
 		tick.Wake(w.suspect)
 	}
 }
@@ -65,7 +60,12 @@ func (w *outageWatch) run(cl *kgo.Client) {
 func (w *outageWatch) follow(cl *kgo.Client) {
 	var o outage
 	for tick.Sleep(cl.Context().Done(), checkPause) {
-		err := w.check(cl)
+		var topics []string
+		// With a regular expression, no particular topic has to exist.
+		if regex, _ := cl.OptValue(kgo.ConsumeRegex).(bool); !regex {
+			topics = cl.GetConsumeTopics()
+		}
+		err := w.check(cl.Context(), cl, topics, w.partitions).problem()
 		if err == nil {
 			break
 		}
@@ -74,76 +74,10 @@ func (w *outageWatch) follow(cl *kgo.Client) {
 		}
 	}
 	w.pending.Store(nil)
-	w.connectErr.Store(nil)
 	select {
 	case <-w.suspect: // caused by the check's own request
 	default:
 	}
-}
-
-// check returns why a consumed partition cannot be read. It ignores a stopped broker that leads none
-// of them, as during a rolling restart.
-func (w *outageWatch) check(cl *kgo.Client) error {
-	ctx, cancel := context.WithTimeout(cl.Context(), checkTimeout)
-	defer cancel()
-	req := kmsg.NewPtrMetadataRequest()
-	req.Topics = []kmsg.MetadataRequestTopic{} // nil would request all topics
-	// With a regular expression, no particular topic has to exist.
-	if regex, _ := cl.OptValue(kgo.ConsumeRegex).(bool); !regex {
-		for _, topic := range cl.GetConsumeTopics() {
-			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &topic})
-		}
-	}
-	resp, err := req.RequestWith(ctx, cl)
-	if err != nil {
-		if cause := w.connectErr.Load(); cause != nil && ctx.Err() != nil {
-			err = *cause
-		}
-		return fmt.Errorf("no broker is reachable: %w", err)
-	}
-	leaders, err := w.leadersIn(resp)
-	if err != nil {
-		return err
-	}
-	for _, b := range resp.Brokers {
-		if !leaders[b.NodeID] {
-			continue
-		}
-		if _, err := cl.Broker(int(b.NodeID)).Request(ctx, kmsg.NewPtrApiVersionsRequest()); err != nil {
-			return fmt.Errorf("partition leader %d at %s is unreachable: %w",
-				b.NodeID, net.JoinHostPort(b.Host, fmt.Sprint(b.Port)), err)
-		}
-	}
-	return nil
-}
-
-// leadersIn returns the leaders of the consumed partitions, or an error if one has none.
-func (w *outageWatch) leadersIn(resp *kmsg.MetadataResponse) (map[int32]bool, error) {
-	leaders := map[int32]bool{}
-	for _, t := range resp.Topics {
-		if t.Topic == nil {
-			continue
-		}
-		if err := kerr.ErrorForCode(t.ErrorCode); err != nil {
-			return nil, fmt.Errorf("topic %s: %w", *t.Topic, err)
-		}
-		chosen := w.partitions[*t.Topic]
-		for _, p := range chosen {
-			if int(p) >= len(t.Partitions) {
-				return nil, fmt.Errorf("%s-%d: %w", *t.Topic, p, kerr.UnknownTopicOrPartition)
-			}
-		}
-		for _, p := range t.Partitions {
-			if chosen != nil && !slices.Contains(chosen, p.Partition) {
-				continue
-			}
-			if p.Leader < 0 {
-				return nil, fmt.Errorf("%s-%d: %w", *t.Topic, p.Partition, kerr.LeaderNotAvailable)
-			}
-			leaders[p.Leader] = true
-		}
-	}
-	return leaders, nil
 }
 
 // outage is an unbroken series of failed checks.

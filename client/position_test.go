@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -82,20 +83,31 @@ func TestConsumerBeyondTheEndOfTheLogSkipsNothing(t *testing.T) {
 	}
 }
 
-func TestExtraCanMakeAnOffsetOutOfRangeAnError(t *testing.T) {
-	for name, option := range map[string]kgo.Opt{
-		"committed start": kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted()),
-		"no-reset start":  kgo.ConsumeStartOffset(kgo.NoResetOffset().AtEnd()),
-		"no reset":        kgo.ConsumeResetOffset(kgo.NoResetOffset()),
+func TestAnOffsetOutOfRangeCanBeAnError(t *testing.T) {
+	for name, o := range map[string]client.ConsumerOptions{
+		"option":          {FailOutOfRange: true},
+		"committed start": {FailOutOfRange: true, Extra: []kgo.Opt{kgo.ConsumeStartOffset(kgo.NewOffset().AtCommitted())}},
+		"no reset":        {Extra: []kgo.Opt{kgo.ConsumeResetOffset(kgo.NoResetOffset())}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := consumer(t, client.ConsumerOptions{
-				Bootstrap: groupBeyondTheEnd(t), Topics: []string{"t"}, Group: "g",
-				Extra: []kgo.Opt{option, kgo.FetchMaxBytes(1 << 20)},
-			})
-			if got, err := c.Poll(limited(t), 0); len(got) > 0 || !errors.Is(err, kerr.OffsetOutOfRange) {
+			o.Bootstrap, o.Topics, o.Group = groupBeyondTheEnd(t), []string{"t"}, "g"
+			if got, err := consumer(t, o).Poll(limited(t), 0); len(got) > 0 || !errors.Is(err, kerr.OffsetOutOfRange) {
 				t.Errorf("polled %d records and %v; want OFFSET_OUT_OF_RANGE", len(got), err)
 			}
 		})
+	}
+}
+
+func TestAStartOffsetWithoutResetRequiresFailOutOfRange(t *testing.T) {
+	o := client.ConsumerOptions{Bootstrap: groupBeyondTheEnd(t), Topics: []string{"t"}, Group: "g"}
+	for _, start := range []kgo.Offset{kgo.NewOffset().AtCommitted(), kgo.NoResetOffset().AfterMilli(1)} {
+		o.Extra = []kgo.Opt{kgo.ConsumeStartOffset(start)}
+		if _, err := client.NewConsumer(o); err == nil || !strings.Contains(err.Error(), "FailOutOfRange") {
+			t.Errorf("%v: %v", start, err)
+		}
+	}
+	o.Extra = append(o.Extra, kgo.ConsumeResetOffset(kgo.NewOffset().At(0))) // the error's other advice
+	if got := poll(t, consumer(t, o), 3); !slices.Equal(got, texts(0, 3)) {
+		t.Errorf("the consumer read %v", got)
 	}
 }

@@ -65,7 +65,7 @@ type Producer struct {
 	plain  *kgo.Client // for topics that are not in compressed.topics; nil: there are none
 	topics []string    // compressed.topics
 	limit  time.Duration
-	causes *retryCauses
+	stalls *stallWatch
 }
 
 // NewProducer makes a producer. It does not wait for a broker: the first Send finds out whether one answers.
@@ -75,12 +75,13 @@ func NewProducer(o ProducerOptions) (*Producer, error) {
 		return nil, err
 	}
 	p := &Producer{topics: slices.Clone(o.CompressedTopics), limit: cmp.Or(o.DeliveryTimeout, 2*time.Minute)}
-	p.causes = &retryCauses{byTopic: map[string]retryCause{}}
-	opts = append(opts, kgo.WithHooks(p.causes), kgo.WithLogger(p.causes))
+	checker := new(checker)
+	opts = append(opts, kgo.WithHooks(checker))
 	codec := slices.Concat(opts, []kgo.Opt{kgo.ProducerBatchCompression(o.Compression.codec())}, o.Extra)
 	if p.packed, err = kgo.NewClient(codec...); err != nil {
 		return nil, err
 	}
+	p.stalls = newStallWatch(p.packed, checker)
 	if len(p.topics) == 0 || o.Compression == Uncompressed {
 		return p, nil
 	}
@@ -104,6 +105,7 @@ func (o ProducerOptions) opts() ([]kgo.Opt, error) {
 		kgo.RecordPartitioner(o.Partitioner),
 		kgo.ProducerLinger(o.Linger),
 		kgo.AllowIdempotentProduceCancellation(), // DeliveryTimeout is enforced through a context
+		kgo.AlwaysRetryEOF(),                     // a proxy closes new connections while its broker is down
 		kgo.ProduceRequestTimeout(cmp.Or(o.RequestTimeout, 30*time.Second)),
 		kgo.ProducerBatchMaxBytes(int32(cmp.Or(o.BatchBytes, 1<<20))),
 		kgo.MaxBufferedRecords(cmp.Or(o.BufferMax, 10_000)),
@@ -143,23 +145,26 @@ func (c Compression) codec() kgo.CompressionCodec {
 // Send writes records and waits until all are acknowledged. It returns the first error; records after one that failed may
 // have been written. The records of one call are batched.
 //
-// If DeliveryTimeout or the deadline of ctx passes, the error matches context.DeadlineExceeded with errors.Is, and its
-// text includes the last failure, such as a refused connection or NOT_ENOUGH_REPLICAS. With kgo.WithLogger in Extra, it
-// includes only connection failures, and the others go to that logger.
+// If DeliveryTimeout or the deadline of ctx passes, the error matches context.DeadlineExceeded with
+// errors.Is. Its text includes the current cause: a refused or closed connection, a missing topic,
+// an unavailable leader, or a shrunken ISR (NOT_ENOUGH_REPLICAS). A wrong TLS or SASL setting can
+// look like a broker that is restarting, so it too may be reported only at the deadline.
 func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 	ctx, cancel := context.WithTimeout(ctx, p.limit) // franz-go's own limit counts from the record's timestamp, which may be old
 	defer cancel()
+	call := p.stalls.begin(ctx, records...)
+	defer call.end()
 	if p.plain == nil {
 		for _, result := range p.packed.ProduceSync(ctx, records...) {
 			if result.Err != nil {
-				return p.causes.explain(result.Record, result.Err)
+				return call.explain(result.Record, result.Err)
 			}
 		}
 		return nil
 	}
 	errs := make(chan error, len(records))
 	for _, r := range records {
-		p.clientFor(r).Produce(ctx, r, func(r *Record, err error) { errs <- p.causes.explain(r, err) })
+		p.clientFor(r).Produce(ctx, r, func(r *Record, err error) { errs <- call.explain(r, err) })
 	}
 	var first error
 	for range records {
@@ -174,10 +179,13 @@ func (p *Producer) Send(ctx context.Context, records ...*Record) error {
 // record is acknowledged or fails; it may be nil and must not block. ctx cancels a record that is not sent yet.
 func (p *Producer) SendAsync(ctx context.Context, r *Record, done func(*Record, error)) {
 	ctx, cancel := context.WithTimeout(ctx, p.limit)
+	call := p.stalls.begin(ctx, r)
 	p.clientFor(r).Produce(ctx, r, func(r *Record, err error) {
 		cancel()
+		err = call.explain(r, err)
+		call.end()
 		if done != nil {
-			done(r, p.causes.explain(r, err))
+			done(r, err)
 		}
 	})
 }
@@ -206,5 +214,6 @@ func (p *Producer) Close(ctx context.Context) error {
 	if p.plain != nil {
 		p.plain.Close()
 	}
+	p.stalls.wait()
 	return err
 }

@@ -143,11 +143,11 @@ func TestSendNamesTheCauseOfATimeout(t *testing.T) {
 	ownLogger := kgo.WithLogger(kgo.BasicLogger(io.Discard, kgo.LogLevelNone, nil))
 	for want, o := range map[string]client.ProducerOptions{
 		"connection refused":         {Bootstrap: b.Bootstrap(), Extra: []kgo.Opt{dialer}},
-		"cannot connect to ":         {Bootstrap: b.Bootstrap(), Extra: []kgo.Opt{dialer, ownLogger}},
+		"cannot connect to ":         {Bootstrap: b.Bootstrap(), Extra: []kgo.Opt{dialer}},
 		"UNKNOWN_TOPIC_OR_PARTITION": {Bootstrap: b.Bootstrap(), Extra: []kgo.Opt{kgo.UnknownTopicRetries(-1)}},
 		"NOT_ENOUGH_REPLICAS":        {Bootstrap: cluster.Bootstrap()},
 	} {
-		o.DeliveryTimeout, o.Extra = 200*time.Millisecond, append(o.Extra, kgo.MetadataMinAge(50*time.Millisecond))
+		o.DeliveryTimeout, o.Extra = 200*time.Millisecond, append(o.Extra, kgo.MetadataMinAge(50*time.Millisecond), ownLogger)
 		p, async := producer(t, o), make(chan error, 1)
 		explained := func(err error) error {
 			if errors.Is(err, context.DeadlineExceeded) && strings.Contains(err.Error(), want) {
