@@ -181,3 +181,15 @@ func TestOpenPublicListenersAreNamed(t *testing.T) {
 		t.Errorf("%d warnings", n)
 	}
 }
+
+func TestAPKCS12TrustStoreDoesNotTrustTheIssuerOfItsKey(t *testing.T) {
+	own, other := ca.Issue("own"), ca.Issue("other")
+	store := certstest.Must(pkcs12.Modern.Encode(own.Key, own.Cert, []*x509.Certificate{ca.Cert}, "canary"))
+	b := start(t, "ssl.truststore.certificates=", "ssl.truststore.location="+certstest.File(t, string(store)),
+		"ssl.truststore.password=canary", "ssl.client.auth=required")
+	b.expect("the key's certificate", b.dial("SSL", presenting(own)).metadata(), nil)
+	if b.dial("SSL", presenting(other)).metadata() == nil {
+		t.Fatal("another certificate of the CA is accepted")
+	}
+	b.logged(`level=WARN.*CN=ca.*keytool -importcert`)
+}

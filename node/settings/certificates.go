@@ -27,7 +27,8 @@ func ClusterStores(b *config.Broker) certs.Config {
 // verifyCertificates verifies the certificate of each port as its peers will.
 func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 	if clustered && b.Cluster.TLSCert != "" && b.Cluster.TLS != config.TLSOff {
-		l.verifyCertificate(ClusterStores(b), "other brokers", "karst.cluster.tls.cert")
+		l.verifyCertificate(ClusterStores(b), "other brokers",
+			storeOptions{"karst.cluster.tls.cert", "karst.cluster.tls.ca", "karst.cluster.tls.crl"})
 	}
 	for _, name := range slices.Sorted(maps.Keys(b.Logins)) {
 		t := b.Logins[name].TLS
@@ -40,14 +41,19 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 			repeats := func(w Warning) bool { return strings.HasSuffix(conflict.Reason, w.Text) }
 			l.Warnings = slices.DeleteFunc(l.Warnings, repeats)
 		}
-		option := "ssl.keystore.location"
+		options := storeOptions{"ssl.keystore.location", "ssl.truststore.location", "karst.ssl.crl.location"}
 		if t.KeyStore == "" {
-			option = "ssl.keystore.certificate.chain"
+			options.key = "ssl.keystore.certificate.chain"
 		}
-		if own := config.ListenerPrefix(name) + option; l.has(own) {
-			option = own
+		if t.TrustStore == "" {
+			options.trust = "ssl.truststore.certificates"
 		}
-		leaf := l.verifyCertificate(login.Stores(t), "clients of listener "+name, option)
+		for _, option := range []*string{&options.key, &options.trust, &options.crl} {
+			if own := config.ListenerPrefix(name) + *option; l.has(own) {
+				*option = own
+			}
+		}
+		leaf := l.verifyCertificate(login.Stores(t), "clients of listener "+name, options)
 		for _, a := range b.Advertised {
 			// This is no error, because clients may be configured not to verify host names.
 			if a.Name == name && leaf != nil && certs.VerifyHost(leaf, a.Host) != nil {
@@ -58,8 +64,22 @@ func (l *loader) verifyCertificates(b *config.Broker, clustered bool) {
 	}
 }
 
+// storeOptions are the names of the settings for a port's key store, trust store and CRL.
+type storeOptions struct{ key, trust, crl string }
+
+// causeOf returns the setting that an error of certs.Config.Load is about.
+func (o storeOptions) causeOf(err error) string {
+	switch {
+	case errors.Is(err, certs.ErrTrustStore):
+		return o.trust
+	case errors.Is(err, certs.ErrRevocationList):
+		return o.crl
+	}
+	return o.key
+}
+
 // verifyCertificate returns the certificate, or nil if the stores cannot be read.
-func (l *loader) verifyCertificate(stores certs.Config, peers, option string) *x509.Certificate {
+func (l *loader) verifyCertificate(stores certs.Config, peers string, options storeOptions) *x509.Certificate {
 	object := l.refuse
 	if l.existing || l.o.Embedded { // it may have run so, or have other stores that were set at run time
 		object = l.warn
@@ -68,15 +88,18 @@ func (l *loader) verifyCertificate(stores certs.Config, peers, option string) *x
 	if err != nil {
 		// Settings are also checked on machines that lack the files. The start reports that.
 		if !errors.As(err, new(*fs.PathError)) {
-			object(peers+" cannot connect: "+err.Error(), option)
+			object(peers+" cannot connect: "+err.Error(), options.causeOf(err))
 		}
 		return nil
 	}
+	if m.TrustWarning != "" {
+		l.warn("for "+peers+", "+m.TrustWarning, options.trust)
+	}
 	switch v := m.Verify(stores.Role, time.Now()); {
 	case v.Fault != nil:
-		object(peers+" would reject this broker's certificate: "+v.Fault.Error(), option)
+		object(peers+" would reject this broker's certificate: "+v.Fault.Error(), options.key)
 	case v.Doubt != nil:
-		l.warn(peers+" may reject this broker's certificate: "+v.Doubt.Error(), option)
+		l.warn(peers+" may reject this broker's certificate: "+v.Doubt.Error(), options.key)
 	}
 	return m.Certificate.Leaf
 }

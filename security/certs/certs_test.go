@@ -155,7 +155,7 @@ func TestPrincipalsAreKafkas(t *testing.T) {
 }
 
 func FuzzStoresSubjectsAndRules(f *testing.F) {
-	for _, names := range []string{"key.pem cert.pem", "key-aes.pem cert.pem", "store.jks", "trust-openssl.p12"} {
+	for _, names := range []string{"key.pem cert.pem", "key-aes.pem cert.pem", "store.jks", "trust-openssl.p12", "java/no-mac+other.p12"} {
 		f.Add(fixture(names), "")
 	}
 	f.Add(fixtureCert().RawSubject, `RULE:^CN=(?<n>.*?),.*$/${n}$1/L,DEFAULT`)
@@ -164,6 +164,7 @@ func FuzzStoresSubjectsAndRules(f *testing.F) {
 		if pair, err := ReadKeyPair(data, "secret", "key-secret"); err == nil && !bytes.Equal(pair.Certificate[0], pair.Leaf.Raw) {
 			t.Error("the chain does not start with the key's certificate")
 		}
+		_, _ = ReadCertificates(data, "secret")
 		if rules, err := ParseRules(text); err == nil {
 			if user, err := rules.User(data); err != nil && user != "" {
 				t.Errorf("user %q with %v", user, err)

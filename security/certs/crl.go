@@ -89,7 +89,7 @@ func (c Config) readRevocations(old *revocations, trusted []*x509.Certificate) (
 		renewed.lists, err = parseLists(text, trusted)
 	}
 	if err != nil {
-		return old, fmt.Errorf("revocation list %s: %w", c.CRL, err)
+		return old, fmt.Errorf("%w %s: %w", ErrRevocationList, c.CRL, err)
 	}
 	if old != nil {
 		renewed = renewed.keeping(old.lists)

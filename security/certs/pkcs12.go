@@ -1,17 +1,15 @@
 package certs
 
 import (
-	"bytes"
 	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/asn1"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
-	"unicode/utf16"
+	"strings"
 
 	"software.sslmate.com/src/go-pkcs12"
 )
@@ -29,22 +27,47 @@ var (
 )
 
 func (c *storeContents) readPKCS12(data []byte) error {
+	err := c.decodePKCS12(data)
+	if err == nil && !c.wantKeys && len(c.keys) > 0 && len(c.certs) > 1 {
+		err = c.dropUntrusted(data)
+	}
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, pkcs12.ErrIncorrectPassword), strings.Contains(err.Error(), pkcs12.ErrDecryption.Error()):
+		return errStorePassword
+	case strings.Contains(err.Error(), "indefinite length"):
+		return errors.New("the PKCS12 file uses the BER encoding, which is not supported; " + convertStore)
+	case isUnsupported(err):
+		return fmt.Errorf("%w; %s", err, convertStore)
+	}
+	return fmt.Errorf("not a readable PKCS12 file: %w", err)
+}
+
+// isUnsupported reports whether go-pkcs12 does not implement an algorithm. For a key, the library
+// returns only the text of that error.
+func isUnsupported(err error) bool {
+	return errors.As(err, new(pkcs12.NotImplementedError)) || strings.HasSuffix(err.Error(), " is not supported")
+}
+
+func (c *storeContents) decodePKCS12(data []byte) error {
 	key, leaf, others, err := pkcs12.DecodeChain(data, c.password)
 	switch {
 	case err == nil:
 		c.keys = append(c.keys, key)
-	case errors.Is(err, pkcs12.ErrIncorrectPassword):
-		return errStorePassword
+	case err.Error() == "pkcs12: no MAC in data": // Java then uses the password only to decrypt
+		items, err := itemsOf(data)
+		if err != nil {
+			return err
+		}
+		return c.decodePKCS12(buildPKCS12(c.password, items))
 	case err.Error() == "pkcs12: private key missing": // a trust store; its MAC has been verified
 		leaf, others, err = decodeWithoutKey(data, c.password)
 	case err.Error() == "pkcs12: expected exactly one key bag":
 		return c.readSeveralKeys(data)
 	}
-	if err != nil {
-		return fmt.Errorf("not a readable PKCS12 file: %w", err)
-	}
 	c.certs = append([]*x509.Certificate{leaf}, others...)
-	return nil
+	return err
 }
 
 func (c *storeContents) readSeveralKeys(data []byte) error {
@@ -63,8 +86,8 @@ func (c *storeContents) readSeveralKeys(data []byte) error {
 	return err
 }
 
-// decodeWithoutKey reads a store of certificates, marked as trusted (keytool) or not (openssl), by adding a placeholder key.
-func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.Certificate, error) {
+// itemsOf returns the encoded items of a PKCS12 file. Each holds bags, possibly encrypted.
+func itemsOf(data []byte) ([]byte, error) {
 	var file struct {
 		Version int
 		Safe    struct {
@@ -72,18 +95,25 @@ func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.
 			Content []byte `asn1:"explicit,tag:0"`
 		}
 	}
-	var items asn1.RawValue
 	if _, err := asn1.Unmarshal(data, &file); err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if _, err := asn1.Unmarshal(file.Safe.Content, &items); err != nil {
+	var items asn1.RawValue
+	_, err := asn1.Unmarshal(file.Safe.Content, &items)
+	return items.Bytes, err
+}
+
+// decodeWithoutKey reads a store of certificates, marked as trusted (keytool) or not (openssl), by adding a placeholder key.
+func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.Certificate, error) {
+	items, err := itemsOf(data)
+	if err != nil {
 		return nil, nil, err
 	}
 	key, err := x509.MarshalPKCS8PrivateKey(ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)))
 	if err != nil {
 		return nil, nil, err
 	}
-	_, first, others, err := pkcs12.DecodeChain(buildPKCS12(password, items.Bytes, encodeTypedValue(oidKeyBag, key)),
+	_, first, others, err := pkcs12.DecodeChain(buildPKCS12(password, items, item(encodeTypedValue(oidKeyBag, key))),
 		password)
 	return first, others, err
 }
@@ -91,28 +121,24 @@ func decodeWithoutKey(data []byte, password string) (*x509.Certificate, []*x509.
 // addEncryptedKey decrypts a PKCS #8 key. At least one certificate must have been added.
 func (c *storeContents) addEncryptedKey(der []byte) error {
 	certificate := encodeTypedValue(oidCertBag, encodeTypedValue(oidX509, encode(c.certs[0].Raw)))
-	key, _, _, err := pkcs12.DecodeChain(buildPKCS12(c.keyPassword, nil, encodeTypedValue(oidEncryptedKeyBag, der), certificate), c.keyPassword)
-	if err != nil {
+	file := buildPKCS12(c.keyPassword, item(encodeTypedValue(oidEncryptedKeyBag, der), certificate))
+	key, _, _, err := pkcs12.DecodeChain(file, c.keyPassword)
+	if err != nil && isUnsupported(err) {
+		return errors.New("the key is encrypted with an unsupported cipher; " + convertKey)
+	} else if err != nil {
 		return fmt.Errorf("%w: %w", errKeyPassword, err)
 	}
 	c.keys = append(c.keys, key)
 	return nil
 }
 
-// buildPKCS12 builds a PKCS12 file from encoded items and one more item that holds bags.
-func buildPKCS12(password string, items []byte, bags ...[]byte) []byte {
-	safe := sequence(items, encodeTypedValue(oidData, encode(sequence(bags...))))
+// item encodes an unencrypted item of a PKCS12 file.
+func item(bags ...[]byte) []byte { return encodeTypedValue(oidData, encode(sequence(bags...))) }
 
-	// The MAC key by RFC 7292 appendix B, with one iteration and a salt of one block.
-	const block = sha256.BlockSize
-	var secret []byte
-	for _, unit := range utf16.Encode([]rune(password + "\x00")) {
-		secret = binary.BigEndian.AppendUint16(secret, unit)
-	}
-	secret = bytes.Repeat(secret, block)[:(len(secret)+block-1)/block*block]
-	salt := make([]byte, block)
-	key := sha256.Sum256(slices.Concat(bytes.Repeat([]byte{3}, block), salt, secret))
-	mac := hmac.New(sha256.New, key[:])
+// buildPKCS12 builds a PKCS12 file from encoded items.
+func buildPKCS12(password string, items ...[]byte) []byte {
+	safe, salt := sequence(items...), []byte{0}
+	mac := hmac.New(sha256.New, deriveKey(sha256.New, forMAC, bmpString(password), salt, 1, sha256.Size))
 	mac.Write(safe)
 
 	digest := sequence(sequence(encode(oidSHA256)), encode(mac.Sum(nil)))

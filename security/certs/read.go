@@ -16,6 +16,7 @@ import (
 	"strings"
 
 	keystore "github.com/pavlo-v-chernykh/keystore-go/v4"
+	"golang.org/x/text/encoding/charmap"
 
 	"github.com/karstlog/karst/internal/pattern"
 )
@@ -24,6 +25,12 @@ var (
 	errStorePassword = errors.New("the store's password is wrong or missing, or the file is corrupt")
 	errKeyPassword   = errors.New("the key's password (ssl.key.password) is wrong or missing")
 	errKeyMismatch   = errors.New("the private key does not match the certificate")
+)
+
+// The advice for a store or a PEM key in an unsupported format.
+const (
+	convertStore = "convert it with: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12"
+	convertKey   = "convert it with: openssl pkcs8 -topk8 -in KEY -out NEW"
 )
 
 // IsKeyMismatch reports whether a key store has a key, but no certificate for it.
@@ -41,15 +48,34 @@ type storeContents struct {
 
 	keys  []crypto.PrivateKey
 	certs []*x509.Certificate
+	// untrusted are the certificates of a PKCS12 trust store that are left out of certs.
+	untrusted []*x509.Certificate
 }
 
-// ReadCertificates returns every certificate of a PEM, DER, JKS or PKCS12 file, at least one.
-func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error) {
+// ReadTrustStore returns the trusted certificates of a PEM, DER, JKS or PKCS12 file, at least one.
+// As in Java, the issuers in the chain of a JKS or PKCS12 key are not trusted. For a PKCS12 file,
+// the warning names them.
+func ReadTrustStore(data []byte, password string) (trusted []*x509.Certificate, warning string, err error) {
 	c := storeContents{password: password}
 	if err := c.read(data); err != nil {
-		return nil, err
+		return nil, "", err
 	}
-	return c.certs, nil
+	var subjects []string
+	for _, cert := range c.untrusted {
+		subjects = append(subjects, cert.Subject.String())
+	}
+	if len(subjects) > 0 {
+		warning = fmt.Sprintf("the trust store contains a private key, so these certificates in it are not trusted, "+
+			"as in Java: %s; to trust one, add it with `keytool -importcert`, or use a trust store without a key",
+			strings.Join(subjects, "; "))
+	}
+	return c.certs, warning, nil
+}
+
+// ReadCertificates is ReadTrustStore without the warning.
+func ReadCertificates(data []byte, password string) ([]*x509.Certificate, error) {
+	trusted, _, err := ReadTrustStore(data, password)
+	return trusted, err
 }
 
 // ReadKeyPair returns the first key of a PEM, JKS or PKCS12 file that has a certificate, with its chain.
@@ -74,16 +100,24 @@ func readKeyPair(data []byte, password, keyPassword string) (*tls.Certificate, [
 		return nil, nil, errors.New("the file contains no private key")
 	}
 	for _, key := range c.keys {
-		for _, leaf := range c.certs {
-			signer, canSign := key.(crypto.Signer)
-			public, known := leaf.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
-			if canSign && known && public.Equal(signer.Public()) {
-				chain, der := c.chain(leaf)
-				return &tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: der}, chain, nil
-			}
+		if leaf := c.certificateOf(key); leaf != nil {
+			chain, der := c.chain(leaf)
+			return &tls.Certificate{PrivateKey: key, Leaf: leaf, Certificate: der}, chain, nil
 		}
 	}
 	return nil, nil, errKeyMismatch
+}
+
+// certificateOf returns the first certificate for a key, or nil.
+func (c *storeContents) certificateOf(key crypto.PrivateKey) *x509.Certificate {
+	for _, cert := range c.certs {
+		signer, canSign := key.(crypto.Signer)
+		public, known := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+		if canSign && known && public.Equal(signer.Public()) {
+			return cert
+		}
+	}
+	return nil
 }
 
 // chain returns leaf and then its issuers. Stores hold them in any order, and among unrelated certificates.
@@ -105,6 +139,8 @@ func (c *storeContents) read(data []byte) (err error) {
 	switch {
 	case bytes.HasPrefix(data, []byte("\xfe\xed\xfe\xed")):
 		err = c.readJKS(data)
+	case bytes.HasPrefix(data, []byte("\xce\xce\xce\xce")):
+		err = errors.New("the JCEKS format is not supported; " + convertStore)
 	case bytes.Contains(data, []byte(pemBegin)):
 		err = c.readPEM(string(data))
 	case !bytes.HasPrefix(data, []byte("\x30")): // an ASN.1 sequence
@@ -160,7 +196,7 @@ func (c *storeContents) readPEM(text string) error {
 		case isKey && !c.wantKeys:
 			continue
 		case strings.Contains(body, "DEK-Info:"):
-			return errors.New("the key uses OpenSSL's legacy encryption; convert it with: openssl pkcs8 -topk8 -in KEY -out NEW")
+			return errors.New("the key uses OpenSSL's legacy encryption; " + convertKey)
 		case err != nil:
 		case kind == "CERTIFICATE":
 			err = c.addCertificate(der)
@@ -177,6 +213,21 @@ func (c *storeContents) readPEM(text string) error {
 		return c.addEncryptedKey(encrypted)
 	}
 	return nil
+}
+
+// withJKSPassword calls open with the encodings of a password until one works. keystore-go widens
+// each byte to a UTF-16 unit, so a file from Java needs Latin-1, and one from a Go program UTF-8.
+func withJKSPassword[T any](password string, open func(password string) (T, error)) (T, error) {
+	result, err := open(password)
+	if !IsWrongPassword(err) {
+		return result, err
+	}
+	latin1, err := charmap.ISO8859_1.NewEncoder().String(password)
+	if err != nil {
+		return result, errors.New("a JKS password with characters outside Latin-1 is not supported; " +
+			convertStore + ", and choose an ASCII password")
+	}
+	return open(latin1)
 }
 
 // loadJKS decodes a JKS file. Like Java, it skips the integrity check if there is no password.
@@ -199,7 +250,9 @@ func loadJKS(data []byte, password string) (keystore.KeyStore, error) {
 }
 
 func (c *storeContents) readJKS(data []byte) error {
-	store, err := loadJKS(data, c.password)
+	store, err := withJKSPassword(c.password, func(password string) (keystore.KeyStore, error) {
+		return loadJKS(data, password)
+	})
 	if err != nil {
 		return err
 	}
@@ -219,11 +272,17 @@ func (c *storeContents) readJKS(data []byte) error {
 		if !c.wantKeys || !store.IsPrivateKeyEntry(alias) {
 			continue
 		}
-		entry, err := store.GetPrivateKeyEntry(alias, []byte(c.keyPassword))
+		key, err := withJKSPassword(c.keyPassword, func(password string) ([]byte, error) {
+			entry, err := store.GetPrivateKeyEntry(alias, []byte(password))
+			if err != nil {
+				return nil, errKeyPassword
+			}
+			return entry.PrivateKey, nil
+		})
 		if err != nil {
-			return errKeyPassword
+			return err
 		}
-		if err := c.addKey(entry.PrivateKey); err != nil {
+		if err := c.addKey(key); err != nil {
 			return err
 		}
 	}

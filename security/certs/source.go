@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -41,10 +42,18 @@ type Material struct {
 	Certificate *tls.Certificate    // its Leaf field is set
 	Pool        *x509.CertPool      // nil: the system's
 	Trusted     []*x509.Certificate // the certificates in Pool
+	// TrustWarning names the certificates of the trust store that are not trusted, if any.
+	TrustWarning string
 
 	presented []*x509.Certificate // those of Certificate
 	revoked   *revocations        // nil: there are no lists
 }
+
+// An error of Load wraps one of these if the key store is not its cause.
+var (
+	ErrTrustStore     = errors.New("trust store")
+	ErrRevocationList = errors.New("revocation list")
+)
 
 // Load reads the stores once.
 func (c Config) Load() (*Material, error) {
@@ -66,6 +75,9 @@ func (c Config) read() (stores, error) {
 	chain, chainErr := readFile(c.KeyStore)
 	key, keyErr := readFile(c.KeyFile)
 	trust, trustErr := readFile(c.TrustStore)
+	if trustErr != nil {
+		trustErr = fmt.Errorf("%w: %w", ErrTrustStore, trustErr)
+	}
 	return stores{key: chain + key + c.KeyPEM, trust: trust + c.TrustPEM}, cmp.Or(chainErr, keyErr, trustErr)
 }
 
@@ -93,11 +105,12 @@ func (c Config) parse(files stores) (*Material, error) {
 	if err != nil {
 		return nil, fmt.Errorf("key store %s: %w", cmp.Or(c.KeyStore, "text"), err)
 	}
-	trusted, pool, err := c.parseTrust(files.trust)
+	m, err := c.parseTrust(files.trust)
 	if err != nil {
 		return nil, err
 	}
-	return &Material{Certificate: pair, Pool: pool, Trusted: trusted, presented: presented}, nil
+	m.Certificate, m.presented = pair, presented
+	return &m, nil
 }
 
 // LoadTrust reads only the trust store. It returns nil if there is none.
@@ -106,19 +119,20 @@ func (c Config) LoadTrust() (*x509.CertPool, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, pool, err := c.parseTrust(files.trust)
-	return pool, err
+	m, err := c.parseTrust(files.trust)
+	return m.Pool, err
 }
 
-func (c Config) parseTrust(store string) ([]*x509.Certificate, *x509.CertPool, error) {
+// parseTrust returns material without a certificate.
+func (c Config) parseTrust(store string) (Material, error) {
 	if c.TrustStore == "" && c.TrustPEM == "" {
-		return nil, nil, nil
+		return Material{}, nil
 	}
-	trusted, err := ReadCertificates([]byte(store), c.TrustStorePassword)
+	trusted, warning, err := ReadTrustStore([]byte(store), c.TrustStorePassword)
 	if err != nil {
-		return nil, nil, fmt.Errorf("trust store %s: %w", cmp.Or(c.TrustStore, "text"), err)
+		return Material{}, fmt.Errorf("%w %s: %w", ErrTrustStore, cmp.Or(c.TrustStore, "text"), err)
 	}
-	return trusted, poolOf(trusted), nil
+	return Material{Pool: poolOf(trusted), Trusted: trusted, TrustWarning: warning}, nil
 }
 
 // Hosts returns the DNS names and IP addresses for which a certificate is valid.
@@ -144,11 +158,12 @@ type Source struct {
 		material *Material
 		err      error
 	}
-	judged     judgement
-	failure    string // why the last reload failed
-	crlProblem string // see Status.CRLProblem
-	warned     time.Time
-	saved      *revocations // see saveLists
+	judged       judgement
+	failure      string // why the last reload failed
+	crlProblem   string // see Status.CRLProblem
+	warned       time.Time
+	trustWarning string       // the last one that was logged
+	saved        *revocations // see saveLists
 }
 
 // Current returns the material for a new connection.

@@ -157,6 +157,11 @@ func (w *Watcher) report(s *Source, err error, now time.Time) {
 	if s.judged.update(s.Current(), s.config.Role, now) && (s.judged.former != nil || s.judged.Weak) {
 		w.log.Warn("clients may reject the new TLS certificate", "listener", s.name, "reason", s.judged.doubt())
 	}
+	warning := s.Current().TrustWarning
+	if warning != "" && warning != s.trustWarning {
+		w.log.Warn("ignoring certificates in the trust store", "listener", s.name, "reason", warning)
+	}
+	s.trustWarning = warning
 	w.reportEnd(s, now)
 }
 
