@@ -63,7 +63,7 @@ func (ls *Listeners) CheckChange(static, before, after map[string]string) error 
 		}
 	}
 	quiet := slog.New(slog.DiscardHandler)
-	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}}
+	trial := &Listeners{o: Options{Logger: quiet, Certs: certs.NewWatcher(quiet, nil)}, hasFirstUsers: ls.hasFirstUsers}
 	trial.ctx, trial.cancel = context.WithCancel(context.Background())
 	trial.cancel() // this trial load must not fetch a key set
 	defer func() { _ = trial.Close() }()

@@ -48,6 +48,8 @@ type Listeners struct {
 	byName   map[string]*listener
 	sso      *singleSignOn // nil: off
 
+	hasFirstUsers bool // the settings create stored users, which PLAIN accepts too
+
 	// These serve the check of the names in tokens.
 	signOn           bool
 	superUsers       []string
@@ -138,6 +140,7 @@ func Open(static, effective *config.Broker, o Options) (*Listeners, error) {
 			Help: "Authentication and re-authentication attempts, by listener, mechanism and result (ok or failed).",
 		}, []string{"listener", "mechanism", "result"}),
 		signOn: static.SingleSignOn != nil, superUsers: static.Authorization.SuperUsers,
+		hasFirstUsers: len(static.FirstUsers) > 0,
 	}
 	ls.ctx, ls.cancel = context.WithCancel(context.Background())
 	for name, settings := range static.Logins {

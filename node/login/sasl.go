@@ -129,13 +129,22 @@ func readJAASFile(readFile func(string) ([]byte, error), path, listener string) 
 	return sections["KafkaServer"], err
 }
 
+// needsJAASFile reports whether a mechanism cannot work as configured without the JAAS file. SCRAM
+// takes nothing from the file. OAUTHBEARER takes options that restrict the accepted tokens.
+func (ls *Listeners) needsJAASFile(m config.Mechanism) bool {
+	return m.JAAS == "" && (m.Name == "OAUTHBEARER" || m.Name == "PLAIN" && !ls.hasFirstUsers)
+}
+
 func (ls *Listeners) configureSASL(l *listener, s *listenerSecurity) error {
 	settings := s.settings.SASL
 	modules, err := readJAASFile(os.ReadFile, settings.JAASFile, l.name)
-	if err != nil {
+	switch {
+	case errors.Is(err, os.ErrNotExist) && !slices.ContainsFunc(settings.Mechanisms, ls.needsJAASFile):
+		ls.o.Logger.Warn("the JAAS file does not exist; the listener authenticates users without it",
+			"listener", l.name, "file", settings.JAASFile)
+	case err != nil:
 		return fmt.Errorf("JAAS file %s: %w", settings.JAASFile, err)
-	}
-	if settings.JAASFile != "" && len(modules) == 0 {
+	case settings.JAASFile != "" && len(modules) == 0:
 		ls.o.Logger.Warn("the JAAS file has no KafkaServer section", "listener", l.name, "file", settings.JAASFile)
 	}
 	s.SASL, s.MaxLoginBytes, s.FailureDelay = map[string]protocol.Mechanism{}, settings.MaxReceiveBytes, settings.FailureDelay

@@ -4,10 +4,13 @@ import (
 	"encoding/base64"
 	"encoding/json"
 	"encoding/pem"
+	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -22,6 +25,7 @@ import (
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
 	"github.com/karstlog/karst/node/login"
+	"github.com/karstlog/karst/security/certs"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
 
@@ -135,6 +139,32 @@ func TestJAASFile(t *testing.T) {
 	b.expect("other module", b.dial("SASL_PLAINTEXT").login(password("carol", "canary")), refused)
 	b.expect("own section", b.dial("SASL_SSL").login(password("carol", "canary")), nil)
 	b.expect("hidden section", b.dial("SASL_SSL").login(alice), refused)
+}
+
+func TestAMissingJAASFileIsAnErrorOnlyIfItIsNeeded(t *testing.T) {
+	const first = "karst.admin.user=admin karst.admin.password=secret "
+	for sets, needed := range map[string]bool{
+		"":                                      true,
+		"sasl.enabled.mechanisms=SCRAM-SHA-512": false,
+		"own":                                   false,
+		first:                                   false,
+		first + "sasl.enabled.mechanisms=OAUTHBEARER karst.sasl.oauthbearer.unsecured=true": true,
+	} {
+		all := append(strings.Fields(sets), "karst.sasl.jaas.file="+t.TempDir()+"/missing")
+		if sets == "own" {
+			all[0] = users
+		}
+		var log strings.Builder
+		b, logger := certstest.Must(load(all...)).Broker, slog.New(slog.NewTextHandler(&log, nil))
+		ls, err := login.Open(b, b, login.Options{Logger: logger, Certs: certs.NewWatcher(logger, nil)})
+		if err == nil {
+			err = ls.Close()
+		}
+		warned := strings.Contains(log.String(), "the JAAS file does not exist")
+		if errors.Is(err, os.ErrNotExist) != needed || !needed && (err != nil || !warned) {
+			t.Errorf("%s: %v; the log: %s", sets, err, &log)
+		}
+	}
 }
 
 // Re-authentication keeps principal and mechanism; an expired session serves nothing.
