@@ -8,7 +8,7 @@ import (
 
 // patternToken matches a quotation, an escape, a group's flags, a POSIX class, && or one character.
 // The two escapes of a surrogate pair are one token.
-var patternToken = lazy.Lazy(`(?s)\\Q.*?(\\E|$)|\\u(?i:d[89ab]..\]?\[?\\ud[c-f])|\\[pP]\{\w+\}|\\x\{|\\.|` +
+var patternToken = lazy.Lazy(`(?s)\\Q.*?(\\E|$)|\\u(?i:d[89ab]..\]?\[?\\ud[c-f])|\\[pP]\{[\w-]+\}|\\x\{|\\.|` +
 	`\(\?[a-zA-Z-]+[:)]|\[:\^?[a-z]+:\]|&&|.`)
 
 // classMembers writes out the escapes that mean other characters in Java. Each text begins with one
@@ -53,6 +53,8 @@ func spellOut(text string, forGo bool) (string, bool) {
 			return "", false
 		case strings.Count(token, `\u`) == 2, classMembers(strings.Replace(token, `\P`, `\p`, 1)) != "":
 			return "", false
+		case strings.HasPrefix(token, `\p{Is`), strings.HasPrefix(token, `\P{Is`):
+			return "", false // a script in Java, but a Unicode block in the backtracking engine
 		case class >= 0:
 			nested = nested || token == "["
 			if open := b.String()[class:]; token == "]" && open != "[" && open != "[^" {

@@ -55,6 +55,8 @@ func TestRulesThatAreNeverEnforcedAreNamedAndRefuseNothing(t *testing.T) {
 		"{'pattern':'^[a-z&&[^b]]$'}":                        "the pattern",
 		"{'pattern':'^[a[x]]$'}":                             "the pattern",
 		"{'pattern':'(?U)x'}":                                "the pattern",
+		`{'pattern':'^\\p{IsGreek}+$'}`:                      "the pattern",
+		`{'pattern':'[\\P{IsCyrillic}]'}`:                    "the pattern",
 		`{'pattern':'\\R'}`:                                  "the pattern",
 		`{'pattern':'(?=x)\\Qx\\E'}`:                         "the pattern",
 		`{'pattern':'\\P{Alpha}'}`:                           "the pattern",
