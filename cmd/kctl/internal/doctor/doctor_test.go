@@ -33,6 +33,14 @@ func TestDoctorJudgesFileSystems(t *testing.T) {
 	}
 }
 
+func TestDoctorWarnsOfFileSystemsThatAreNotLocal(t *testing.T) {
+	for kind, warnings := range map[string]int{"9p": 1, "virtiofs": 1, "ceph": 1, "fuse": 1, "fuse.sshfs": 1, "zfs": 0} {
+		if found := judgeMount("/data", mount{"/data", kind, "rw,noatime"}); len(found) != warnings {
+			t.Errorf("%s: %v", kind, found)
+		}
+	}
+}
+
 // What is wrong with addresses, and that what is right has no finding.
 func TestDoctorJudgesBrokers(t *testing.T) {
 	open, err := net.Listen("tcp", "127.0.0.1:0")

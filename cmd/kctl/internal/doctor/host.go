@@ -138,7 +138,8 @@ func judgeMount(dir string, m mount) []health.Finding {
 				"be lost at the next reboot", Fix: "move " +
 				"the data directory to a persistent disk"},
 		}
-	case strings.HasPrefix(m.kind, "nfs") || m.kind == "cifs" || m.kind == "smb3" || strings.HasPrefix(m.kind, "fuse."):
+	case strings.HasPrefix(m.kind, "nfs"), strings.HasPrefix(m.kind, "fuse."),
+		slices.Contains([]string{"cifs", "smb3", "9p", "virtiofs", "ceph", "fuse"}, m.kind):
 		return []health.Finding{
 			{
 				Severity: health.Warning, Subject: dir, Evidence: "the directory is on " + m.kind + ", where file " +
