@@ -7,7 +7,6 @@ import (
 	"errors"
 	"io"
 	"maps"
-	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -256,12 +255,15 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 	if l.Props, err = LoadProperties(s, c); err != nil {
 		return nil, err
 	}
-	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT"), l.Props.Values["default.api.timeout.ms"]); t != "" {
-		if l.Timeout, err = units.ParseDuration(t); err != nil {
-			return nil, err
-		}
-		l.Timeout = min(l.Timeout, math.MaxInt32*time.Millisecond) // requests carry it in 32 bits
+	if t := cmp.Or(c.String("timeout"), s.Getenv("KCTL_TIMEOUT")); t != "" {
+		l.Timeout, err = units.ParseDuration(t)
+	} else {
+		l.Timeout, err = ParseTimeout("default.api.timeout.ms", l.Props.Values["default.api.timeout.ms"], l.Timeout)
 	}
+	if err != nil {
+		return nil, err
+	}
+	l.Timeout = min(l.Timeout, MaxTimeout)
 	target, err := ChooseTarget(s, c, l.Props)
 	if err != nil {
 		return nil, err
@@ -276,7 +278,7 @@ func clientFromFlags(s *ui.Session, c *cli.Context) (*Client, error) {
 		kgo.RequestRetries(5),
 		kgo.RetryTimeout(l.Timeout),
 		kgo.RequestTimeoutOverhead(min(l.Timeout, 10*time.Second)),
-		kgo.MetadataMinAge(100 * time.Millisecond),
+		kgo.MetadataMinAge(metadataMinAge),
 	}
 	more, d, err := l.Props.options(min(l.Timeout, 5*time.Second))
 	if err != nil {
@@ -370,6 +372,7 @@ func mergeProperties(s *ui.Session, c *cli.Context, profile Profile) (_ *Propert
 		}
 		set(PropertyName(key), value, ui.FromCommandLine)
 	}
+	normalize(p.Values)
 	p.addJVMTrust()
 	return p, RefuseEmpty(p.Values)
 }

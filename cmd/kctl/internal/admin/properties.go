@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"maps"
-	"math"
 	"os"
 	"strings"
 	"time"
@@ -15,7 +14,6 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/textfile"
 	"github.com/karstlog/karst/security/dial"
 )
@@ -53,20 +51,19 @@ var ClientProperties = map[string]option{
 
 	"acks": nil, "compression.type": nil, "enable.idempotence": nil, "isolation.level": nil,
 
-	"client.id":               textOption(kgo.ClientID),
-	"client.rack":             textOption(func(v string) kgo.Opt { return kgo.Rack(v) }),
-	"linger.ms":               millisOption(func(d time.Duration) kgo.Opt { return kgo.ProducerLinger(d) }),
-	"request.timeout.ms":      millisOption(func(d time.Duration) kgo.Opt { return kgo.ProduceRequestTimeout(d) }),
-	"metadata.max.age.ms":     millisOption(kgo.MetadataMaxAge),
-	"connections.max.idle.ms": millisOption(kgo.ConnIdleTimeout),
-	"fetch.min.bytes":         bytesOption(func(n int32) kgo.Opt { return kgo.FetchMinBytes(n) }),
-	"fetch.max.bytes":         bytesOption(func(n int32) kgo.Opt { return kgo.FetchMaxBytes(n) }),
-	"max.partition.fetch.bytes": bytesOption(func(n int32) kgo.Opt {
-		return kgo.FetchMaxPartitionBytes(n)
-	}),
-	"fetch.max.wait.ms":      millisOption(func(d time.Duration) kgo.Opt { return kgo.FetchMaxWait(d) }),
-	setupTimeout:             nil,
-	"default.api.timeout.ms": nil,
+	// The ranges are those that franz-go supports.
+	"client.id":                 textOption(kgo.ClientID, 256),
+	"client.rack":               textOption(kgo.Rack, 512),
+	"linger.ms":                 millisOption(kgo.ProducerLinger, 0, time.Minute),
+	"request.timeout.ms":        millisOption(kgo.ProduceRequestTimeout, minTimeout, MaxTimeout),
+	"metadata.max.age.ms":       millisOption(kgo.MetadataMaxAge, metadataMinAge, time.Hour),
+	"connections.max.idle.ms":   idleTimeoutOption,
+	"fetch.min.bytes":           bytesOption(kgo.FetchMinBytes),
+	"fetch.max.bytes":           fetchSizeOption,
+	"max.partition.fetch.bytes": bytesOption(kgo.FetchMaxPartitionBytes),
+	"fetch.max.wait.ms":         millisOption(kgo.FetchMaxWait, 10*time.Millisecond, MaxTimeout),
+	setupTimeout:                nil,
+	"default.api.timeout.ms":    nil,
 }
 
 // isForOtherClients reports whether a property applies only to other clients (serializers, JVM,
@@ -89,27 +86,6 @@ func isForOtherClients(name string) bool {
 	return false
 }
 
-func textOption(f func(string) kgo.Opt) option {
-	return func(v string) ([]kgo.Opt, error) { return []kgo.Opt{f(v)}, nil }
-}
-
-func millisOption(f func(time.Duration) kgo.Opt) option {
-	return func(v string) ([]kgo.Opt, error) {
-		d, err := units.ParseDuration(v)
-		return []kgo.Opt{f(min(d, math.MaxInt32*time.Millisecond))}, err // requests carry some in 32 bits
-	}
-}
-
-func bytesOption(f func(int32) kgo.Opt) option {
-	return func(v string) ([]kgo.Opt, error) {
-		n, err := units.ParseSize(v)
-		if err == nil && (n < 1 || n > 1<<31-1) {
-			err = exit.Usagef("expected a size between 1 and 2147483647 bytes, got %s", v)
-		}
-		return []kgo.Opt{f(int32(n))}, err
-	}
-}
-
 // options builds the client options and the dialer. timeout is the connection timeout unless a property overrides it.
 func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) {
 	var opts []kgo.Opt
@@ -123,11 +99,9 @@ func (p *Properties) options(timeout time.Duration) ([]kgo.Opt, *dialer, error) 
 			opts = append(opts, more...)
 		}
 	}
-	if v := p.Values[setupTimeout]; v != "" {
-		var err error
-		if timeout, err = units.ParseDuration(v); err != nil {
-			return nil, nil, exit.Usagef("%s: %s", setupTimeout, err)
-		}
+	timeout, err := ParseTimeout(setupTimeout, p.Values[setupTimeout], timeout)
+	if err != nil {
+		return nil, nil, err
 	}
 	secure, sasl, err := p.security()
 	if err != nil {
@@ -146,6 +120,7 @@ func (p *Properties) protocol() string { return dial.Settings(p.Values).Security
 func NewProperties(s *ui.Session, values map[string]string, origins map[string][]ui.Origin,
 	found FoundFile,
 ) *Properties {
+	normalize(values)
 	return &Properties{
 		Values: values, getenv: s.Getenv, interrupt: s.Interrupt, file: values, origins: origins,
 		found: found, session: s,

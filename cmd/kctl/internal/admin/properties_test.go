@@ -1,12 +1,18 @@
 package admin
 
 import (
+	"maps"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/ui"
+	"github.com/karstlog/karst/security/certs/certstest"
+	"github.com/karstlog/karst/security/dial"
 )
 
 func TestSecurityPropertiesBecomeOptions(t *testing.T) {
@@ -88,21 +94,60 @@ func TestHostNamesMayBeLeftUnchecked(t *testing.T) {
 	}
 }
 
-func TestEveryPropertyMakesAClient(t *testing.T) {
+// The values are the ends of the ranges in Kafka 4.4's Java clients and in librdkafka 2.17.
+func TestEveryValidPropertyMakesAClient(t *testing.T) {
 	for name, f := range ClientProperties {
-		if f == nil {
-			continue
+		values := []string{"0", "1", "5000", "0x1000", "2147483647"}
+		switch name {
+		case "client.id", "client.rack":
+			values = append(values, strings.Repeat("é", 1000))
+		case "connections.max.idle.ms", setupTimeout:
+			values = append(values, "-1", "9223372036854775807")
+		case "linger.ms", "metadata.max.age.ms":
+			values = append(values, "0.5", "9223372036854775807")
+		default:
+			if f == nil {
+				continue
+			}
 		}
-		opts, err := f("5000")
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
+		for _, v := range values {
+			opts, d, err := (&Properties{Values: map[string]string{name: v}}).options(time.Second)
+			if err == nil {
+				err = kgo.ValidateOpts(append(opts, kgo.MetadataMinAge(100*time.Millisecond))...)
+			}
+			if err != nil || d.timeout <= 0 {
+				t.Errorf("%s=%.20s: %v", name, v, err)
+			}
 		}
-		cl, err := kgo.NewClient(append(opts, kgo.SeedBrokers("127.0.0.1:1"))...)
-		if err != nil {
-			t.Errorf("%s: %v", name, err)
-			continue
+	}
+}
+
+func TestTrustedAuthoritiesHaveTheMeaningOfTheirClient(t *testing.T) {
+	dir, ca := t.TempDir(), certstest.NewCA("ca")
+	for name, text := range map[string]string{"5ed36f99.0": ca.CertPEM, "unhashed.pem": ca.CertPEM} {
+		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
+			t.Fatal(err)
 		}
-		cl.Close()
+	}
+	for _, c := range []struct {
+		name, value  string
+		certificates int
+	}{
+		{"ssl.ca.location", "probe", 0},
+		{"ssl.ca.location", dir, 1},
+		{"ssl.truststore.location", "../../../../security/certs/testdata/java/chain.p12", 1},
+	} {
+		s, err := (&Properties{Values: map[string]string{c.name: c.value, "ssl.truststore.password": "secret"}}).plainTLS()
+		if n := strings.Count(s[dial.Trusted], "BEGIN"); err != nil || n != c.certificates {
+			t.Errorf("%s=%s: %d certificates, %v", c.name, c.value, n, err)
+		}
+	}
+}
+
+func TestLibrdkafkasSpellingsAreUnderstood(t *testing.T) {
+	values := map[string]string{"acks": "ALL", "compression.type": "GZIP", "enable.idempotence": "1", "client.id": "A"}
+	want := map[string]string{"acks": "all", "compression.type": "gzip", "enable.idempotence": "true", "client.id": "A"}
+	if got := NewProperties(&ui.Session{}, values, nil, "").Values; !maps.Equal(got, want) {
+		t.Errorf("got %v, want %v", got, want)
 	}
 }

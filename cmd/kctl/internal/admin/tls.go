@@ -6,7 +6,10 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
+	"io/fs"
 	"net"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -50,9 +53,12 @@ func (p *Properties) addTrustStore(s dial.Settings) error {
 	if err != nil {
 		return err
 	}
-	authorities, err := certs.ReadCertificates(data, password)
+	authorities, warning, err := certs.ReadTrustStore(data, password)
 	if err != nil {
 		return storeError(from, err, "set the password of a Java truststore in ssl.truststore.password")
+	}
+	if warning != "" {
+		p.warnf("%s: %s", from, warning)
 	}
 	s.Trust(authorities)
 	return nil
@@ -94,18 +100,46 @@ func (p *Properties) readStore(inline string, files ...string) (data []byte, fro
 		return []byte(strings.ReplaceAll(v, `\n`, "\n")), inline, err
 	}
 	for _, name := range files {
-		if p.Values[name] == "" {
+		switch path := p.Values[name]; {
+		case path == "", name == "ssl.ca.location" && path == "probe": // librdkafka's name for the system's CAs
 			continue
+		case name == "ssl.ca.location":
+			data, err = p.readCALocation(path)
+		default:
+			data, err = p.readStoreFile(name, path)
 		}
-		if data, err = p.readFile(name, p.Values[name]); err != nil {
-			return nil, "", err
-		}
-		if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
-			data = text
-		}
-		return data, name, nil
+		return data, name, err
 	}
 	return nil, "", nil
+}
+
+func (p *Properties) readStoreFile(name, path string) ([]byte, error) {
+	data, err := p.readFile(name, path)
+	if text, err := textfile.Decode(data); err == nil && bytes.Contains(text, []byte("-----BEGIN ")) {
+		data = text
+	}
+	return data, err
+}
+
+// readCALocation reads a file or, as librdkafka does, the certificates of a directory that was
+// prepared with `openssl rehash`, such as /etc/ssl/certs. Other files in it are not trusted.
+func (p *Properties) readCALocation(path string) (all []byte, _ error) {
+	const name = "ssl.ca.location"
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return p.readStoreFile(name, path)
+	}
+	files, _ := fs.Glob(os.DirFS(path), strings.Repeat("[0-9a-f]", 8)+".[0-9]") // the pattern is valid
+	if len(files) == 0 {
+		return nil, exit.Usagef("%s: the directory %s has no hashed certificates; run `openssl rehash` on it", name, path)
+	}
+	for _, file := range files {
+		data, err := p.readStoreFile(name, filepath.Join(path, file))
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, data...)
+	}
+	return all, nil
 }
 
 // SecurityAdvice names the client setting that most likely caused a connection error. It is empty for other errors.

@@ -14,7 +14,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 )
 
 // properties are the KEY=VALUE settings of a client, a reader or a formatter. Whoever obeys one
@@ -133,8 +132,9 @@ func (a *aliasCall) producer(rest properties, opts ...kgo.Opt) (*recordio.Produc
 }
 
 func deliveryTimeout(p properties) (time.Duration, error) {
-	timeout, err := units.ParseDuration(cmp.Or(p["delivery.timeout.ms"], "2m"))
-	return max(timeout, time.Second), exit.About("delivery.timeout.ms", err)
+	const name = "delivery.timeout.ms"
+	timeout, err := admin.ParseTimeout(name, cmp.Or(p[name], "2m"), admin.MaxTimeout) // librdkafka's 0 is no limit
+	return max(timeout, time.Second), err
 }
 
 // className returns the name of a Java class without its package, if it is one of Kafka's own.
