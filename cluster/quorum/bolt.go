@@ -61,6 +61,9 @@ func openBoltStore(path string, readOnly bool) (store *raftboltdb.BoltStore, err
 		return nil, &DamageError{Path: path, Err: errors.Join(panicked, err)}
 	case errors.Is(err, bberrors.ErrTimeout):
 		return nil, &LockedError{path}
+	case errors.Is(err, syscall.ENODEV): // from mmap
+		return nil, fmt.Errorf("%s cannot be opened, because its file system does not support shared memory mappings "+
+			"(mmap); move the data directory to a local disk: %w", path, err)
 	case err != nil: // an I/O error, not damage: checkBolt has validated the pages
 		return nil, fmt.Errorf("%s cannot be opened: %w", path, err)
 	}
