@@ -99,7 +99,7 @@ func parseFilter(v *visit) (f *recordops.Filter, err error) {
 			return nil, invalid("The %q parameter is longer than %d bytes.", name, maxFilter)
 		}
 	}
-	f = &recordops.Filter{Text: recordops.NewText(v.param("text"))}
+	f = &recordops.Filter{Text: recordops.NewText(v.param("text")), Invert: v.param("invert") == "1"}
 	if key := v.param("key"); key != "" {
 		f.Key = recordops.NewKey(key)
 	}
@@ -108,8 +108,11 @@ func parseFilter(v *visit) (f *recordops.Filter, err error) {
 			return nil, invalid("Regular expression: %v", err)
 		}
 	}
-	if f.Where, err = recordops.ParseConditions(v.param("where")); err != nil {
+	if f.Where, err = recordops.ParseConditions(v.param("where"), time.Now()); err != nil {
 		return nil, invalid("Fields: %v", err)
+	}
+	if f.Invert && !f.IsSet() {
+		return nil, invalid("There is no search to invert. Enter a text, a key, fields or a regular expression.")
 	}
 	return f, nil
 }
@@ -159,7 +162,7 @@ func (b browser) scanAfter(have int, c records.Cursor, backward bool, bytes int,
 	if b.filter.IsSet() {
 		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
 	}
-	if b.filter.Key != nil {
+	if b.filter.Key != nil && !b.filter.Invert {
 		b.Excludes = b.filter.Key.Excludes
 	}
 	s.Fetch = b.Fetch

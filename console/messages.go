@@ -89,7 +89,7 @@ func (b browser) planSearch() (s *search, err error) {
 			return nil, err
 		}
 	}
-	if b.filter.Key != nil && v.param("partition") == "" {
+	if b.filter.Key != nil && !b.filter.Invert && v.param("partition") == "" {
 		s.place = b.keyPartitions(bounds)
 	}
 	return s, nil

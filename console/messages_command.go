@@ -30,6 +30,9 @@ func (b browser) kctlCommand(start string, uncommitted bool) string {
 	if b.filter.Regex != nil {
 		words = append(words, "--grep", humanize.ShellWord(printablePattern(b.filter.Regex.String())))
 	}
+	if b.filter.Invert {
+		words = append(words, "--invert")
+	}
 	if subject := b.style.Proto.Get(recordview.ProtoSubject); subject != "" {
 		words = append(words, "--proto-subject", humanize.ShellWord(subject))
 	}

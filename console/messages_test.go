@@ -82,6 +82,7 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 		"key=customer-17": 4, "key=customer-17&partition=all": 4, "key=customer-17&from=oldest": 4, "key=customer": 0,
 		"key=lost": 1, "key=busy": 121, "text=paid": 1200, `text=[{"sku":"S17"`: 1, "filter=customer-17$": 4,
 		"where=n>=1190+and+status=PAID": 10, "where=items.sku=s417&key=customer-17": 1,
+		"key=customer-17&invert=1": 1319, "where=status=PAID&invert=1": 123,
 	} {
 		if got := u.values(messages + "&" + query); len(got) != want {
 			t.Errorf("%s finds %d records, want %d", query, len(got), want)
@@ -92,7 +93,8 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 	u.showsRecords(messages+"&key=nobody", "Searched 1,323 of 1,323 offsets. Matching records: 0.")
 	u.showsRecords(messages+"&where=state=PAID", "has the field state")
 	u.showsRecords(messages+"&text=paid", "<mark>PAID</mark>")
-	for _, bad := range []string{"where=n", "columns=a..b", "text=" + strings.Repeat("a", 1001)} {
+	u.showsRecords(messages+"&text=paid&invert=1", "--text paid --invert t", `name="invert" value="1" checked`)
+	for _, bad := range []string{"where=n", "invert=1", "columns=a..b", "text=" + strings.Repeat("a", 1001)} {
 		u.await(400, messages+"&"+bad, `name="where"`)
 	}
 
@@ -194,6 +196,16 @@ func registerSchema(t *testing.T, u user, subject string, x recordtest.Example) 
 		return err
 	})
 	return id
+}
+
+func TestTheConsoleFindsEscapedTextAndComparesTimes(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u := newUser(t, b)
+	b.Produce(t, "t", kgo.StringRecord(`{"id":"INV\/78","at":"2020-01-01T00:00:00Z"}`), kgo.StringRecord(`{"at":1}`))
+	u.await(200, messages+"&text=inv/78", `<mark>INV\/78</mark>`)
+	u.showsRecords(messages+"&filter=INV/78", "Matching records: 1.")
+	u.showsRecords(messages+"&where=at<-2h&format=json", "Matching records: 1.", `"incomplete":true`, "cannot be compared")
 }
 
 func TestTheConsoleEncodesAndDecodesBySchemas(t *testing.T) {

@@ -109,6 +109,26 @@ type Named interface {
 	MessagePath(name string) ([]int, error)
 }
 
+// Timed is a Schema whose JSON shows times as plain numbers, as Avro does.
+type Timed interface {
+	// DecodeTimes is Decode with dates and timestamps as RFC 3339 strings, and with a time of day as
+	// the duration since midnight, such as "1500ms". Encode does not read the result.
+	DecodeTimes(Payload) ([]byte, error)
+}
+
+// Partial is a Schema whose JSON can omit data that a search has to see, as Protobuf does.
+type Partial interface {
+	// DecodeDefaults is Decode with the default values of unset fields. It returns nil if Decode
+	// omits no default value for this schema.
+	DecodeDefaults(Payload) ([]byte, error)
+	// Opaque returns the parts of a payload that the JSON omits or shows in Base64.
+	Opaque(Payload) ([][]byte, error)
+}
+
+// UnknownKey is the key under which the JSON of a Partial lists the fields and types that the
+// schema lacks. Encode rejects it, so that editing and resending the JSON cannot lose that data.
+const UnknownKey = "@unknown"
+
 // Form is a way to print a schema. The values of Resolved and Serialized are those of the API's
 // parameter "format".
 type Form string

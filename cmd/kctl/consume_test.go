@@ -69,6 +69,29 @@ func TestConsumeReadsOnlyCommittedRecords(t *testing.T) {
 	w.says("consume t --where key=abort", 0, "has the field key; .*@key")
 }
 
+func TestASearchAndItsInversionPrintEveryRecordOnce(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 1))
+	w.check(w.cl.ProduceSync(t.Context(),
+		&kgo.Record{Topic: "t", Key: []byte("k"), Value: []byte(`{"who":"A\u0026B","at":"2020-01-01T00:00:00Z"}`)},
+		&kgo.Record{Topic: "t", Value: []byte(`{"who":"C","at":1}`)},
+		&kgo.Record{Topic: "t", Value: []byte("text"), Headers: []kgo.RecordHeader{{Key: "h", Value: []byte(`"A\u0026B"`)}}},
+		&kgo.Record{Topic: "t", Value: []byte("\x00\x00\x00\x00\x63no schema")},
+		&kgo.Record{Topic: "t"},
+	).FirstErr())
+	for search, want := range map[string][2]string{
+		"--where who=A&B": {"0", "1 2 3 4"}, "--where who!=A&B": {"1", "0 2 3 4"}, "--where at<-2h": {"0", "1 2 3 4"},
+		"--text a&b": {"0 2", "1 3 4"}, "--grep A&B": {"0 2", "1 3 4"}, "--key k": {"0", "1 2 3 4"},
+		"--text a&b --key k --tail 9": {"0", "1 2 3 4"},
+	} {
+		w.prints("consume t -f %o "+search, want[0])
+		w.prints("consume t -f %o --invert "+search, want[1])
+	}
+	w.says("consume t --where at<-2h", 0, `"-2h" cannot be compared with values of the field at such as "1"`)
+	w.says("consume t --where who=C --invert --tail 9", 0, "inverted search then includes, because 1 record could not")
+	w.says("consume t --invert", 2, "--invert requires")
+}
+
 func TestPositionBehindAnOpenTransactionIsWithinTheLog(t *testing.T) {
 	t.Parallel()
 	w := witnessOfOne(t, karsttest.Topic("t", 1))

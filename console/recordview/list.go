@@ -62,7 +62,7 @@ func Search(p *page.Page, protoMessages []string) error {
 		Name              string
 		Main, More, Proto []page.Field
 		Messages          []string
-		Open              bool
+		Invert, Open      bool
 	}{
 		q.Get("name"),
 		[]page.Field{
@@ -75,6 +75,7 @@ func Search(p *page.Page, protoMessages []string) error {
 			field(ProtoMessage, "Protobuf message", "required if the schema has several"),
 		},
 		protoMessages,
+		q.Get("invert") == "1",
 		slices.ContainsFunc(more, func(f page.Field) bool {
 			return f.Name != "columns" && f.Value != "" && (f.Options == nil || f.Value != f.Options[0])
 		}),

@@ -101,8 +101,12 @@ type Field struct {
 	Err  error  // why it was not decoded although it names a schema
 
 	by      schemaTarget
+	payload schema.Payload // what JSON was decoded from
 	doc     []byte
 	checked bool // doc is known
+
+	withTimes, withDefaults []byte // caches of comparableJSON
+	searchErr               error  // why a search could not see all the data, although JSON is set
 }
 
 // Schema describes what decoded the field. Message is empty unless the type is Protobuf.
@@ -209,7 +213,9 @@ func (v *View) Decoded() *kgo.Record {
 
 // err returns why the key or the value could not be decoded. It covers only those that have been
 // accessed.
-func (v *View) err() error { return cmp.Or(v.value.Err, v.key.Err) }
+func (v *View) err() error {
+	return cmp.Or(v.value.Err, v.key.Err, v.value.searchErr, v.key.searchErr)
+}
 
 func (v *View) decode(f *Field, p part) {
 	if v.codec == nil || f.Raw == nil {
@@ -231,7 +237,7 @@ func (v *View) decode(f *Field, p part) {
 		f.by, err = v.codec.schemaOfFrame(v.ctx, frame, p, v.record.Topic)
 	}
 	if err == nil {
-		f.JSON, err = f.by.decode(frame, header != nil)
+		err = f.decodeFrame(frame, header != nil)
 	}
 	if err == nil || !guess || f.by.schema == nil && !isAbsent(err) {
 		f.Err = err
@@ -286,21 +292,22 @@ type schemaTarget struct {
 	standard, proxyKey bool // see Choice
 }
 
-// decode converts a frame's payload to JSON. It records in t the Protobuf message, and whether a
+// decodeFrame converts a frame's payload to JSON. It records the Protobuf message, and whether a
 // header named the schema.
-func (t *schemaTarget) decode(f schema.Frame, inHeader bool) (doc []byte, err error) {
-	payload, err := f.Payload(t.schema.Type())
-	if err == nil {
-		doc, err = t.schema.Decode(payload)
+func (f *Field) decodeFrame(frame schema.Frame, inHeader bool) (err error) {
+	t := &f.by
+	if f.payload, err = frame.Payload(t.schema.Type()); err == nil {
+		f.JSON, err = t.schema.Decode(f.payload)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("schema id %d: %w", t.id, err)
+		f.JSON = nil
+		return fmt.Errorf("schema id %d: %w", t.id, err)
 	}
 	t.inHeader = inHeader
 	if t.schema.Type() == schema.Protobuf {
-		t.message = t.schema.RecordName(payload.Message)
+		t.message = t.schema.RecordName(f.payload.Message)
 	}
-	return doc, nil
+	return nil
 }
 
 // AppendDecodedJSON is AppendJSON with the decoded key and value. Encoder.ParseJSON reads it back.

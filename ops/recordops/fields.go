@@ -131,11 +131,8 @@ func cutWord(text, ends string) (word string, quoted bool, rest string) {
 
 // In returns the JSON of each value that the path selects in a record.
 func (p Path) In(r *View) (values [][]byte) {
-	switch p.root {
-	case ofKey:
-		return r.Key().find(p.steps)
-	case "":
-		return r.Value().find(p.steps)
+	if f := p.field(r); f != nil {
+		return f.find(p.steps)
 	}
 	for _, h := range r.record.Headers {
 		if h.Key == strings.Join(p.steps, ".") {
@@ -143,6 +140,17 @@ func (p Path) In(r *View) (values [][]byte) {
 		}
 	}
 	return values
+}
+
+// field returns the key or the value that the path starts at, or nil for a header.
+func (p Path) field(r *View) *Field {
+	switch p.root {
+	case ofKey:
+		return r.Key()
+	case ofHeader:
+		return nil
+	}
+	return r.Value()
 }
 
 func collectAtPath(found [][]byte, doc []byte, steps []string, depth int) [][]byte {

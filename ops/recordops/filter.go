@@ -2,14 +2,12 @@ package recordops
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"regexp"
 	"slices"
 	"strings"
-	"unicode"
-	"unicode/utf16"
-	"unicode/utf8"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -23,14 +21,18 @@ type Filter struct {
 	Regex *regexp.Regexp // likewise, or in their bytes
 	Where []Condition
 
-	// Undecoded counts the records that the filter has rejected while it could not decode their key
-	// or value. Cause is the decoding error of the first such record.
-	Undecoded int64
-	Cause     error
+	// DecodedOnly keeps Regex from searching the bytes of a key or value that a schema has decoded.
+	DecodedOnly bool
+	// Invert selects exactly the records that the filter would otherwise reject.
+	Invert bool
 
-	// hadField says for each of Where whether some record has had its field. It is nil until a record
-	// has passed the other parts.
-	hadField []bool
+	// undecoded counts the records that did not match while their key or value could not be decoded
+	// completely. cause is the reason for the first such record.
+	undecoded int64
+	cause     error
+	// seen has an entry for each of Where. It is nil until a record has passed the other parts.
+	seen      []fieldHistory
+	unescaped []byte
 }
 
 // IsSet reports whether the filter has any condition, and so can reject a record.
@@ -40,16 +42,12 @@ func (f *Filter) IsSet() bool {
 
 // Match reports whether a record passes the filter. It decodes no more of the record than it needs.
 func (f *Filter) Match(r *View) bool {
-	if f.match(r) {
-		return true
+	ok, doubt := f.match(r)
+	if err := cmp.Or(r.err(), doubt); !ok && err != nil {
+		f.undecoded++
+		f.cause = cmp.Or(f.cause, err)
 	}
-	if err := r.err(); err != nil {
-		f.Undecoded++
-		if f.Cause == nil {
-			f.Cause = err
-		}
-	}
-	return false
+	return ok != f.Invert
 }
 
 // Wants returns Match for a search through many records.
@@ -61,13 +59,25 @@ func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 	}
 }
 
-// Doubt says why the filter may have missed records, or is empty.
+// Doubt says why the filter may have missed matches, or is empty.
 func (f *Filter) Doubt() string {
-	if f.Cause == nil {
+	var reasons []string
+	for i, seen := range f.seen {
+		if reason := f.Where[i].doubt(seen); reason != "" {
+			reasons = append(reasons, reason)
+		}
+	}
+	if f.cause != nil {
+		reasons = append(reasons, fmt.Sprintf("%s could not be decoded: %s", humanize.Count(f.undecoded, "record"), f.cause))
+	}
+	if reasons == nil {
 		return ""
 	}
-	return fmt.Sprintf("the search may have missed matches, because %s could not be decoded: %s",
-		humanize.Count(f.Undecoded, "record"), f.Cause)
+	effect := "the search may have missed matches"
+	if f.Invert {
+		effect += ", which the inverted search then includes"
+	}
+	return effect + ", because " + strings.Join(reasons, "; and because ")
 }
 
 // MissingFields returns a clause that names the fields of Where which no record has had, or "". A
@@ -75,9 +85,9 @@ func (f *Filter) Doubt() string {
 func (f *Filter) MissingFields() string {
 	var names []string
 	hint := ""
-	for i, had := range f.hadField {
+	for i, seen := range f.seen {
 		p := f.Where[i].path
-		if had || slices.Contains(names, p.text) {
+		if seen.exists || slices.Contains(names, p.text) {
 			continue
 		}
 		names = append(names, p.text)
@@ -91,23 +101,53 @@ func (f *Filter) MissingFields() string {
 	return "none of the searched records has the field " + strings.Join(names, " or ") + hint
 }
 
-func (f *Filter) match(r *View) bool {
-	if f.Key != nil && !f.Key.matches(r) || f.Text != nil && !r.anyPartMatches(f.Text.occursIn) {
-		return false
+// match ignores Invert. If the record does not match, doubt is set if the reason may be data that
+// the filter could not read.
+func (f *Filter) match(r *View) (ok bool, doubt error) {
+	if f.Key != nil && !f.Key.matches(r) {
+		return false, nil
 	}
-	if re := f.Regex; re != nil && !r.anyPartMatches(re.Match) && !r.Key().inEncoded(re) && !r.Value().inEncoded(re) {
-		return false
+	if f.Text != nil && !f.anyPartMatches(r, f.Text.occursIn) || f.Regex != nil && !f.regexMatches(r) {
+		return false, cmp.Or(r.Value().unknownError(), r.Key().unknownError())
 	}
-	if f.hadField == nil {
-		f.hadField = make([]bool, len(f.Where))
+	if f.seen == nil {
+		f.seen = make([]fieldHistory, len(f.Where))
 	}
-	for i, c := range f.Where {
-		f.hadField[i] = f.hadField[i] || len(c.path.In(r)) > 0
+	ok = true
+	for i := range f.Where {
+		c, seen := &f.Where[i], &f.seen[i]
+		if !ok && seen.exists {
+			continue
+		}
+		values := c.values(r)
+		seen.exists = seen.exists || len(values) > 0
+		if ok && !c.holds(values, seen) {
+			ok = false
+			if field := c.path.field(r); field != nil {
+				doubt = field.obscures(c.path.steps, values)
+			}
+		}
 	}
-	return !slices.ContainsFunc(f.Where, func(c Condition) bool { return !c.holds(r) })
+	return ok, doubt
 }
 
-func (r *View) anyPartMatches(in func([]byte) bool) bool {
+func (f *Filter) regexMatches(r *View) bool {
+	inStored := func(field *Field) bool {
+		return !(f.DecodedOnly && field.JSON != nil) && !bytes.Equal(field.Shown(), field.Raw) && f.Regex.Match(field.Raw)
+	}
+	return f.anyPartMatches(r, f.Regex.Match) || inStored(r.Key()) || inStored(r.Value())
+}
+
+// anyPartMatches searches the value, the key and the headers, each as it is written and with its
+// JSON escapes resolved.
+func (f *Filter) anyPartMatches(r *View, matches func([]byte) bool) bool {
+	in := func(data []byte) bool {
+		if found := matches(data); found || !hasEscapes(data) {
+			return found
+		}
+		f.unescaped = appendUnescaped(f.unescaped[:0], data)
+		return matches(f.unescaped)
+	}
 	if in(r.Value().Shown()) || in(r.Key().Shown()) {
 		return true
 	}
@@ -116,60 +156,5 @@ func (r *View) anyPartMatches(in func([]byte) bool) bool {
 			return true
 		}
 	}
-	return false
-}
-
-func (f *Field) inEncoded(re *regexp.Regexp) bool {
-	return !bytes.Equal(f.Shown(), f.Raw) && re.Match(f.Raw)
-}
-
-// Text is plain text to search for, ignoring letter case.
-type Text struct {
-	// Regex finds the text, also where JSON has written a letter as \u00fc.
-	Regex  *regexp.Regexp
-	lower  []byte // the text if it is ASCII, which is found 20 times faster without Regex
-	folded []byte
-}
-
-// NewText returns nil for no text. Bytes that are not UTF-8 match any such byte.
-func NewText(text string) *Text {
-	if text == "" {
-		return nil
-	}
-	t, expr := &Text{lower: appendLower(nil, []byte(text))}, []string{"(?i)"}
-	for _, r := range text {
-		if r < utf8.RuneSelf {
-			expr = append(expr, regexp.QuoteMeta(string(r)))
-			continue
-		}
-		t.lower = nil
-		expr = append(expr, "(?:", string(r), "|", escaped(unicode.ToLower(r)), "|", escaped(unicode.ToUpper(r)), ")")
-	}
-	t.Regex = regexp.MustCompile(strings.Join(expr, ""))
-	return t
-}
-
-func escaped(r rune) (expr string) {
-	for _, unit := range utf16.AppendRune(nil, r) {
-		expr += fmt.Sprintf(`\\u%04x`, unit)
-	}
-	return expr
-}
-
-func (t *Text) occursIn(data []byte) bool {
-	if t.lower == nil {
-		return t.Regex.Match(data)
-	}
-	t.folded = appendLower(t.folded[:0], data)
-	return bytes.Contains(t.folded, t.lower)
-}
-
-func appendLower(b, text []byte) []byte {
-	b = append(b, text...)
-	for i, c := range b {
-		if c-'A' < 26 {
-			b[i] = c + 'a' - 'A'
-		}
-	}
-	return b
+	return r.Value().opaqueMatches(in) || r.Key().opaqueMatches(in)
 }

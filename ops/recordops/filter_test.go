@@ -38,7 +38,7 @@ func TestConditionsCompareFields(t *testing.T) {
 		},
 	} {
 		for _, text := range texts {
-			where, err := ParseConditions(text)
+			where, err := ParseConditions(text, searchTime)
 			if f := (Filter{Where: where}); err != nil || f.Wants(t.Context(), nil)(r) != want {
 				t.Errorf("%s: want %v; %v", text, want, err)
 			}
@@ -47,7 +47,7 @@ func TestConditionsCompareFields(t *testing.T) {
 	for _, text := range []string{
 		`status`, `status =`, `= 1`, `a => 1`, `a = b c`, `a = 1 and`, `a = 1 or b = 2`, `a = "b`, `a..b = 1`, `a = 'b'`,
 	} {
-		if _, err := ParseConditions(text); err == nil {
+		if _, err := ParseConditions(text, searchTime); err == nil {
 			t.Errorf("%s was accepted", text)
 		}
 	}
@@ -67,8 +67,8 @@ func TestKeysAreExactAndTextIsPlain(t *testing.T) {
 		7: {},
 		8: {Key: []byte("\x02x"), Headers: []kgo.RecordHeader{{Key: "__key_schema_id", Value: []byte{0, 0, 0, 0, 4}}}},
 	}
-	where, _ := ParseConditions("total < 2")
-	byKey, _ := ParseConditions("@key ~ customer")
+	where, _ := ParseConditions("total < 2", searchTime)
+	byKey, _ := ParseConditions("@key ~ customer", searchTime)
 	for i, x := range []struct {
 		f    Filter
 		want string
@@ -156,7 +156,7 @@ func FuzzFields(f *testing.F) {
 		f.Add(s, `a != 1`)
 	}
 	f.Fuzz(func(t *testing.T, data []byte, text string) {
-		where, _ := ParseConditions(text)
+		where, _ := ParseConditions(text, searchTime)
 		_, _ = ParsePaths(text)
 		for _, filter := range []Filter{{Where: where}, {Text: NewText(text)}, {Key: NewKey(text)}} {
 			filter.Wants(t.Context(), nil)(&kgo.Record{Key: data, Value: data})
@@ -186,7 +186,7 @@ func TestAFieldThatNoRecordHasIsNamed(t *testing.T) {
 		"status = open and id = 1": "", "note = 1": "", "status = open and ID > 1 and ID < 9": "the field ID",
 		"value.id = 1": "@header.NAME for a header",
 	} {
-		where, err := ParseConditions(text)
+		where, err := ParseConditions(text, searchTime)
 		f := Filter{Where: where}
 		if err != nil || f.MissingFields() != "" {
 			t.Fatalf("%s, before any record: %q, %v", text, f.MissingFields(), err)

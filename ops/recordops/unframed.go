@@ -56,7 +56,8 @@ func (u *Unframed) decode(f *Field) {
 	if f.Raw == nil || f.JSON != nil || f.Err != nil {
 		return
 	}
-	doc, err := u.by.schema.Decode(schema.Payload{Message: u.path, Bytes: f.Raw})
+	f.payload = schema.Payload{Message: u.path, Bytes: f.Raw}
+	doc, err := u.by.schema.Decode(f.payload)
 	if err != nil {
 		f.Err = fmt.Errorf("not a valid %s message: %w", u.by.message, err)
 		return

@@ -7,6 +7,8 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/karstlog/karst/schema"
@@ -28,8 +30,13 @@ type fault = *jsontree.Fault
 // Decode prints Avro's JSON encoding, with two changes that Encode accepts: a decimal is a string
 // such as "1.50", and a union's value is not wrapped in its branch name unless it would be
 // ambiguous.
-func (s *parsed) Decode(p schema.Payload) ([]byte, error) {
-	d := decoder{print: true, out: make([]byte, 0, 64+2*len(p.Bytes))}
+func (s *parsed) Decode(p schema.Payload) ([]byte, error) { return s.decode(p, false) }
+
+// DecodeTimes implements schema.Timed. It treats a local timestamp as UTC.
+func (s *parsed) DecodeTimes(p schema.Payload) ([]byte, error) { return s.decode(p, true) }
+
+func (s *parsed) decode(p schema.Payload, times bool) ([]byte, error) {
+	d := decoder{print: true, times: times, out: make([]byte, 0, 64+2*len(p.Bytes))}
 	if err := d.run(s.root, p.Bytes); err != nil {
 		return nil, err
 	}
@@ -45,6 +52,7 @@ func (s *parsed) Validate(p schema.Payload) error {
 type decoder struct {
 	in     []byte // the bytes that are left to decode
 	print  bool   // write JSON to out; false only validates
+	times  bool   // write time types as strings
 	out    []byte
 	maxOut int
 	values int // how many more values are allowed
@@ -169,10 +177,34 @@ func (d *decoder) integer(n *node) fault {
 	if n.kind == kindInt && int64(int32(v)) != v {
 		return jsontree.Faultf("%d is out of range for int", v)
 	}
-	if d.print {
+	if d.times && n.logical != "" {
+		d.out = appendTime(d.out, n, v)
+	} else if d.print {
 		d.out = strconv.AppendInt(d.out, v, 10)
 	}
 	return f
+}
+
+// appendTime appends v as a string if n is a time type, and otherwise as a number.
+func appendTime(out []byte, n *node, v int64) []byte {
+	var t time.Time
+	switch string(n.kind) + " " + strings.TrimPrefix(n.logical, "local-") {
+	case "int date":
+		t = time.Unix(v*int64(day/time.Second), 0)
+	case "long timestamp-millis":
+		t = time.UnixMilli(v)
+	case "long timestamp-micros":
+		t = time.UnixMicro(v)
+	case "long timestamp-nanos":
+		t = time.Unix(0, v)
+	case "int time-millis":
+		return fmt.Appendf(out, `"%dms"`, v)
+	case "long time-micros":
+		return fmt.Appendf(out, `"%dus"`, v)
+	default:
+		return strconv.AppendInt(out, v, 10)
+	}
+	return append(t.UTC().AppendFormat(append(out, '"'), time.RFC3339Nano), '"')
 }
 
 func (d *decoder) float(bits int) fault {
@@ -323,7 +355,7 @@ func (n *node) isAmbiguous(branch *node, json []byte) bool {
 	switch shape := branch.jsonKind(); {
 	case n.shapes[shape] > 1:
 		return true
-	case shape == jsontree.Number:
+	case branch.kind == kindFloat || branch.kind == kindDouble:
 		return json[0] == '"' && n.shapes[jsontree.String] > 0 // "NaN"
 	case branch.kind == kindMap || len(branch.fields) == 1:
 		first, _, _ := bytes.Cut(json[2:], []byte(`"`))

@@ -16,11 +16,8 @@ import (
 )
 
 const (
-	anyName = "google.protobuf.Any"
-	// unknownKey is the JSON key that lists the parts of a record which its schema lacks. Encode
-	// refuses this key, so that nobody loses those parts by editing the JSON and sending it again.
-	unknownKey = "@unknown"
-	maxNotes   = 20
+	anyName  = "google.protobuf.Any"
+	maxNotes = 20
 	// maxGrowth bounds the memory that showing a record takes beyond its own bytes. Two bytes can
 	// be an empty message, which takes messageBytes to hold and is shown with all its fields.
 	maxGrowth    = 64 << 20
@@ -29,7 +26,9 @@ const (
 
 // Decode writes Protobuf's own JSON mapping, with the field names of the schema. It also shows
 // fields that have their zero value, so that a search finds them.
-func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
+func (s *parsed) Decode(p schema.Payload) ([]byte, error) { return s.decode(p, &decodeNotes{}) }
+
+func (s *parsed) decode(p schema.Payload, notes *decodeNotes) (_ []byte, err error) {
 	defer recoverPanic(&err)
 	if p.Pathless != nil && s.RecordName(p.Message) == "" {
 		// Accept the bytes only if they match the first message completely. Otherwise any bytes
@@ -42,7 +41,7 @@ func (s *parsed) Decode(p schema.Payload) (_ []byte, err error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &payloadChecker{types: types, view: &decodeNotes{}}
+	w := &payloadChecker{types: types, view: notes}
 	m, err := w.decode(descriptor, p.Bytes, 0)
 	if err != nil {
 		return nil, err
@@ -69,38 +68,54 @@ func (w *payloadChecker) decode(descriptor protoreflect.MessageDescriptor, b []b
 	if err := (proto.UnmarshalOptions{Resolver: w.types, AllowPartial: true}).Unmarshal(b, m); err != nil {
 		return nil, withoutProtoPrefix(err)
 	}
-	if !w.view.hasAny {
+	if !w.view.hasAny && w.view.visit == nil {
 		return m, nil
 	}
-	return m, w.checkAnys(m, depth)
+	return m, w.walk(m, depth)
 }
 
-// checkAnys checks the content of each Any in m, which protojson would unpack without any limit.
-func (w *payloadChecker) checkAnys(m protoreflect.Message, depth int) error {
-	fields := m.Descriptor().Fields()
+// walk checks the content of each Any in m, which protojson would unpack without any limit. It
+// passes every message to decodeNotes.visit, except for an Any that it has unpacked.
+func (w *payloadChecker) walk(m protoreflect.Message, depth int) error {
 	if m.Descriptor().FullName() == anyName {
+		fields := m.Descriptor().Fields()
 		url, content := m.Get(fields.ByNumber(1)).String(), m.Get(fields.ByNumber(2)).Bytes()
-		t, err := w.types.FindMessageByURL(url)
-		if err != nil {
-			if len(content) > 0 {
-				w.view.note("%s", url)
-			}
-			return nil
+		if t, err := w.types.FindMessageByURL(url); err == nil {
+			return w.unpack(m, t.Descriptor(), depth)
 		}
-		if err := w.view.countGrowth(len(content)); err != nil { // each level copies it
+		if len(content) > 0 {
+			w.view.note("%s", url)
+		}
+	}
+	if w.view.visit != nil {
+		if err := w.view.visit(m); err != nil {
 			return err
 		}
-		_, err = w.decode(t.Descriptor(), content, depth+1)
-		return err
 	}
 	for f, v := range m.Range {
 		for _, child := range children(f, v) {
-			if err := w.checkAnys(child, depth+1); err != nil {
+			if err := w.walk(child, depth+1); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
+}
+
+// unpack decodes the content of an Any, and stores the changes that decodeNotes.visit makes to it.
+func (w *payloadChecker) unpack(m protoreflect.Message, descriptor protoreflect.MessageDescriptor, depth int) error {
+	field := m.Descriptor().Fields().ByNumber(2)
+	content := m.Get(field).Bytes()
+	if err := w.view.countGrowth(len(content)); err != nil { // each level copies it
+		return err
+	}
+	inner, err := w.decode(descriptor, content, depth+1)
+	if err != nil || w.view.visit == nil {
+		return err
+	}
+	content, err = proto.MarshalOptions{AllowPartial: true}.Marshal(inner)
+	m.Set(field, protoreflect.ValueOfBytes(content))
+	return err
 }
 
 // children returns the messages that a field holds.
@@ -137,6 +152,7 @@ type decodeNotes struct {
 	growth  int
 	hasAny  bool
 	unknown []string
+	visit   func(protoreflect.Message) error // optional; it may change the message
 }
 
 func (v *decodeNotes) enter(m protoreflect.MessageDescriptor) error {
@@ -169,7 +185,7 @@ func (v *decodeNotes) note(format string, args ...any) {
 	}
 }
 
-// annotate adds unknownKey to a record's JSON if the JSON leaves out parts of the record.
+// annotate adds schema.UnknownKey to a record's JSON if the JSON leaves out parts of the record.
 func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if len(v.unknown) == 0 {
 		return object, nil
@@ -183,5 +199,5 @@ func (v *decodeNotes) annotate(object []byte) ([]byte, error) {
 	if object = object[:len(object)-1]; len(object) > 1 {
 		object = append(object, ',')
 	}
-	return fmt.Appendf(object, "%q:%s}", unknownKey, notes), err
+	return fmt.Appendf(object, "%q:%s}", schema.UnknownKey, notes), err
 }

@@ -49,6 +49,7 @@ type parsed struct {
 	sent       sentAs
 	messages   func() map[string]message // the messages of all files, by full name
 	types      func() (*dynamicpb.Types, error)
+	defaults   func() defaultedFields
 }
 
 // message is a message's descriptor with its full name and its file.
@@ -77,6 +78,7 @@ func Parse(source schema.Source) (_ schema.Schema, err error) {
 	}
 	s.protocRoot, s.root = s.root, s.origins.positioned(s.root, false)
 	s.messages, s.types = sync.OnceValue(s.index), sync.OnceValues(s.buildTypes)
+	s.defaults = sync.OnceValue(s.findDefaults)
 	return s, nil
 }
 

@@ -37,12 +37,15 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"from the position where reading starts. If the end position is beyond the end of the log, the command "+
 			"waits for it, unless --exit is specified.\n\n"+
 			"Formats (-f): "+formatVerbs+".\n\n"+
-			"The default of 10 records does not apply with -s, -e, -n, -g, --tail, --follow, --key, --text or "+
-			"--where. With -n, the command waits until it has read that many records, unless --exit is specified.\n\n"+
+			"The default of 10 records does not apply with -s, -e, -n, -g, --tail, --follow or a search. "+
+			"With -n, the command waits until it has read that many records, unless --exit is specified.\n\n"+
 			"--key first searches the partition to which the topic's producers send that key, and then the other "+
 			"partitions. The key can be text, a number (matched as an 8-byte integer), or JSON for a key that has a "+
 			"schema.\n\n"+
-			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.PathGrammar+".\n\n"+
+			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.PathGrammar+". Times "+
+			"such as 2026-01-31T14:00Z or -2h and durations such as 90s are compared by value. A record without "+
+			"the field matches no condition, not even !=. To print all records except the matches, including those "+
+			"that lack the field or cannot be decoded, use --invert.\n\n"+
 			"Only committed records are printed. A partition therefore ends where its first open transaction "+
 			"begins, and the command says so. Use --isolation read_uncommitted to read all records.\n\n"+
 			"The command fails if retention or kctl topic trim deletes records before they are read. With --group, "+
@@ -241,7 +244,7 @@ func read(ctx context.Context, l *admin.Client, spans []recordio.Span, out *reco
 		return nil
 	}
 	hint := func(unread int) {
-		out.warnOfMissingFields()
+		out.warnOfMissedRecords()
 		l.Session.Say("%s", out.idleHint(spans, unread))
 	}
 	return recordio.Read(ctx, l, recordio.Reading{Spans: spans, Isolation: q.isolation, Hint: hint},
@@ -385,9 +388,10 @@ type recordOutput struct {
 
 	ctx    context.Context // of the command, for questions to the registry
 	codec  *recordops.Codec
-	causes []string // of failed decodings, as far as they were printed
+	wants  func(*kgo.Record) bool // applies q.filter without allocating a view
+	causes []string               // of failed decodings, as far as they were printed
 
-	missingFields string // the last warning about them
+	warned [2]string // the last warnings of warnOfMissedRecords
 }
 
 func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*recordOutput, error) {
@@ -396,6 +400,7 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 		return nil, err
 	}
 	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}
+	out.wants = out.q.filter.Wants(out.ctx, out.codec)
 	if out.codec.Unframed, err = unframedDecoder(l.Session, c, registry); err != nil {
 		return nil, err
 	}
@@ -425,12 +430,18 @@ func (o *recordOutput) idleHint(spans []recordio.Span, unread int) string {
 	return text
 }
 
-// handleRecord writes a record and says whether more are wanted.
+// handleRecord writes a record if it passes the filter, and says whether more are wanted.
 func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more bool, err error) {
 	view, wanted := o.filterRecord(r)
-	switch {
-	case !wanted:
+	if !wanted {
 		return true, nil
+	}
+	return o.writeRecord(p, r, view)
+}
+
+// writeRecord is handleRecord for a record for which filterRecord has returned view.
+func (o *recordOutput) writeRecord(p *kgo.FetchPartition, r *kgo.Record, view *recordops.View) (more bool, err error) {
+	switch {
 	case view == nil || o.q.metaOnly:
 		o.buf = o.q.write(o.buf[:0], p, r)
 	case o.q.writeJSON != nil:
@@ -447,16 +458,19 @@ func (o *recordOutput) handleRecord(p *kgo.FetchPartition, r *kgo.Record) (more 
 }
 
 type fetchedRecord struct {
-	p *kgo.FetchPartition
-	r *kgo.Record
+	p    *kgo.FetchPartition
+	r    *kgo.Record
+	view *recordops.View
 }
 
-// tail prints the newest records across all partitions. Transaction markers, compaction and --grep
+// tail prints the newest records across all partitions. Transaction markers, compaction and filters
 // leave gaps between offsets, so tail reads further and further back until it has enough records or
 // has read everything.
 func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []recordio.Span, out *recordOutput) error {
 	var found []fetchedRecord
+	unused := out.q.filter
 	for back := int64(q.tail); ; back *= 8 {
+		out.q.filter = unused // each round reads the same records again, which must be counted once
 		all := true
 		var part []recordio.Span
 		for _, sp := range spans {
@@ -467,8 +481,8 @@ func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []record
 		found = found[:0]
 		reading := recordio.Reading{Spans: part, Isolation: q.isolation}
 		err := recordio.Read(ctx, l, reading, func(p *kgo.FetchPartition, r *kgo.Record) (bool, error) {
-			if _, wanted := out.filterRecord(r); wanted {
-				found = append(found, fetchedRecord{p, r})
+			if view, wanted := out.filterRecord(r); wanted {
+				found = append(found, fetchedRecord{p, r, view})
 			}
 			if len(found) > 4*q.tail+1024 {
 				found = newestRecords(found, q.tail)
@@ -483,7 +497,7 @@ func tail(ctx context.Context, l *admin.Client, q consumeOptions, spans []record
 		}
 	}
 	for _, f := range newestRecords(found, q.tail) {
-		if more, err := out.handleRecord(f.p, f.r); err != nil || !more {
+		if more, err := out.writeRecord(f.p, f.r, f.view); err != nil || !more {
 			return errors.Join(err, l.Session.Flush())
 		}
 	}

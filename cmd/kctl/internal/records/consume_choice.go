@@ -4,6 +4,7 @@ import (
 	"context"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/urfave/cli/v2"
@@ -22,7 +23,9 @@ func choiceFlags() []cli.Flag {
 			"(case-insensitive)"},
 		&cli.StringFlag{Name: "where", Usage: "print only records that match `CONDITIONS`, such as 'status = paid " +
 			"and total > 100'"},
-		&cli.StringFlag{Name: "grep", Usage: "print only records whose key or value (after any decoding) matches `REGEX`"},
+		&cli.StringFlag{Name: "grep", Usage: "print only records whose key, value or a header matches `REGEX`"},
+		&cli.BoolFlag{Name: "invert", Usage: "print exactly the records that --key, --text, --where and --grep " +
+			"would omit"},
 		&cli.BoolFlag{
 			Name: "decode",
 			Usage: "decode keys and values that have a schema and print them as JSON (default: enabled on a terminal " +
@@ -35,28 +38,32 @@ func choiceFlags() []cli.Flag {
 // choice says which records are written, and whether they are decoded.
 type choice struct {
 	filter  recordops.Filter // always looks at decoded records
-	grep    *regexp.Regexp
 	decode  bool
 	placing bool // the key decides which partitions are read first
 }
 
 func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 	if g := c.String("grep"); g != "" {
-		if ch.grep, err = regexp.Compile(g); err != nil {
+		if ch.filter.Regex, err = regexp.Compile(g); err != nil {
 			return ch, exit.Usagef("--grep: %s", err)
 		}
 	}
-	if ch.filter.Where, err = recordops.ParseConditions(c.String("where")); err != nil {
+	if ch.filter.Where, err = recordops.ParseConditions(c.String("where"), time.Now()); err != nil {
 		return ch, exit.About("--where", err)
 	}
 	ch.filter.Text = recordops.NewText(c.String("text"))
+	ch.filter.Invert = c.Bool("invert")
 	if c.IsSet("key") {
-		ch.filter.Key, ch.placing = recordops.NewKey(c.String("key")), !c.IsSet("partitions")
+		ch.filter.Key, ch.placing = recordops.NewKey(c.String("key")), !c.IsSet("partitions") && !ch.filter.Invert
+	}
+	if ch.filter.Invert && !ch.filter.IsSet() {
+		return ch, exit.Usagef("--invert requires --key, --text, --where or --grep")
 	}
 	ch.decode = (terminal || c.IsSet("registry") || choosesProto(c)) && c.String("output") != "hex"
 	if c.IsSet("decode") {
 		ch.decode = c.Bool("decode")
 	}
+	ch.filter.DecodedOnly = ch.decode
 	if ch.decode && c.String("output") == "hex" {
 		return ch, exit.Usagef("-o hex shows the raw bytes and cannot be used with --decode")
 	}
@@ -67,17 +74,14 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 // record is to be printed decoded.
 func (o *recordOutput) filterRecord(r *kgo.Record) (view *recordops.View, wanted bool) {
 	q := &o.q.choice
-	if q.decode || q.filter.IsSet() {
-		if view = o.codec.View(o.ctx, r); !q.filter.Match(view) {
-			return nil, false
-		}
-	}
 	if !q.decode {
-		return nil, q.grep == nil || q.grep.Match(r.Key) || q.grep.Match(r.Value)
+		return nil, !q.filter.IsSet() || o.wants(r)
+	}
+	if view = o.codec.View(o.ctx, r); !q.filter.Match(view) {
+		return nil, false
 	}
 	o.warnOfUndecoded(view)
-	shown := view.Decoded()
-	return view, q.grep == nil || q.grep.Match(shown.Key) || q.grep.Match(shown.Value)
+	return view, true
 }
 
 // maxRawNotes limits how many different reasons for undecodable records are printed. Many reasons
@@ -100,20 +104,14 @@ func (o *recordOutput) warnOfUndecoded(view *recordops.View) {
 	}
 }
 
-// warnOfMissedRecords says at the end of a search why the filter may have missed records, if it may
-// have.
+// warnOfMissedRecords says why the filter may have missed records, if it may have. It is called at
+// the end of a search, and when a read without an end begins to wait.
 func (o *recordOutput) warnOfMissedRecords() {
-	if doubt := o.q.filter.Doubt(); doubt != "" {
-		o.s.Warn("%s", doubt)
-	}
-	o.warnOfMissingFields()
-}
-
-// warnOfMissingFields is also for a read without an end, when it begins to wait.
-func (o *recordOutput) warnOfMissingFields() {
-	if text := o.q.filter.MissingFields(); text != "" && text != o.missingFields {
-		o.missingFields = text
-		o.s.Warn("%s", text)
+	for i, text := range []string{o.q.filter.Doubt(), o.q.filter.MissingFields()} {
+		if text != "" && text != o.warned[i] {
+			o.warned[i] = text
+			o.s.Warn("%s", text)
+		}
 	}
 }
 
