@@ -2,6 +2,7 @@ package metadata
 
 import (
 	"cmp"
+	"encoding/binary"
 	"fmt"
 	"iter"
 	"slices"
@@ -64,16 +65,18 @@ type Txn struct {
 	// used up. Otherwise it is -1.
 	NextProducerID int64
 	State          TxnState
-	TimeoutMillis  int32
-	Partitions     []TxnPartition // sorted; of the open transaction, or of the one whose markers are written
-	StartedMillis  int64          // when the first partition was added; -1 without an open transaction
-	UpdatedMillis  int64          // wall clock at the last change
 	// Version is the transaction protocol of the client that began the transaction: 2 when its epoch goes up with each
 	// transaction (KIP-890), else 0.
-	Version int8
+	Version       int8
+	TimeoutMillis int32
+	Partitions    []TxnPartition // sorted; of the open transaction, or of the one whose markers are written
+	StartedMillis int64          // when the first partition was added; -1 without an open transaction
+	UpdatedMillis int64          // wall clock at the last change
 	// Revision increases with every change except adding partitions to an open transaction. Commands decided on an older revision are
 	// refused.
 	Revision uint64
+
+	checksum uint64 // the value of sum, set when the Txn is stored in an image
 }
 
 // Has reports whether a partition is in the transaction.
@@ -220,10 +223,11 @@ func (im *Image) replaceTxn(old, next *Txn) (Delta, error) {
 		im.busyTxns = radix.Without(im.busyTxns, []byte(old.ID))
 	}
 	if old != nil {
-		im.checksum ^= old.sum()
+		im.checksum ^= old.checksum
 	}
 	if next != nil {
-		im.checksum ^= next.sum()
+		next.checksum = next.sum()
+		im.checksum ^= next.checksum
 	}
 	return Delta{Txns: true}, nil
 }
@@ -275,12 +279,19 @@ func (im *Image) addToTxn(c AddToTxn) (Delta, error) {
 	return im.replaceTxn(old, &next)
 }
 
-// union returns the partitions of both lists, sorted. The first list must be sorted, and is not
-// modified.
+// union returns the partitions of both lists, sorted, and modifies neither list. The first list must
+// be sorted. It is copied in runs and not sorted again, because a producer may add its partitions one
+// at a time.
 func union(sorted, more []TxnPartition) []TxnPartition {
-	out := append(slices.Clip(sorted), more...)
-	slices.SortFunc(out, comparePartition)
-	return slices.Compact(out)
+	out := slices.Grow([]TxnPartition(nil), len(sorted)+len(more))
+	for _, p := range slices.Compact(slices.SortedFunc(slices.Values(more), comparePartition)) {
+		i, found := slices.BinarySearchFunc(sorted, p, comparePartition)
+		out, sorted = append(out, sorted[:i]...), sorted[i:]
+		if !found {
+			out = append(out, p)
+		}
+	}
+	return append(out, sorted...)
 }
 
 func (im *Image) prepareTxn(c PrepareTxn) (Delta, error) {
@@ -354,15 +365,27 @@ func (t *Txn) sum() uint64 {
 	h.addInt(6, t.NextProducerID)
 	h.addInt(7, int64(t.State))
 	h.addInt(8, int64(t.TimeoutMillis))
-	for _, p := range t.Partitions {
-		h.addUUID(9, p.Topic)
-		h.addWord(uint64(uint32(p.Partition)))
-	}
+	h = h.withTxnPartitions(9, t.Partitions)
 	h.addInt(10, t.StartedMillis)
 	h.addInt(11, t.UpdatedMillis)
 	h.addUint(12, t.Revision)
 	h.addInt(13, int64(t.Version))
 	return h.sum()
+}
+
+// withTxnPartitions adds each topic as addUUID would, and then the partition. Every addition to a
+// transaction hashes the whole list, so the loop avoids calls and copies.
+func (h hasher) withTxnPartitions(n uint64, ps []TxnPartition) hasher {
+	for i := range ps {
+		p := &ps[i]
+		if high, low := binary.BigEndian.Uint64(p.Topic[:8]), binary.BigEndian.Uint64(p.Topic[8:]); high|low != 0 {
+			h.addWord(n)
+			h.addWord(high)
+			h.addWord(low)
+		}
+		h.addWord(uint64(uint32(p.Partition)))
+	}
+	return h
 }
 
 // sameTxns reports whether two images have the same transactional ids in the same states.
@@ -371,7 +394,7 @@ func sameTxns(a, b *Image) bool {
 		return false
 	}
 	for t := range a.Txns() {
-		if o, ok := b.Txn(t.ID); !ok || o != t && o.sum() != t.sum() {
+		if o, ok := b.Txn(t.ID); !ok || o.checksum != t.checksum {
 			return false
 		}
 	}

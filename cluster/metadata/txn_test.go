@@ -3,6 +3,8 @@ package metadata
 import (
 	"bytes"
 	"errors"
+	"slices"
+	"strconv"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -141,6 +143,66 @@ func TestAddingPartitionsTwiceChangesNothing(t *testing.T) {
 			r.Fatalf("%d partitions, want %d", len(x.Partitions), len(all))
 		}
 	})
+}
+
+// scatteredPartition returns the ith of up to 100,000 partitions of three topics, in no sorted order.
+func scatteredPartition(i int) TxnPartition {
+	return TxnPartition{uuid.UUID{byte(1 + i%3)}, int32(i * 7919 % MaxTxnPartitions)}
+}
+
+// Brokers of different releases compare their checksums. The expected values are those of 0.8.0.
+func TestChecksumsOfAGrowingTransactionAreFrozen(t *testing.T) {
+	im, history := Empty(), newHasher(0)
+	apply := func(c Command) {
+		t.Helper()
+		var err error
+		if im, _, err = im.Apply(im.Index()+1, c); err != nil {
+			t.Fatal(err)
+		}
+		history.addWord(im.Checksum())
+	}
+	revision := func() uint64 { x, _ := im.Txn("x"); return x.Revision }
+	apply(InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
+	for i := range 200 {
+		add := AddToTxn{ID: "x", Revision: revision(), Version: 2, NowMillis: int64(i)}
+		for j := range i % 5 { // none, one or several, with duplicates and partitions that it already has
+			add.Partitions = append(add.Partitions, scatteredPartition(i+j*j%4*3))
+		}
+		before, _ := im.Txn("x")
+		earlier, sent := slices.Clone(before.Partitions), slices.Clone(add.Partitions)
+		apply(add)
+		if !slices.Equal(before.Partitions, earlier) || !slices.Equal(add.Partitions, sent) {
+			t.Fatalf("addition %d has modified the previous image or the command", i)
+		}
+		if i == 100 {
+			im = throughSnapshot(t, im)
+		}
+	}
+	apply(PrepareTxn{ID: "x", Revision: revision(), Commit: true, Epoch: 1, NextProducerID: -1})
+	apply(CompleteTxn{ID: "x", Revision: revision()})
+	const wantHistory, wantLast = 0x5a6df832cdd76280, 0xf946425137cd68ac
+	if history.sum() != wantHistory || im.Checksum() != wantLast {
+		t.Errorf("the checksums hash to %#x, and the last one is %#x", uint64(history), im.Checksum())
+	}
+}
+
+// BenchmarkAddToTxn measures a transaction to which partitions are added one at a time.
+func BenchmarkAddToTxn(b *testing.B) {
+	for _, size := range []int{500, 5000} {
+		b.Run(strconv.Itoa(size), func(b *testing.B) {
+			for b.Loop() {
+				im, _, err := Empty().Apply(1, InitTxn{ID: "x", ProducerID: 1, TimeoutMillis: 1})
+				for i := 0; i < size && err == nil; i++ {
+					x, _ := im.Txn("x")
+					add := AddToTxn{ID: "x", Revision: x.Revision, Partitions: []TxnPartition{scatteredPartition(i)}}
+					im, _, err = im.Apply(im.Index()+1, add)
+				}
+				if err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }
 
 func FuzzTxnSnapshot(f *testing.F) {
