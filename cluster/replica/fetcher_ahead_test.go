@@ -183,6 +183,33 @@ func TestReceiverAcknowledgesOnlyIfTheWriteCannotBlock(t *testing.T) {
 	}
 }
 
+// Preparing a partition can truncate its log, which would delay the responses of all other partitions.
+func TestReceiverPreparesNoPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := followsAhead(t)
+		for _, name := range []string{"u", "v"} { // the sender blocks in writing the request for u
+			l.apply(metadata.CreateTopic{ID: newID(), Name: name, Partitions: [][]metadata.BrokerID{{2, 1}}})
+			synctest.Wait()
+		}
+		d := l.fetchers.mu.of[l.get("v", 0)]
+		here, there := net.Pipe()
+		defer func() { _ = here.Close() }()
+		go func() { _, _ = io.Copy(io.Discard, there) }()
+		l.drained.Store(true)
+		receiver := &session{f: d.f, main: fetchLane{conn: followerConn{here, &l.drained}}}
+		if err := receiver.sendIfNonBlocking(); err != nil {
+			t.Fatal(err)
+		}
+		if d.machine.Phase() != partition.Preparing {
+			t.Error("the receiver has prepared the partition")
+		}
+		l.discardRequests()
+		if d.machine.Phase() == partition.Preparing {
+			t.Error("the sender has not prepared the partition")
+		}
+	})
+}
+
 // A follower appends only what continues its log, whatever is lost or overtaken in flight.
 func TestFollowerBeginsANewRunAfterAGap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

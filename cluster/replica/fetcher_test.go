@@ -220,7 +220,7 @@ func TestFollowerDoesNotAllocateForAFetch(t *testing.T) {
 	allocations := testing.AllocsPerRun(100, func() {
 		d.f.refetch(d)
 		s.main.req.Topics = s.main.req.Topics[:0]
-		if !s.buildRequest() {
+		if !s.buildRequest(true) {
 			t.Fatal("the request is empty")
 		}
 		res.Position = protocol.FetchPosition{Run: s.main.req.Topics[0].Partitions[0].Grant.Run, From: 10}

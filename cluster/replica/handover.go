@@ -101,23 +101,24 @@ func (p *Partition) advanceHandover(h *pendingHandover) (done bool) {
 }
 
 // appendAfterHold waits until the hold ends, and then appends the batch unless the leadership that
-// r describes has ended. It blocks the connection's later requests, which keeps them in order. If
-// the hold is extended, it gives up after o.Deadline.
+// r describes has ended. It blocks the connection's later requests, which keeps them in order. It
+// rejects the batch if the hold lasts beyond o.Deadline.
 func (p *Partition) appendAfterHold(r *role, b batch.Batch, o AppendOptions) (Appended, error) {
 	if o.Wakes != nil { // the handover may be waiting for this request's earlier batches
 		o.Wakes.Fire()
 	}
-	for waited := false; ; waited = true {
+	for {
 		left, changed, err := p.checkHold(r)
+		timeout := o.Deadline.Sub(p.env.mono())
 		switch {
 		case err != nil:
 			return Appended{}, err
 		case left == 0:
 			return p.AppendIn(r.meta.LeaderEpoch, b, o)
-		case waited && !p.env.mono().Before(o.Deadline):
+		case timeout <= 0:
 			return Appended{}, r.unconfirmedError()
 		}
-		tick.Sleep(changed, left)
+		tick.Sleep(changed, min(left, timeout))
 	}
 }
 

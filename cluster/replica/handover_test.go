@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/karstlog/karst/cluster/controller"
@@ -108,6 +109,19 @@ func TestReleaseKeepsTheHoldOfAConcurrentChange(t *testing.T) {
 	if left, _, _ := b.checkHold(b.role.Load()); left != 0 {
 		t.Errorf("writes are held for %s after the last release", left)
 	}
+}
+
+func TestHeldWriteIsRejectedAtItsDeadline(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		b, began := newHandoverBench(t, vfs.NewMem(1)), time.Now()
+		b.env.mono = func() time.Time { return testTime.Add(time.Since(began)) }
+		b.advanceHandover(&b.pending)
+		const timeout = partition.HoldLimit / 4
+		_, err := b.Append(records(t, 1, 10), AppendOptions{Acks: 1, Now: testTime, Deadline: testTime.Add(timeout)})
+		if waited := time.Since(began); err == nil || waited != timeout || b.log.End() != 0 {
+			t.Errorf("got %v after %s, want an error after %s", err, waited, timeout)
+		}
+	})
 }
 
 func TestHeldWriteIsAppendedOnlyIfTheLeaderStays(t *testing.T) {

@@ -29,9 +29,9 @@ type AppendOptions struct {
 	Acks    int16     // -1 all, 1 leader, 0 none: with -1 the ISR must be large enough
 	Now     time.Time // wall clock, once per request
 	Records int       // number of records in the batch, for the topic's metrics
-	// Deadline is until when the append may wait for an unconfirmed leadership to be confirmed.
-	// With the zero value it is refused at once. Handlers of the cluster port must not wait, and
-	// leave it zero.
+	// Deadline is until when the append may wait for a handover to end, or for an unconfirmed
+	// leadership to be confirmed. With the zero value it is rejected immediately. Handlers of the
+	// cluster port must not wait, and leave it zero.
 	Deadline time.Time
 	// Guard is set for the first batch of a transaction. It is the producer's state from before the
 	// coordinator was asked to verify the transaction.
