@@ -163,10 +163,12 @@ type controllerTerm struct {
 	leaderless               bool      // some partition may need an election by the logs
 	recoverableSince         map[controller.Partition]time.Time
 	recovering, balancing    atomic.Bool
-	fencing                  atomic.Bool     // fence is running
 	repairFailed             bool            // the changes of a repair may not have been applied
 	avoided                  controller.View // the last view in which avoidImpaired had nothing to do
 	balanced                 bool            // the balancer has taken a step since balancing was switched on
+
+	// fencing is nil unless fence is running. The channel is closed when it has finished.
+	fencing atomic.Pointer[chan struct{}]
 
 	// These channels have capacity 1, and pass work to runPlannedChanges.
 	plannedRepairs     chan struct{}

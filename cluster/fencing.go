@@ -44,15 +44,17 @@ func (t *controllerTerm) runFailureDetector(ctx context.Context) {
 // checkLiveness fences dead brokers and pings silent ones, both in the background. It reports
 // whether any broker is dead or silent.
 func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
-	busy := t.fencing.Load() // read before the image, which then includes the last fence
+	busy := t.fencing.Load() != nil // read before the image, which then includes the last fence
 	now := t.mono()
 	brokers := t.quorum.Image().Brokers()
 	self := metadata.Member{Broker: t.log.self, Incarnation: t.member.Incarnation()}
 	dead := t.liveness.checkBrokers(now, brokers, self)
 	if len(dead) > 0 && !busy { // otherwise a later check repeats the verdicts that still hold
-		t.fencing.Store(true)
+		done := make(chan struct{})
+		t.fencing.Store(&done)
 		t.work.Go(func() {
-			defer t.fencing.Store(false)
+			defer close(done)
+			defer t.fencing.Store(nil)
 			for _, group := range t.log.view().FenceGroups(dead) {
 				t.fence(ctx, group)
 			}
@@ -66,21 +68,34 @@ func (t *controllerTerm) checkLiveness(ctx context.Context) (suspect bool) {
 func (t *controllerTerm) fence(ctx context.Context, dead []controller.Verdict) {
 	fences, rest := t.log.view().FenceAll(dead)
 	var cmds []metadata.Command
+	var details [][]any // for the log, as of the time of the decision
 	for _, c := range fences {
 		verdict := dead[slices.IndexFunc(dead, func(v controller.Verdict) bool { return v.Member.Broker == c.ID })]
-		t.logger.Warn("broker is fenced", "broker", c.ID, "reason", string(verdict.Reason),
-			"silence", t.liveness.silentFor(verdict.Member, t.mono()).String(), "partitions", len(c.Changes)+len(rest))
-		t.metrics.fenced.Inc()
-		cmds = append(cmds, c)
+		cmds, details = append(cmds, c), append(details, []any{
+			"broker", c.ID, "reason", string(verdict.Reason),
+			"silence", t.liveness.silentFor(verdict.Member, t.mono()).String(), "partitions", len(c.Changes) + len(rest),
+		})
 	}
-	t.proposeInTerm(ctx, append(cmds, alterCommands(rest)...))
+	submit := func(ctx context.Context, cmds []metadata.Command) []error {
+		errs := t.quorum.ProposeEach(ctx, cmds)
+		for i := range fences {
+			if errs[i] == nil {
+				t.logger.Warn("broker is fenced", details[i]...)
+				t.metrics.fenced.Inc()
+			}
+		}
+		return errs
+	}
+	t.proposeAndReport(ctx, append(cmds, alterCommands(rest)...), submit)
 }
 
 // awaitFencing waits until no fence is in progress. The changes for a rack can span several log
 // entries, and a repair between two of them would propose all the remaining ones again.
 func (t *controllerTerm) awaitFencing(ctx context.Context) {
-	for t.fencing.Load() {
-		if !tick.Sleep(ctx.Done(), retryPause) {
+	for done := t.fencing.Load(); done != nil; done = t.fencing.Load() {
+		select {
+		case <-*done:
+		case <-ctx.Done():
 			return
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/controller"
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 )
@@ -112,6 +113,35 @@ func TestPausedControllerFencesNoBroker(t *testing.T) {
 		r.hear(5*time.Second, 2, 3)
 		if fenced(r.Image(), 2) || fenced(r.Image(), 3) {
 			t.Error("a healthy broker is fenced")
+		}
+	})
+}
+
+// fenceLines is a log handler that counts the lines which report a fenced broker.
+type fenceLines struct {
+	slog.Handler
+	count *atomic.Int32
+}
+
+func (fenceLines) Enabled(context.Context, slog.Level) bool { return true }
+
+func (h fenceLines) Handle(_ context.Context, r slog.Record) error {
+	if r.Message == "broker is fenced" {
+		h.count.Add(1)
+	}
+	return nil
+}
+
+func TestOnlyAnAppliedFenceIsLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		lines := fenceLines{slog.DiscardHandler, new(atomic.Int32)}
+		r := registered(t, "", Options{Peers: hungPeers{}, Logger: slog.New(lines)}).withFollowers(t, "ab", all...)
+		dead := []controller.Verdict{{Member: metadata.Member{Broker: 3, Incarnation: life(3, 1)}}}
+		for want, term := range []uint64{r.quorum.Term() - 1, r.quorum.Term()} { // the first term has ended
+			newControllerTerm(r.loop, term, new(sync.WaitGroup)).fence(t.Context(), dead)
+			if got := int(lines.count.Load()); got != want || fenced(r.Image(), 3) != (want == 1) {
+				t.Errorf("term %d: %d log lines, want %d; fenced: %t", term, got, want, fenced(r.Image(), 3))
+			}
 		}
 	})
 }
