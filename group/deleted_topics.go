@@ -3,10 +3,11 @@ package group
 import (
 	"slices"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/uuid"
 )
 
-// OffsetsIn returns the committed offsets that were stored with a topic's id, and the producers whose
+// OffsetsIn returns the committed offsets that have a topic's id, and the producers whose
 // open transactions have further offsets in the topic. writing says that more are not committed yet.
 func (g *Group) OffsetsIn(name string, id uuid.UUID) (offsets []CommittedOffset, producers []int64, writing bool) {
 	for _, tp := range g.AppendCommitted(nil, name) {
@@ -27,6 +28,17 @@ func (g *Group) OffsetsIn(name string, id uuid.UUID) (offsets []CommittedOffset,
 		writing = writing || slices.ContainsFunc(f.records, inTopic)
 	}
 	return offsets, producers, writing
+}
+
+// OffsetsStoredByName returns the committed offsets in t whose records have no topic id. After a load,
+// they would appear to belong to any topic of that name.
+func (g *Group) OffsetsStoredByName(t *metadata.Topic) (offsets []CommittedOffset) {
+	for _, tp := range g.AppendCommitted(nil, t.Name) {
+		if o, _ := g.Offset(t.Name, tp.Partition); o.IsOf(t) && !o.storesTopicID() {
+			offsets = append(offsets, CommittedOffset{tp, o})
+		}
+	}
+	return offsets
 }
 
 // RestoreOffsets stores the offsets that a group had in a deleted topic, for the topic that restores

@@ -51,7 +51,7 @@ func (g *Group) MarkLongLived(now Now, term Term) Decision {
 	inFlight := g.writes.partitionsInFlight()
 	for tp, packed := range g.commit.all() {
 		o := CommittedOffset{tp, packed.unpack()}
-		if o.LongLived || o.Copied || o.TopicID.IsZero() { // tagged fields need a topic id
+		if o.LongLived || o.Copied || !o.storesTopicID() { // tagged fields need a topic id
 			continue
 		}
 		if !inFlight[tp] && !g.Unstable(tp.Topic, tp.Partition) { // otherwise it would undo a commit

@@ -19,7 +19,7 @@ type Offset struct {
 	Metadata    string
 	CommitTime  int64     // milliseconds since 1970
 	ExpireTime  int64     // milliseconds since 1970 if the client asked for a retention of its own, else -1
-	TopicID     uuid.UUID // zero: not known
+	TopicID     uuid.UUID // zero: not known; see also storesTopicID
 	// UnseenEpoch is set when LeaderEpoch is missing or may be too low. It is a leader epoch from
 	// which on the group has read no record, or 0 if that is unknown. Kafka has no such field.
 	UnseenEpoch int32
@@ -42,6 +42,11 @@ type Offset struct {
 func (o *Offset) IsOf(t *metadata.Topic) bool {
 	return o.TopicID.IsZero() || t != nil && o.TopicID == t.ID
 }
+
+// storesTopicID reports whether the offset's record has the topic id, and therefore tagged fields. The
+// record version with an expiry time has neither, so the id of such an offset is known only until the
+// group is loaded again.
+func (o *Offset) storesTopicID() bool { return !o.TopicID.IsZero() && o.ExpireTime < 0 }
 
 // Origin says how an offset came about, or is 0 after an ordinary commit. The values are stored.
 type Origin int8
@@ -165,9 +170,8 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 			Missed: g.missedAfter(o, s.now.Wall), Origin: r.origin, LongLived: longLived, Committer: committer,
 		}
 		if retention >= 0 {
-			// The record version with an expiry time has no leader epoch or topic id. Clients that set an expiry send
-			// neither.
-			v.ExpireTime, v.LeaderEpoch, v.TopicID, v.UnseenEpoch = s.now.Wall+retention.Milliseconds(), -1, uuid.UUID{}, 0
+			// The record version with an expiry time has no leader epoch. Clients that set an expiry send none.
+			v.ExpireTime, v.LeaderEpoch, v.UnseenEpoch = s.now.Wall+retention.Milliseconds(), -1, 0
 		}
 		f.offsets = append(f.offsets, TopicPartition{o.Topic, o.Partition})
 		rs = append(rs, &OffsetRecord{Group: g.id, Topic: o.Topic, Partition: o.Partition, Offset: v})
@@ -186,7 +190,7 @@ func (g *Group) commitRecords(s *step, r *Commit) (*pendingWrite, []Record) {
 		}
 		g.active.commit(s.now.Wall)
 	}
-	if first := rs[0].(*OffsetRecord); !first.Offset.TopicID.IsZero() {
+	if first := rs[0].(*OffsetRecord); first.Offset.storesTopicID() {
 		first.Activity = g.active.toStore()
 	}
 	return f, rs

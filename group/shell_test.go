@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/karstlog/karst/internal/uuid"
 )
 
 // shell drives one group as group/coordinator does, with a log in memory. Records go through their bytes on the way.
@@ -89,6 +91,11 @@ func throughBytes(t *testing.T, r Record) Record {
 	back, err := DecodeRecord(AppendKey(nil, r), value)
 	if err != nil {
 		t.Fatal(err)
+	}
+	if o, ok := r.(*OffsetRecord); ok && o.Offset != nil && !o.Offset.storesTopicID() {
+		stored, offset := *o, *o.Offset
+		offset.TopicID = uuid.UUID{}
+		stored.Offset, r = &offset, &stored
 	}
 	if d := cmp.Diff(r, back, cmp.Comparer(func(a, b []byte) bool { return string(a) == string(b) })); d != "" {
 		t.Fatalf("a record changes when it is stored (-want +got):\n%s", d)

@@ -157,8 +157,12 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		topic(p.Name)
 	}
 	s.expiring = expiringOffsets(g, term, retention)
+	var t *metadata.Topic // cached like last
 	g.Progress(func(o group.CommittedOffset) {
-		if slices.Contains(former, o.Topic) {
+		if t == nil || t.Name != o.Topic {
+			t, _ = im.Topic(o.Topic)
+		}
+		if t == nil || !o.IsOf(t) || slices.Contains(former, o.Topic) {
 			return
 		}
 		topic(o.Topic).setCommitted(o.Partition, o.Offset.Offset)
@@ -167,9 +171,7 @@ func (m *Model) readGroup(g *group.Group, im *metadata.Image, members []Member) 
 		if unseen == 0 {
 			return
 		}
-		t, ok := im.Topic(o.Topic)
-		if ok && uint(o.Partition) < uint(len(t.Partitions)) &&
-			int32(t.Partitions[o.Partition].LeaderEpoch) >= unseen {
+		if uint(o.Partition) < uint(len(t.Partitions)) && int32(t.Partitions[o.Partition].LeaderEpoch) >= unseen {
 			if s.earlier == nil { // after a restart, that is true of all offsets of an idle group
 				s.earlier = make([]group.CommittedOffset, 0, len(t.Partitions))
 			}

@@ -22,6 +22,10 @@ import (
 // first they are saved with the topic's retained logs, for an undelete. Meanwhile their topic id
 // hides them from clients (see Current). If the coordinator fails in between, the next one finds the
 // offsets and saves them.
+//
+// All this happens in the background, when clients may already commit offsets in a new topic of the
+// same name. Those commits are recognized by their topic id, which every offset has in memory unless
+// it was loaded from a record without one.
 
 // deletedTopic is a topic whose offsets have not all been saved yet.
 type deletedTopic struct {
@@ -62,7 +66,7 @@ func (c *Coordinator) topicsDeleted(topics []*metadata.Topic) {
 	withoutID := map[uuid.UUID][]*wire.PbRetainedOffset{}
 	c.dropOffsets(func(g *group.Group) (gone []group.CommittedOffset) {
 		for _, t := range topics {
-			offsets, _, _ := g.OffsetsIn(t.Name, uuid.UUID{})
+			offsets := g.OffsetsStoredByName(t)
 			gone, withoutID[t.ID] = append(gone, offsets...), appendRetained(withoutID[t.ID], g.ID(), offsets)
 		}
 		return gone

@@ -34,21 +34,24 @@ func (c *Coordinator) followMetadata(ctx context.Context, wg *sync.WaitGroup) er
 			return fmt.Errorf("failed to read cluster metadata updates: %w", err)
 		}
 		var deleted, grown []*metadata.Topic
+		shardsChanged := false
 		for _, t := range delta.Topics {
 			switch {
 			case t.Name == Topic:
 				topic, _ = im.Topic(Topic) // a restore replaces it, which makes two changes
-				c.reconcileShards(ctx, wg, topic)
+				shardsChanged = true
 			case t.Before != nil && t.After == nil:
 				deleted = append(deleted, t.Before)
 			case t.Before != nil && len(t.After.Partitions) > len(t.Before.Partitions):
 				grown = append(grown, t.Before)
 			}
 		}
-		if c.lacksLog(topic) {
+		// A new shard may load offsets without a topic id that belong to a recreated topic, so the
+		// deletions come first. The shard looks for deleted topics itself.
+		c.topicsDeleted(deleted)
+		if shardsChanged || c.lacksLog(topic) {
 			c.reconcileShards(ctx, wg, topic)
 		}
-		c.topicsDeleted(deleted)
 		if len(grown) > 0 {
 			for _, s := range *c.shards.Load() {
 				s.followTopics(grown)

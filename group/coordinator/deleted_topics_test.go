@@ -1,0 +1,76 @@
+package coordinator
+
+import (
+	"testing"
+	"time"
+
+	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/uuid"
+	"github.com/karstlog/karst/test/logkit"
+)
+
+// The coordinator handles a deletion in the background, so clients may already be using a new topic
+// of the same name.
+func TestLateRemovalOfOffsetsSparesTheRecreatedTopic(t *testing.T) {
+	for name, retention := range map[string]time.Duration{"stored with the topic id": -1, "stored by name": time.Hour} {
+		t.Run(name, func(t *testing.T) {
+			r := newRig(t, rigOptions{durable: true})
+			r.active()
+			begin := func(id string, topic uuid.UUID, offset int64) chan answer {
+				c, end := commit(offset), r.log().End()
+				c.Retention, c.Offsets[0].TopicID = retention, topic
+				answered := r.begin(id, c)
+				r.eventually("the commit is appended", func() bool { return r.log().End() > end })
+				return answered
+			}
+			finish := func(calls ...chan answer) {
+				r.sync()
+				for _, call := range calls {
+					if err := r.wait(call).err; err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			old, _ := r.im.Topic("t")
+			finish(begin("idle", old.ID, 1), begin("committed", old.ID, 1), begin("committing", old.ID, 1))
+
+			r.im = logkit.Apply(t, r.im, r.set, metadata.DeleteTopic{ID: old.ID}).Image // unknown to the coordinator
+			recreated := r.topic("t", 1, nil)
+			finish(begin("committed", recreated, 2))
+			inFlight := []chan answer{begin("committing", recreated, 2), begin("late", old.ID, 1)}
+			r.topicsDeleted([]*metadata.Topic{old})
+			finish(inFlight...)
+
+			r.eventually("the deleted topic's offset is removed", func() bool { r.sync(); return r.offset("idle") == -1 })
+			for _, id := range []string{"committed", "committing"} {
+				if got := r.offset(id); got != 2 {
+					t.Errorf("group %s has the offset %d in the new topic, want 2", id, got)
+				}
+			}
+			if !t.Failed() {
+				r.eventually("the late offset is removed", func() bool { r.sync(); return r.offset("late") == -1 })
+			}
+		})
+	}
+}
+
+// After a load, such an offset has no topic id that would hide it from a recreated topic.
+func TestLoadedOffsetWithoutTopicIDIsRemovedWithItsTopic(t *testing.T) {
+	r := newRig(t, rigOptions{})
+	old, _ := r.im.Topic("t")
+	c := commit(1)
+	c.Retention, c.Offsets[0].TopicID = time.Hour, old.ID
+	if err := r.ask("g", c).err; err != nil {
+		t.Fatal(err)
+	}
+	r.register()
+	r.eventually("the offset is loaded", func() bool {
+		var loaded bool
+		err := r.View("g", func(g *group.Group) { o, ok := g.Offset("t", 0); loaded = ok && o.TopicID.IsZero() })
+		return err == nil && loaded
+	})
+	r.apply(metadata.DeleteTopic{ID: old.ID})
+	r.topic("t", 1, nil)
+	r.eventually("the offset is removed", func() bool { return r.offset("g") == -1 })
+}
