@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/groupoffsets"
 )
 
 // A broker closes the connection on a request that is too long, so every list that grows with the
@@ -75,11 +77,11 @@ func withoutRepeatedParts(err error) error {
 	return err
 }
 
-// ManyOffsets is kadm's FetchManyOffsets for any number of groups.
+// ManyOffsets is groupoffsets.FetchMany for any number of groups.
 func (c Client) ManyOffsets(ctx context.Context, groups []string) kadm.FetchOffsetsResponses {
 	all := kadm.FetchOffsetsResponses{}
 	for _, some := range Pieces(groups, NameSize) {
-		maps.Copy(all, kadm.NewClient(c.Kafka).FetchManyOffsets(ctx, some...))
+		maps.Copy(all, groupoffsets.FetchMany(ctx, kadm.NewClient(c.Kafka), some...))
 	}
 	return all
 }

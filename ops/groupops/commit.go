@@ -28,7 +28,7 @@ func MovesByGroup(moves []OffsetMove) map[string][]*OffsetMove {
 // change the first group.
 func RefuseMembers(ctx context.Context, c ops.Client, groups []string) error {
 	return fault.Each(groups, func(group string) error {
-		if hasAnyMembers(ctx, c, group) { // the commit reports a group that cannot be reached
+		if n, _ := CountMembers(ctx, c, group); n > 0 { // the commit reports a group that cannot be reached
 			return hasMembers(group, nil)
 		}
 		return nil
@@ -65,7 +65,10 @@ func commitGroup(ctx context.Context, c ops.Client, group string, moves []*Offse
 		offsets.Add(kadm.Offset{Topic: m.Topic, Partition: m.Partition, At: m.To, LeaderEpoch: m.epoch, Metadata: m.metadata})
 	}
 	var resp kadm.OffsetResponses
-	share := moves[0].share || isShare(ctx, c, group)
+	share := moves[0].share
+	if !share {
+		share, _ = isShare(ctx, c, group) // the coordinator rejects a commit for the wrong type
+	}
 	err := retryCoordinator(ctx, func() (err error) {
 		if share {
 			resp, err = alterShareOffsets(ctx, c, group, offsets)

@@ -116,8 +116,8 @@ func keepUncommitted(ctx context.Context, c ops.Client, group string, moves []Of
 }
 
 func uncommittedLogs(ctx context.Context, c ops.Client, group string, moves []OffsetMove) ([]ops.PartitionLog, error) {
-	if !hasAnyMembers(ctx, c, group) {
-		return nil, nil
+	if n, err := CountMembers(ctx, c, group); err != nil || n == 0 {
+		return nil, err
 	}
 	groups, err := DescribeGroups(ctx, c, []string{group})
 	if err != nil {

@@ -151,12 +151,6 @@ func RequireType(ctx context.Context, c ops.Client, kind string, names []string)
 	})
 }
 
-// hasAnyMembers asks only the group's coordinator. It reports false if that cannot be reached.
-func hasAnyMembers(ctx context.Context, c ops.Client, name string) bool {
-	n, _ := CountMembers(ctx, c, name)
-	return n > 0
-}
-
 // CountMembers returns the number of members of a group of any type, or 0 if there is no such group.
 func CountMembers(ctx context.Context, c ops.Client, name string) (int, error) {
 	g, err := describeAnyType(ctx, c, name)

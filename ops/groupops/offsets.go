@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
 )
@@ -17,16 +18,21 @@ import (
 // FetchOffsets asks for the offsets of a group as its coordinator has them.
 func FetchOffsets(ctx context.Context, c ops.Client, group string) (fetched kadm.OffsetResponses, err error) {
 	err = retryCoordinator(ctx, func() (err error) {
-		fetched, err = c.Admin.FetchOffsets(ctx, group)
+		fetched, err = groupoffsets.Fetch(ctx, c.Admin, group)
 		return cmp.Or(err, fetchError(fetched))
 	})
-	if len(fetched) == 0 && (err == nil || errors.Is(err, kerr.GroupIDNotFound)) && isShare(ctx, c, group) {
+	if len(fetched) > 0 || err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return fetched, err
+	}
+	share, describeErr := isShare(ctx, c, group)
+	if share {
 		_, fetched, err = shareOffsets(ctx, c, group)
 	}
-	return fetched, err
+	return fetched, cmp.Or(describeErr, err)
 }
 
-// fetchError is the error of a partition whose offset could not be read. A deleted topic simply has no offsets.
+// fetchError is the error of a partition whose offset could not be read. A deleted topic has no offsets.
+// A failed lookup of a topic is an error of the whole group; see package groupoffsets.
 func fetchError(fetched kadm.OffsetResponses) error {
 	for _, o := range fetched.Sorted() {
 		if o.Err != nil && !errors.Is(o.Err, kerr.UnknownTopicOrPartition) && !errors.Is(o.Err, kerr.UnknownTopicID) {

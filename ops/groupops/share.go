@@ -2,8 +2,10 @@ package groupops
 
 import (
 	"context"
+	"errors"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
@@ -26,10 +28,14 @@ func describeShare(ctx context.Context, c ops.Client, groups []*ConsumerGroup) e
 	return nil
 }
 
-// isShare reports whether a group is a share group. After any error it reports false; if that is
-// wrong, the coordinator refuses the caller's next request.
-func isShare(ctx context.Context, c ops.Client, group string) bool {
-	return describeShare(ctx, c, []*ConsumerGroup{{ID: group}}) == nil
+// isShare reports whether a group is a share group. It returns an error if the coordinator did not
+// respond.
+func isShare(ctx context.Context, c ops.Client, group string) (bool, error) {
+	err := retryCoordinator(ctx, func() error { return describeShare(ctx, c, []*ConsumerGroup{{ID: group}}) })
+	if code, ok := errors.AsType[*kerr.Error](err); ok && !code.Retriable || fault.IsUnsupported(err) {
+		return false, nil
+	}
+	return err == nil, err
 }
 
 // shareOffsets returns the start offsets of a share group, also in the form of committed offsets.
@@ -70,7 +76,7 @@ func sharePartitions(ctx context.Context, c ops.Client, g *ConsumerGroup) ([]Gro
 // warnOfFinished tells what a share group has finished beyond its start offsets. A reset forgets
 // that, which the difference of the offsets does not show.
 func warnOfFinished(ctx context.Context, c ops.Client, group string, moves []OffsetMove) {
-	if !isShare(ctx, c, group) {
+	if share, _ := isShare(ctx, c, group); !share { // the plan has just read the group
 		return
 	}
 	starts, _, _ := shareOffsets(ctx, c, group) // the plan has just read them
@@ -105,10 +111,14 @@ func alterShareOffsets(ctx context.Context, c ops.Client, group string,
 // CheckWholeTopics refuses to delete single partitions of a share group, which the protocol cannot express.
 func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[string][]int32) error {
 	for topic, partitions := range only {
-		if len(partitions) > 0 && isShare(ctx, c, group) {
-			return fault.Invalidf("the offsets of share group %s can be deleted only for whole topics; use --topic %s",
-				group, topic)
+		if len(partitions) == 0 {
+			continue
 		}
+		if share, err := isShare(ctx, c, group); !share {
+			return err
+		}
+		return fault.Invalidf("the offsets of share group %s can be deleted only for whole topics; use --topic %s",
+			group, topic)
 	}
 	return nil
 }
@@ -117,7 +127,9 @@ func CheckWholeTopics(ctx context.Context, c ops.Client, group string, only map[
 func DeleteOffsets(ctx context.Context, c ops.Client, group string,
 	set kadm.TopicsSet,
 ) (kadm.DeleteOffsetsResponses, error) {
-	if !isShare(ctx, c, group) {
+	if share, err := isShare(ctx, c, group); err != nil {
+		return nil, err
+	} else if !share {
 		return ops.SetInPieces(ctx, func(ctx context.Context, some kadm.TopicsSet) (kadm.DeleteOffsetsResponses, error) {
 			return c.Admin.DeleteOffsets(ctx, group, some)
 		}, set)

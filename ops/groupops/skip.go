@@ -44,7 +44,9 @@ func (s Skip) To() int64 { return s.Record + 1 }
 func PlanSkip(ctx context.Context, c ops.Client, group string, tp ops.TopicPartition, level Isolation,
 	next NextRecord,
 ) (s Skip, err error) {
-	if isShare(ctx, c, group) { // moving its start offset would deliver acknowledged records again
+	if share, err := isShare(ctx, c, group); err != nil {
+		return s, err
+	} else if share { // moving its start offset would deliver acknowledged records again
 		return s, cannotSkip("cannot skip a record for a share group; share groups skip a record automatically " +
 			"when it reaches the delivery limit")
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/karstlog/karst/archive/objects"
 	"github.com/karstlog/karst/archive/objects/objectstest"
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/rig"
@@ -263,7 +264,8 @@ func (s *site) wantOffset(group, topic string, want int64) {
 	s.T.Helper()
 	var fetched kadm.OffsetResponses
 	s.Eventually(func() (err error) {
-		if fetched, err = s.Admin.FetchOffsets(kadm.RequireStable(s.Ctx()), group); errors.Is(err, kerr.GroupIDNotFound) {
+		fetched, err = groupoffsets.Fetch(kadm.RequireStable(s.Ctx()), s.Admin, group)
+		if errors.Is(err, kerr.GroupIDNotFound) {
 			return nil
 		}
 		return errors.Join(err, fetched.Error())

@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/vfs"
 	"github.com/karstlog/karst/security/certs/certstest"
 )
@@ -35,7 +36,7 @@ func groupsDoNotLoad(s *site) {
 	}
 	s.mend()
 	s.recovers()
-	fetched, err := kadm.NewClient(s.client()).FetchOffsets(s.patience(), "g")
+	fetched, err := groupoffsets.Fetch(s.patience(), kadm.NewClient(s.client()), "g")
 	if o, _ := fetched.Lookup("t", 0); err != nil || o.At != 7 {
 		s.Errorf("%+v, %v", o, err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -155,7 +156,7 @@ func (g *copiers) arrived() map[check.Partition]int64 {
 	at := map[check.Partition]int64{}
 	for deadline := time.Now().Add(90 * time.Second); time.Now().Before(deadline); time.Sleep(50 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(g.T.Context(), 10*time.Second) // one answer that does not come is no end
-		offsets, err := adm.FetchOffsets(ctx, copyGroup)
+		offsets, err := groupoffsets.Fetch(ctx, adm, copyGroup)
 		cancel()
 		if err != nil {
 			continue

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
@@ -149,7 +150,7 @@ func committedOf(ctx context.Context, adm *kadm.Client, group string) (int64, er
 	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
 	defer cancel()
 	for {
-		resp, err := adm.FetchOffsets(ctx, group)
+		resp, err := groupoffsets.Fetch(ctx, adm, group)
 		if err == nil {
 			o, ok := resp.Lookup(topic, 0)
 			if !ok || o.Err != nil {

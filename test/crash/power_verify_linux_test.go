@@ -10,6 +10,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/workload"
@@ -97,7 +98,7 @@ func (l *load) committedOffset(admin *kadm.Client, group string) int64 {
 	l.T.Helper()
 	var offsets kadm.OffsetResponses
 	testkit.Await(l.T, func() (err error) {
-		offsets, err = admin.FetchOffsets(kadm.RequireStable(l.T.Context()), group)
+		offsets, err = groupoffsets.Fetch(kadm.RequireStable(l.T.Context()), admin, group)
 		return cmp.Or(err, offsets.Error())
 	})
 	return offsets[events][0].At

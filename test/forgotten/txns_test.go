@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/node"
 	"github.com/karstlog/karst/test/internal/rig"
@@ -185,7 +186,7 @@ func logAhead(s *site, recovers bool) {
 	s.wantRead("committed", "after")
 	s.wantTold(1)
 	s.Eventually(func() error {
-		offsets, err := s.Admin.FetchOffsets(s.Ctx(), "g")
+		offsets, err := groupoffsets.Fetch(s.Ctx(), s.Admin, "g")
 		if o, _ := offsets.Lookup("t", 0); err == nil && o.At != 7 {
 			err = fmt.Errorf("the group is at offset %d", o.At)
 		}

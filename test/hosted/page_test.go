@@ -21,6 +21,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/hostedtest"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
@@ -153,7 +154,7 @@ func (m *move) wantEqual(billing, nightly int) {
 		m.check(err)
 		defer adm.Close()
 		for _, group := range []string{"billing", "nightly"} {
-			offsets, err := adm.FetchOffsets(m.Context(), group)
+			offsets, err := groupoffsets.Fetch(m.Context(), adm, group)
 			m.check(err)
 			text += fmt.Sprintln(group, offsets["orders"][0].At)
 		}

@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/sasl/scram"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/test/check"
 )
 
@@ -166,7 +167,7 @@ func (w *world) readOffsets(ctx context.Context, cl *kgo.Client, facts map[strin
 		if !a.hasOffsets() {
 			continue
 		}
-		offsets, err := kadm.NewClient(cl).FetchOffsets(ctx, a.name)
+		offsets, err := groupoffsets.Fetch(ctx, kadm.NewClient(cl), a.name)
 		if err = errors.Join(err, offsets.Error()); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 			return fmt.Errorf("the offsets of %s: %w", a.name, err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/internal/rig"
@@ -177,7 +178,7 @@ func TestCutoverGoesOnUnderANewController(t *testing.T) {
 	here.awaitState("old", private.Stopped)
 	here.Produce("orders", 0, "b")
 	here.Eventually(func() error {
-		offsets, err := here.Admin.FetchOffsets(here.Ctx(), "billing")
+		offsets, err := groupoffsets.Fetch(here.Ctx(), here.Admin, "billing")
 		if o, _ := offsets.Lookup("orders", 0); o.At != 1 {
 			return fmt.Errorf("the group is at %d: %w", o.At, err)
 		}

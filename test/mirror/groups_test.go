@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -34,7 +35,7 @@ func (s *site) positionOf(group, topic string) (o kadm.Offset) {
 	s.T.Helper()
 	ctx := s.Ctx()
 	s.Eventually(func() error {
-		all, err := s.Admin.FetchOffsets(ctx, group)
+		all, err := groupoffsets.Fetch(ctx, s.Admin, group)
 		found, ok := all.Lookup(topic, 0)
 		o = found.Offset
 		if !ok {

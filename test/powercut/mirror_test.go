@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/ops/mirrorops"
 	"github.com/karstlog/karst/protocol/private"
@@ -73,7 +74,7 @@ func TestMirrorKeepsWhatItHasCopied(t *testing.T) {
 		var fetched kadm.OffsetResponses
 		testkit.Eventually(s, "the coordinator answers", func() bool {
 			var err error
-			fetched, err = s.admin().FetchOffsets(s.Ctx(), "g")
+			fetched, err = groupoffsets.Fetch(s.Ctx(), s.admin(), "g")
 			return err == nil && fetched.Error() == nil
 		})
 		s.want(fetched["moved"][0].At, "2")

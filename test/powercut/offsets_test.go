@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 )
 
@@ -21,7 +22,7 @@ func (s *site) commit(group, topic string, offset int64, epoch int32) {
 // committed is the group's offset in a topic, or -1.
 func (s *site) committed(group, topic string) int64 {
 	s.Helper()
-	offsets, err := s.admin().FetchOffsets(s.Ctx(), group)
+	offsets, err := groupoffsets.Fetch(s.Ctx(), s.admin(), group)
 	s.Must(err)
 	if o, ok := offsets.Lookup(topic, 0); ok {
 		return o.At
@@ -78,7 +79,7 @@ func TestOffsetsOfADeletedTopicStayDeleted(t *testing.T) {
 		byName := kadm.NewClient(s.NewClient(upToVersion(kmsg.OffsetFetch, 9)))
 		for _, group := range []string{"new", "old"} {
 			testkit.Eventually(s, group+" has no offsets", func() bool {
-				offsets, err := byName.FetchOffsets(s.Ctx(), group)
+				offsets, err := groupoffsets.Fetch(s.Ctx(), byName, group)
 				return err == nil && len(offsets) == 0
 			})
 		}

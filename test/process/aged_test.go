@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 	"github.com/karstlog/karst/test/internal/workload"
@@ -153,7 +154,7 @@ func (a *agedCluster) look() map[string]string {
 	}
 	for _, group := range []string{"aged-readers", "aged-sink"} {
 		testkit.Await(a, func() error {
-			offsets, err := a.admin.FetchOffsets(ctx, group)
+			offsets, err := groupoffsets.Fetch(ctx, a.admin, group)
 			found[group] = fmt.Sprint(offsets[agedWhole][0].Offset)
 			return cmp.Or(err, offsets.Error())
 		})

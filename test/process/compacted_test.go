@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/logread"
@@ -179,7 +180,7 @@ func demandOffsets(t *testing.T, addr, topic string, want map[string]int64) {
 	t.Helper()
 	admin := kadm.NewClient(client(t, addr))
 	for group, at := range want {
-		got, err := admin.FetchOffsets(kadm.RequireStable(within(t)), group)
+		got, err := groupoffsets.Fetch(kadm.RequireStable(within(t)), admin, group)
 		if o, ok := got.Lookup(topic, 0); err != nil || !ok || o.Err != nil || o.At != at {
 			t.Errorf("the group %s has %+v in %s, want %d: %v", group, o, topic, at, err)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -30,7 +31,7 @@ func TestImportKeepsConsumerGroups(t *testing.T) {
 	if live.State != "Stable" || len(live.Members) != 1 || len(live.Members[0].Assignment[name]) != 4 || empty.State != "Empty" {
 		t.Fatalf("%+v", groups)
 	}
-	committed, err := adm.FetchOffsets(t.Context(), name+"-0")
+	committed, err := groupoffsets.Fetch(t.Context(), adm, name+"-0")
 	if at := committed[name][0].At; err != nil || at != 9 {
 		t.Errorf("offset %d, %v", at, err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -81,7 +82,8 @@ func TestDoctorNamesTheTransactionsThatAReleaseLeftHanging(t *testing.T) {
 	if got := read(t, b.Addr, "out", kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()); got[0].Attrs.IsControl() {
 		t.Error("the committed record is not delivered")
 	}
-	if got, err := kadm.NewClient(client(t, b.Addr)).FetchOffsets(within(t), "g"); err != nil || got["in"][0].At != 1 {
+	admin := kadm.NewClient(client(t, b.Addr))
+	if got, err := groupoffsets.Fetch(within(t), admin, "g"); err != nil || got["in"][0].At != 1 {
 		t.Errorf("the group's offsets: %v, %v", got, err)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/proc"
 )
@@ -77,7 +78,7 @@ func commitOnce(ctx context.Context, adm *kadm.Client, group string, at int64) e
 
 func committed(t *testing.T, addr, group string) int64 {
 	t.Helper()
-	res, err := kadm.NewClient(client(t, addr)).FetchOffsets(within(t), group)
+	res, err := groupoffsets.Fetch(within(t), kadm.NewClient(client(t, addr)), group)
 	if err != nil {
 		t.Fatal(err)
 	}

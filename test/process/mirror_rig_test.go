@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/test/check"
@@ -248,7 +249,7 @@ func (s mirrorSite) groupOffset(topic string) int64 {
 	var fetched kadm.OffsetResponses
 	testkit.Eventually(s.t, "the coordinator answers", func() bool {
 		var err error
-		fetched, err = admin.FetchOffsets(within(s.t), topic)
+		fetched, err = groupoffsets.Fetch(within(s.t), admin, topic)
 		return err == nil && fetched.Error() == nil
 	})
 	if o, ok := fetched.Lookup(topic, 0); ok {

@@ -10,6 +10,8 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/internal/groupoffsets"
 )
 
 // This file reads all that a site holds, with franz-go and Kafka's requests only. It sends the
@@ -144,7 +146,7 @@ func (r contentReader) readOffsets(ctx context.Context) error {
 		return fmt.Errorf("list the groups: %w", err)
 	}
 	for group := range groups {
-		offsets, err := r.admin.FetchOffsets(ctx, group)
+		offsets, err := groupoffsets.Fetch(ctx, r.admin, group)
 		if err := errors.Join(err, offsets.Error()); err != nil {
 			return fmt.Errorf("fetch the offsets of %s: %w", group, err)
 		}

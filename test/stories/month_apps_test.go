@@ -11,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/test/internal/workload"
 )
@@ -101,7 +102,7 @@ func (m *month) abandonedGroup() {
 	offsets.AddOffset("orders", 0, 1, -1)
 	want := func(kept bool) func() {
 		return func() {
-			found, err := m.Admin.FetchOffsets(m.Ctx(), "trial")
+			found, err := groupoffsets.Fetch(m.Ctx(), m.Admin, "trial")
 			if !errors.Is(err, kerr.GroupIDNotFound) {
 				m.Must(err)
 			}
@@ -126,7 +127,7 @@ func (m *month) dormantGroup() {
 	}
 	onDay(24, func() { m.Must(m.direct.ProduceSync(m.Ctx(), &kgo.Record{Topic: "audits"}).FirstErr()) })
 	onDay(29, func() {
-		found, err := m.Admin.FetchOffsets(m.Ctx(), "auditor")
+		found, err := groupoffsets.Fetch(m.Ctx(), m.Admin, "auditor")
 		m.Must(err)
 		m.Must(testkit.Unless(len(found) > 0, "the dormant group has lost its offset"))
 	})

@@ -13,6 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/ops/archiveops"
 	"github.com/karstlog/karst/test/internal/rig"
@@ -136,7 +137,7 @@ func (s *story) checkLedger(want map[string]string, offsets kadm.Offsets) {
 	}
 	var fetched kadm.OffsetResponses
 	s.Eventually(func() (err error) {
-		fetched, err = s.Admin.FetchOffsets(s.Ctx(), "billing")
+		fetched, err = groupoffsets.Fetch(s.Ctx(), s.Admin, "billing")
 		return err
 	})
 	offsets.Each(func(o kadm.Offset) {

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/tick"
 	"github.com/karstlog/karst/test/check"
 	"github.com/karstlog/karst/test/internal/workload"
@@ -192,7 +193,7 @@ func (s *site) readBack() {
 	workload.Judge(s.t, h)
 	admin := kadm.NewClient(s.connect())
 	for i, want := range l.committed {
-		offsets, err := admin.FetchOffsets(s.t.Context(), groupName(i))
+		offsets, err := groupoffsets.Fetch(s.t.Context(), admin, groupName(i))
 		if got := offsets[writes][0].At; err != nil || got != want {
 			s.t.Errorf("group %s has the offset %d instead of %d: %v", groupName(i), got, want, err)
 		}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/group"
+	"github.com/karstlog/karst/internal/groupoffsets"
 	"github.com/karstlog/karst/internal/uuid"
 	"github.com/karstlog/karst/mirror"
 )
@@ -115,12 +116,9 @@ func (q GroupQuery) fetchOffsets(ctx context.Context, source *kgo.Client, groups
 	if q.Stable {
 		ctx = kadm.RequireStable(ctx)
 	}
-	fetched := kadm.NewClient(source).FetchManyOffsets(ctx, idsOf(groups)...)
+	fetched := groupoffsets.FetchMany(ctx, kadm.NewClient(source), idsOf(groups)...)
 	for _, g := range groups {
-		f, ok := fetched[g.ID]
-		if !ok {
-			f.Err = mirror.ErrLeftOut
-		}
+		f := fetched[g.ID]
 		g.fail(f.Err)
 		f.Fetched.Each(func(o kadm.OffsetResponse) {
 			at := mirror.Position{Offset: o.At, LeaderEpoch: o.LeaderEpoch, Metadata: o.Metadata}
