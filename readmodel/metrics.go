@@ -30,7 +30,8 @@ var (
 			"topics.", "group", "topic")
 	timeLagDesc = desc("karst_group_time_lag_seconds",
 		"Age of a group's oldest unconsumed record in a topic; 0 if there is none. Excludes a share group's retry "+
-			"backoff and delivery delay.", "group", "topic")
+			"backoff and delivery delay, and partitions without an offset while the group has members and other "+
+			"offsets in the topic.", "group", "topic")
 	leftOutDesc = desc("karst_group_groups_left_out",
 		"Number of this coordinator's groups whose lag metrics are fully or partly omitted because there are too "+
 			"many groups. Groups without members are omitted first.")

@@ -177,7 +177,7 @@ type TopicLag struct {
 	Group     string `json:"group"`
 	Topic     string `json:"topic"`
 	Lag       Count  `json:"lag"`         // a partition without an offset counts from its log start
-	TimeLagMs Count  `json:"time_lag_ms"` // age of the oldest unread record
+	TimeLagMs Count  `json:"time_lag_ms"` // age of the oldest unread record; see lag.CountsInTimeLag
 	Members   int    `json:"members"`     // members that are assigned partitions of the topic
 	Assigned  int    `json:"assigned_partitions"`
 

@@ -57,9 +57,10 @@ func TestChangelogTopicsAreNotCountedInTheLag(t *testing.T) {
 	}
 	testkit.AwaitCostly(t, func() error {
 		scrape, list := s.page("/metrics"), s.page("/groups?format=csv")
-		for group, topic := range map[string]string{
-			"second": "plain-changelog", "reader": "t-changelog", "new": "t-changelog", "stuck": "prices",
-		} {
+		if sample(scrape, `karst_group_lag{group="reader",topic="t-changelog"}`) != 1 {
+			return fmt.Errorf("the metrics lack the lag of reader:\n%s", scrape)
+		}
+		for group, topic := range map[string]string{"second": "plain-changelog", "new": "t-changelog", "stuck": "prices"} {
 			if sample(scrape, fmt.Sprintf("karst_group_time_lag_seconds{group=%q,topic=%q}", group, topic)) != 3600 {
 				return fmt.Errorf("the metrics lack the time lag of %s:\n%s", group, scrape)
 			}
@@ -72,9 +73,36 @@ func TestChangelogTopicsAreNotCountedInTheLag(t *testing.T) {
 		t.Errorf("the console does not mark the changelog topics:\n%s", page)
 	}
 	s.says("group wait stuck --lag 0 --timeout 1s", exit.Timeout)
-	for _, group := range []string{"second", "reader", "new", "stuck"} {
+	s.says("check lag --crit 1 reader", checkcmd.Critical, "lag=1")
+	for _, group := range []string{"second", "new", "stuck"} {
 		s.says("check lag --time-lag 10m "+group, checkcmd.Critical, "lag=1")
 	}
+}
+
+// A consumer that starts at the end commits only in the partitions in which it has received a record.
+func TestPartitionWithoutAnOffsetAddsNoTimeLagToAConsumingGroup(t *testing.T) {
+	t.Parallel()
+	s := sceneOf(t, 1, karsttest.Topic("t", 2))
+	s.fill("t", "new", 1)
+	old := &kgo.Record{Topic: "t", Partition: 1, Timestamp: s.now().Add(-time.Hour)}
+	s.check(s.cl.ProduceSync(t.Context(), old).FirstErr())
+	s.commit("live", "t", 1)
+	s.commit("stopped", "t", 1)
+	s.subscribe("live", "t")
+
+	s.says("check lag live --time-lag 10m", exit.OK, "lag=1;; time_lag=0.000s")
+	s.says("check lag stopped --time-lag 10m", checkcmd.Critical)
+	s.says("group list live -o jsonl", exit.OK, `"lag":1,"time_lag_seconds":0,`)
+	// The group may not have begun to read the partition, so a script must not continue.
+	for _, condition := range []string{"--lag 0", "--time-lag 10m"} {
+		s.says("group wait live --timeout 1s "+condition, exit.Timeout)
+	}
+	testkit.AwaitCostly(t, func() error {
+		scrape := s.page("/metrics")
+		live := sample(scrape, `karst_group_time_lag_seconds{group="live",topic="t"}`)
+		stopped := sample(scrape, `karst_group_time_lag_seconds{group="stopped",topic="t"}`)
+		return testkit.Unless(live == 0 && stopped == 3600, "the time lags are %v and %v, want 0 and 3600", live, stopped)
+	})
 }
 
 func TestTopicWithAnUnreadableCleanupPolicyCountsInTheLag(t *testing.T) {

@@ -103,6 +103,15 @@ func (p Position) AgeMs(nowMs int64) int64 {
 	return max(p.Queue.OverdueMs, nowMs-p.Next.Timestamp-p.Queue.DelayMs) // a producer's clock may be ahead
 }
 
+// CountsInTimeLag reports whether a partition's AgeMs is part of its group's time lag in metrics and
+// totals. A consumer that starts at the end of a partition commits no offset there until it gets a
+// record, so the diagnosis ignores the age in every partition without an offset (see AddTo). Metrics
+// and totals do so if the group is evidently consuming the topic. Otherwise nothing would alert on a
+// consumer that fails before its first commit.
+func CountsInTimeLag(hasOffset bool, members, offsetsInTopic int) bool {
+	return hasOffset || members == 0 || offsetsInTopic == 0
+}
+
 // AddTo counts the position in a group's progress, from which its diagnosis is made. filling says
 // that the records below the committed offset are known to be on their way into the log.
 func (p Position) AddTo(t *private.TopicProgress, partition int32, nowMs int64, filling bool) {

@@ -32,13 +32,7 @@ func markChangelogs(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 
 // changelogsIf returns the group's changelog topics in sorted order, given which topics are compacted.
 func (g *ConsumerGroup) changelogsIf(compacted func(topic string) bool) (topics []string) {
-	inTopic, inGroup := map[string]int{}, 0
-	for _, p := range g.Partitions {
-		if p.exists && p.Committed != nil {
-			inTopic[p.Topic]++
-			inGroup++
-		}
-	}
+	inTopic, inGroup := g.countOffsets()
 	for _, p := range g.Partitions {
 		use := lag.TopicUse{
 			Name: p.Topic, Compacted: compacted(p.Topic), Share: g.Kind == Share,

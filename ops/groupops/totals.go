@@ -121,16 +121,51 @@ func (g *ConsumerGroup) GivenUpAtMost() bool {
 	return slices.ContainsFunc(g.Partitions, func(p GroupPartition) bool { return p.atMost })
 }
 
-// TimeLag returns the largest time lag of its partitions, in seconds, or nil like Lag.
+// TimeLag returns the largest time lag in seconds, or nil like Lag. It omits the partitions that
+// lag.CountsInTimeLag excludes.
 func (g *ConsumerGroup) TimeLag() *float64 { return secondsIfKnown(g.ages().Max()) }
 
 func (g *ConsumerGroup) ages() lag.Total {
+	counts := g.countsInTimeLag()
 	return g.total(func(p GroupPartition) int64 {
-		if p.TimeLag == nil {
+		switch {
+		case !counts(p):
+			return 0
+		case p.TimeLag == nil:
 			return lag.Unknown
 		}
 		return int64(math.Round(*p.TimeLag * 1000))
 	})
+}
+
+// Untimed counts the records of Behind that are in the partitions which TimeLag omits.
+func (g *ConsumerGroup) Untimed() (records int64) {
+	counts := g.countsInTimeLag()
+	for _, p := range g.Counted() {
+		if p.at != nil && !counts(p) {
+			records += max(0, p.at.Behind())
+		}
+	}
+	return records
+}
+
+func (g *ConsumerGroup) countsInTimeLag() func(GroupPartition) bool {
+	offsets, _ := g.countOffsets()
+	return func(p GroupPartition) bool {
+		return lag.CountsInTimeLag(p.Committed != nil, len(g.Members), offsets[p.Topic])
+	}
+}
+
+// countOffsets counts the committed offsets in existing partitions.
+func (g *ConsumerGroup) countOffsets() (inTopic map[string]int, inGroup int) {
+	inTopic = map[string]int{}
+	for _, p := range g.Partitions {
+		if p.exists && p.Committed != nil {
+			inTopic[p.Topic]++
+			inGroup++
+		}
+	}
+	return inTopic, inGroup
 }
 
 // Unmeasured counts the partitions whose lag is unknown, and so is missing from the total.

@@ -487,6 +487,10 @@ func waitCondition(c *cli.Context) (func(*groupops.ConsumerGroup) string, error)
 			return "has " + humanize.Count(len(g.Members), "member")
 		case (wantLag || c.IsSet("time-lag")) && doubt != "":
 			return doubt
+		case (c.IsSet("time-lag") || wantLag && *lag > c.Int64("lag")) && g.Untimed() > 0:
+			// The group may have started at the end of these partitions, or may not have read them yet.
+			return fmt.Sprintf("is %s records behind, including %s in partitions without a committed offset",
+				units.FormatCount(*lag), units.FormatCount(g.Untimed()))
 		case wantLag && *lag > c.Int64("lag"):
 			return fmt.Sprintf("is %s records behind", units.FormatCount(*lag))
 		case c.IsSet("time-lag") && *behind > limit.Seconds():
