@@ -95,7 +95,8 @@ func Command(s *ui.Session) *cli.Command {
 			"them with --bootstrap-expect N and --join.\n\n"+
 			"Settings are read from flags, --set, KARST_* and KAFKA_* environment variables, and --config, in that "+
 			"order of precedence.\n\n"+
-			"SIGTERM and SIGHUP shut the broker down cleanly. Even kill -9 does not lose acknowledged records.",
+			"SIGTERM and SIGHUP shut the broker down cleanly. Even kill -9 does not lose records that were "+
+			"acknowledged with acks=all.",
 			"kctl serve",
 			"kctl serve --bootstrap-expect 3 --join k1:7946,k2:7946,k3:7946 --listen 0.0.0.0:9092",
 			"kctl serve --config server.properties --set num.partitions=6",
