@@ -101,16 +101,20 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 	if err == nil {
 		err = inv.RefuseUnused()
 	}
+	if err == nil {
+		cmdline.ChooseColours(s, inv)
+		if done, err := cmdline.Help(s, tree, inv); done {
+			return err
+		}
+		err = runCommand(ctx, s, inv)
+	}
 	if err != nil && len(inv.Path) > 0 && inv.Path[0].Name == "check" {
-		return checkcmd.AsUnknown(err)
+		return checkcmd.PrintFailure(s, inv, err)
 	}
-	if err != nil {
-		return err
-	}
-	cmdline.ChooseColours(s, inv)
-	if done, err := cmdline.Help(s, tree, inv); done {
-		return err
-	}
+	return err
+}
+
+func runCommand(ctx context.Context, s *ui.Session, inv cmdline.Invocation) error {
 	if name := inv.Leaf().Name; strings.HasPrefix(name, "kafka-") { // in the tree only for help and completion
 		return exit.Usagef("%s must be the first argument; put all options after it", name)
 	}
@@ -118,9 +122,6 @@ func run(ctx context.Context, s *ui.Session, argv []string) error {
 		s.Warn("%s", warning)
 	}
 	c, err := inv.Context(ctx)
-	if err != nil && inv.Path[0].Name == "check" {
-		return checkcmd.AsUnknown(err)
-	}
 	if err == nil {
 		err = cmdline.Run(c)
 	}

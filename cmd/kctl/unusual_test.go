@@ -86,7 +86,7 @@ func TestUnusualCommandLines(t *testing.T) {
 		if status != c.status || !strings.Contains(stdout+stderr, c.want) {
 			t.Errorf("kctl %s: status %d, %q; want %d and %q", c.line, status, stdout+stderr, c.status, c.want)
 		}
-		if status != exit.OK && !strings.HasPrefix(stderr, "error:") {
+		if status != exit.OK && !strings.HasPrefix(stderr, "error:") && !strings.HasPrefix(stdout, "UNKNOWN:") {
 			t.Errorf("kctl %s: no error on stderr: %q", c.line, stderr)
 		}
 	}

@@ -69,13 +69,13 @@ func checkCert(s *ui.Session, c *cli.Context, r *result) error {
 	warn, warnErr := units.ParseDuration(c.String("warn"))
 	crit, critErr := units.ParseDuration(c.String("crit"))
 	if err := cmp.Or(warnErr, critErr); err != nil {
-		return AsUnknown(err)
+		return err
 	}
 	load := servedCerts
 	if c.NArg() > 0 {
 		load = storedCerts
 	} else if c.IsSet("for") || c.IsSet("ca") {
-		return AsUnknown(errors.New("--for and --ca require at least one certificate file"))
+		return errors.New("--for and --ca require at least one certificate file")
 	}
 	all, err := load(s, c)
 	if err != nil {
@@ -124,13 +124,13 @@ func storedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 	var password string
 	if file := c.String("password-file"); file != "" {
 		if password, err = s.ReadPassword(file); err != nil {
-			return nil, AsUnknown(err)
+			return nil, err
 		}
 	}
 	for _, file := range c.Args().Slice() {
 		v, err := verifyFile(c, file, password, s.Now())
 		if err != nil {
-			return nil, AsUnknown(err)
+			return nil, err
 		}
 		for _, x := range v.Chain {
 			all = append(all, sourcedCert{x, file, v.Chain.NoticeOf(x), v.Fault, v.Doubt})
@@ -206,12 +206,12 @@ func useOf(c *cli.Context, file string) (role certs.Role, caFile string, err err
 func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 	l, ctx, closeClient, err := admin.Open(s, c, admin.WithoutBrokers)
 	if err != nil {
-		return nil, AsUnknown(err)
+		return nil, err
 	}
 	defer closeClient()
 	config, err := l.Props.TLSConfig()
 	if err != nil {
-		return nil, AsUnknown(err)
+		return nil, err
 	}
 	for _, addr := range l.Seeds {
 		conn, err := (&tls.Dialer{Config: dial.ForBroker(config, addr)}).DialContext(ctx, "tcp", addr)
@@ -221,7 +221,7 @@ func servedCerts(s *ui.Session, c *cli.Context) (all []sourcedCert, err error) {
 			}
 		}
 		if err != nil {
-			return nil, AsUnknown(exit.About("TLS handshake failed with "+addr, err))
+			return nil, exit.About("TLS handshake failed with "+addr, err)
 		}
 		state := conn.(*tls.Conn).ConnectionState()
 		conn.Close()

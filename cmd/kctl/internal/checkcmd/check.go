@@ -7,6 +7,7 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -59,18 +60,21 @@ func checkHealthCommand(s *ui.Session) *cli.Command {
 		Action: action(s, func(_ *ui.Session, c *cli.Context, r *result) error {
 			timeout, err := units.ParseDuration(cmp.Or(c.String("timeout"), "5s"))
 			if err != nil {
-				return AsUnknown(err)
+				return err
 			}
 			ctx, cancel := context.WithTimeout(c.Context, timeout)
 			defer cancel()
 			roots, err := certs.Config{TrustStore: c.String("ca")}.LoadTrust()
 			if err != nil {
-				return AsUnknown(err)
+				return err
 			}
 			addr, secure := config.CutHTTPScheme(cmp.Or(c.String("http-addr"), s.Getenv("KARST_HTTP_ADDR"), "127.0.0.1:9644"))
 			reasons, err := probeReadiness(ctx, dialableAddr(addr), secure || roots != nil, roots)
 			if err != nil {
-				return &exit.Error{Status: Critical, Text: "CRITICAL: no response", Err: err, Verdict: true}
+				return &exit.Error{
+					Status: Critical, Text: "CRITICAL: no response", Err: err, Verdict: true,
+					Advice: "make sure that the broker is running, and check --http-addr, --ca and --timeout",
+				}
 			}
 			if len(reasons) > 0 {
 				return r.report(s, Critical, strings.Join(reasons, "; "))
@@ -135,8 +139,30 @@ type result struct {
 
 var statusNames = []string{exit.OK: "OK", Warning: "WARNING", Critical: "CRITICAL", Unknown: "UNKNOWN"}
 
-// action returns the action of a check. An error that is not the check's own, such as a wrong
-// format, has the status Unknown.
+// asVerdict gives the status UNKNOWN to an error that is not the result of a check. A usage error
+// would otherwise exit with 2, which means CRITICAL.
+func asVerdict(err error) error {
+	if f, ok := errors.AsType[*exit.Error](err); err == nil || ok && f.Verdict {
+		return err
+	}
+	return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err, Verdict: true}
+}
+
+// PrintFailure prints any error of an invocation of `kctl check` as its verdict, and returns the error
+// for the exit status. Monitoring systems read stdout, and some append stderr to it, so the verdict
+// goes only to stdout. With a format such as JSON, it remains an error message on stderr.
+func PrintFailure(s *ui.Session, inv cmdline.Invocation, err error) error {
+	err = asVerdict(err)
+	for _, f := range inv.Flags {
+		if (f.Name == "output" || f.Name == "o") && !output.IsNarrated(f.Value) {
+			return err
+		}
+	}
+	_, _ = fmt.Fprintln(s.Out, ui.OneLine(exit.Text(err))) // the exit status matters more
+	return &exit.Error{Err: err, Verdict: true, Printed: true}
+}
+
+// action returns the action of a check.
 func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error) cli.ActionFunc {
 	columns := []output.Column[result]{
 		{
@@ -156,16 +182,13 @@ func action(s *ui.Session, check func(*ui.Session, *cli.Context, *result) error)
 		var failure error
 		err := output.Narrated(s, columns, func(s *ui.Session, c *cli.Context) (*result, error) {
 			var r result
-			if failure = check(s, c, &r); failure != nil {
+			if failure = asVerdict(check(s, c, &r)); failure != nil {
 				status, _ := exit.Classify(failure)
 				r.status, r.message = min(status, Unknown), exit.Text(failure)
 			}
 			return &r, nil
 		})(c)
-		if err != nil {
-			return AsUnknown(err)
-		}
-		return failure
+		return cmp.Or(asVerdict(err), failure)
 	}
 }
 
@@ -175,6 +198,6 @@ func (r *result) report(s *ui.Session, status int, text string) error {
 	if status != exit.OK {
 		return &exit.Error{Status: status, Text: r.message, Verdict: true}
 	}
-	_, err := fmt.Fprintln(s.Out, ui.Printable(r.message))
+	_, err := fmt.Fprintln(s.Out, ui.OneLine(r.message))
 	return err
 }

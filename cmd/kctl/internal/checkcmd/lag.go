@@ -22,9 +22,6 @@ const (
 	Unknown = 3
 )
 
-// AsUnknown gives an error the UNKNOWN status. A usage error would otherwise exit with 2, which means CRITICAL.
-func AsUnknown(err error) error { return &exit.Error{Status: Unknown, Text: "UNKNOWN", Err: err} }
-
 func checkLagCommand(s *ui.Session) *cli.Command {
 	return cmdline.Reports.Command(&cli.Command{
 		Name:      "lag",
@@ -50,28 +47,28 @@ func checkLagCommand(s *ui.Session) *cli.Command {
 
 func checkLag(s *ui.Session, c *cli.Context, r *result) error {
 	if err := cmdline.NeedArgs(c, 1, 1, "group"); err != nil {
-		return AsUnknown(err)
+		return err
 	}
 	var limit time.Duration
 	if t := c.String("time-lag"); t != "" {
 		var err error
 		if limit, err = units.ParseDuration(t); err != nil {
-			return AsUnknown(err)
+			return err
 		}
 	}
 	l, ctx, closeClient, err := admin.Open(s, c)
 	if err != nil {
-		return AsUnknown(err)
+		return err
 	}
 	defer closeClient()
 	meter := groupops.Meter{TotalsOnly: true}
 	groups, err := meter.Groups(ctx, l.Ops(), c.Args().Slice())
 	if err != nil {
-		return AsUnknown(err)
+		return err
 	}
 	g := &groups[0]
 	doubt := g.Doubt(limit > 0)
-	unknown := AsUnknown(fmt.Errorf("group %s %s", g.ID, doubt))
+	unknown := fmt.Errorf("group %s %s", g.ID, doubt)
 	if g.Due() == nil {
 		return unknown
 	}

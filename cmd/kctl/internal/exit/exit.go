@@ -38,6 +38,8 @@ type Error struct {
 	Err    error
 	// Verdict marks the result of `kctl check`, whose status 2 means critical, and not Usage.
 	Verdict bool
+	// Printed means that the error is already on stdout, so only its advice goes to stderr.
+	Printed bool
 }
 
 func (f *Error) Error() string {

@@ -47,8 +47,7 @@ func (p *Printer) IsTable() bool { return p.Format == "table" || p.Format == "wi
 func Narrated[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *cli.Context) (*T, error),
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
-		switch c.String("output") {
-		case "", "table", "wide":
+		if IsNarrated(c.String("output")) {
 			_, err := do(s, c)
 			return err
 		}
@@ -61,3 +60,6 @@ func Narrated[T any](s *ui.Session, columns []Column[T], do func(*ui.Session, *c
 		}, nil)(c)
 	}
 }
+
+// IsNarrated reports whether a Narrated command prints its sentences to stdout with a value of --output.
+func IsNarrated(format string) bool { return format == "" || format == "table" || format == "wide" }

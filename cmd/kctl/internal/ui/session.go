@@ -154,7 +154,9 @@ func (s *Session) Exit(err error) int {
 	if status == exit.Timeout && s.NoController.Load() {
 		advice = exit.StartVoters
 	}
-	s.Say("%s %s", s.Paint("31", "error:"), exit.Text(err))
+	if f, ok := errors.AsType[*exit.Error](err); !ok || !f.Printed {
+		s.Say("%s %s", s.Paint("31", "error:"), exit.Text(err))
+	}
 	if advice != "" {
 		s.Say("%s %s", s.Paint("36", "try:"), advice)
 	}
