@@ -162,7 +162,7 @@ func (b browser) scanAfter(have int, c records.Cursor, backward bool, bytes int,
 	if b.filter.IsSet() {
 		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
 	}
-	if b.filter.Key != nil && !b.filter.Invert {
+	if b.filter.Key != nil && !b.filter.Invert && b.codec.UnframedKey == nil {
 		b.Excludes = b.filter.Key.Excludes
 	}
 	s.Fetch = b.Fetch

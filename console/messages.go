@@ -268,7 +268,9 @@ func recordPage(v *visit, t *metadata.Topic) error {
 		page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"},
 		page.Field{Name: "as", Label: "Show as", Options: []string{"json", "text", "hex"}},
 		page.Field{Name: recordview.ProtoSubject, Label: "Protobuf subject", Hint: "none"},
-		page.Field{Name: recordview.ProtoMessage, Label: "Protobuf message"})
+		page.Field{Name: recordview.ProtoMessage, Label: "Protobuf message"},
+		page.Field{Name: recordview.KeyProtoSubject, Label: "Key Protobuf subject", Hint: "none"},
+		page.Field{Name: recordview.KeyProtoMessage, Label: "Key Protobuf message"})
 	b, err := newBrowser(v, t)
 	_, badPartition := requiredNumber[int32]("Partition", v.param("partition"))
 	offset, badOffset := requiredNumber[int64]("Offset", v.param("offset"))

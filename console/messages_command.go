@@ -6,7 +6,6 @@ import (
 	"unicode"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/internal/humanize"
 )
 
@@ -33,11 +32,13 @@ func (b browser) kctlCommand(start string, uncommitted bool) string {
 	if b.filter.Invert {
 		words = append(words, "--invert")
 	}
-	if subject := b.style.Proto.Get(recordview.ProtoSubject); subject != "" {
-		words = append(words, "--proto-subject", humanize.ShellWord(subject))
-	}
-	if message := b.style.Proto.Get(recordview.ProtoMessage); message != "" {
-		words = append(words, "--message", humanize.ShellWord(message))
+	for _, p := range protoParts {
+		if subject := b.style.Proto.Get(p.subject); subject != "" {
+			words = append(words, p.subjectFlag, humanize.ShellWord(subject))
+		}
+		if message := b.style.Proto.Get(p.message); message != "" {
+			words = append(words, p.messageFlag, humanize.ShellWord(message))
+		}
 	}
 	if uncommitted {
 		words = append(words, "--isolation read_uncommitted")

@@ -2,6 +2,7 @@ package console
 
 import (
 	"encoding/hex"
+	"encoding/json"
 	"slices"
 	"unicode/utf8"
 
@@ -76,12 +77,23 @@ func exportFields(r *kgo.Record, binary bool) []any {
 	for _, h := range r.Headers {
 		binary = binary || !utf8.Valid(h.Value)
 	}
-	headers := [][2]any{}
+	headers := exportedHeaders{pairs: [][2]any{}, raw: r.Headers}
 	for _, h := range r.Headers {
-		headers = append(headers, [2]any{h.Key, encode(h.Value, binary)})
+		headers.pairs = append(headers.pairs, [2]any{h.Key, encode(h.Value, binary)})
 	}
 	return []any{encode(r.Key, binary), encode(r.Value, binary), page.Code{Export: headers}, encodingName(binary)}
 }
+
+// exportedHeaders are a record's headers. JSON has them in the row's encoding, and CSV in the form
+// that kctl produce --input csv reads.
+type exportedHeaders struct {
+	pairs [][2]any
+	raw   []kgo.RecordHeader
+}
+
+func (h exportedHeaders) MarshalJSON() ([]byte, error) { return json.Marshal(h.pairs) }
+
+func (h exportedHeaders) String() string { return string(recordops.AppendHeaders(nil, h.raw)) }
 
 func encodingName(binary bool) string {
 	if binary {

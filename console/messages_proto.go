@@ -20,33 +20,74 @@ const (
 	maxSuggestions = 1000
 )
 
-// chooseProtobuf applies the subject and the message that the query parameters choose for values
-// without a schema id. It sets b.protoMessages even if the message is missing or wrong.
-func (b *browser) chooseProtobuf() error {
-	subject := strings.TrimSpace(b.v.param(recordview.ProtoSubject))
-	message := strings.TrimSpace(b.v.param(recordview.ProtoMessage))
+// protoPart has the names under which the user chooses plain Protobuf for values or for keys.
+type protoPart struct {
+	label                    string
+	subject, message         string // query parameters
+	subjectFlag, messageFlag string // of kctl
+}
+
+var (
+	protoValues = protoPart{"Protobuf", recordview.ProtoSubject, recordview.ProtoMessage, "--proto-subject", "--message"}
+	protoKeys   = protoPart{
+		"Key Protobuf", recordview.KeyProtoSubject, recordview.KeyProtoMessage, "--key-proto-subject", "--key-message",
+	}
+	protoParts = []protoPart{protoValues, protoKeys}
+)
+
+// choose returns nil without a subject. It returns the subject's messages even if the chosen one is
+// missing or wrong.
+func (p protoPart) choose(v *visit, subject, message string) (_ *recordops.Unframed, messages []string, _ error) {
 	if subject == "" {
-		if message != "" {
-			return invalid("To use the Protobuf message field, also enter a Protobuf subject.")
-		}
-		return nil
+		return nil, nil, nil
 	}
-	chosen, err := recordops.LatestProtobuf(b.v.ctx, schemaops.New(b.v.ops()), subject)
+	chosen, err := recordops.LatestProtobuf(v.ctx, schemaops.New(v.ops()), subject)
 	if err != nil {
-		return httpErrorOf(fault.About("Protobuf subject", err))
+		return nil, nil, httpErrorOf(fault.About(p.label+" subject", err))
 	}
-	b.protoMessages = chosen.Messages()
-	if b.codec.Unframed, err = chosen.Message(message); err != nil {
-		return invalid("Protobuf message: %v", err)
+	unframed, err := chosen.Message(message)
+	if err != nil {
+		err = invalid("%s message: %v", p.label, err)
 	}
-	b.style.Proto = url.Values{recordview.ProtoSubject: {subject}, recordview.ProtoMessage: {message}}
+	return unframed, chosen.Messages(), err
+}
+
+// protoParams returns the query parameters that choose plain Protobuf.
+func protoParams(v *visit) url.Values {
+	params := url.Values{}
+	for _, p := range protoParts {
+		for _, name := range []string{p.subject, p.message} {
+			if text := strings.TrimSpace(v.param(name)); text != "" {
+				params.Set(name, text)
+			}
+		}
+	}
+	return params
+}
+
+// chooseProtobuf applies the subjects and messages that the query parameters choose for keys and
+// values without a schema id.
+func (b *browser) chooseProtobuf() error {
+	b.style.Proto = protoParams(b.v)
+	for i, to := range []**recordops.Unframed{&b.codec.Unframed, &b.codec.UnframedKey} {
+		p := protoParts[i]
+		subject, message := b.style.Proto.Get(p.subject), b.style.Proto.Get(p.message)
+		if subject == "" && message != "" {
+			return invalid("To use the %[1]s message field, also enter a %[1]s subject.", p.label)
+		}
+		unframed, messages, err := p.choose(b.v, subject, message)
+		*to, b.protoMessages = unframed, append(b.protoMessages, messages...)
+		if err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
 // suggestSubjects returns the subjects that the user may choose, if any of the listed values could
 // be Protobuf without a schema id.
 func (b browser) suggestSubjects(lines []recordview.Record) []string {
-	if b.codec.Unframed == nil && !slices.ContainsFunc(lines, recordview.Record.HasBinaryValue) {
+	if len(b.style.Proto) == 0 && !slices.ContainsFunc(lines, recordview.Record.HasBinaryValue) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(b.v.ctx, suggestionTime)

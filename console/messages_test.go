@@ -102,7 +102,7 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 	u.post(404, record, "do=Resend&topic=none")
 	u.post(200, record, "do=Resend&topic=t")
 	u.post(200, record, "do=Resend&topic=copy")
-	const exact = `,6c6f7374,ff00,[[h fe] [h <nil>]],hex`
+	const exact = `,6c6f7374,ff00,"[[""h"",{""b64"":""/g==""}],[""h"",null]]",hex`
 	u.showsRecords("/topic/messages?name=copy&format=csv", exact)
 	body := u.await(200, fmt.Sprint(messages, "&format=csv&partition=", lost.Partition, "&key=lost"), "")
 	if strings.Count(body, exact) != 2 {
@@ -274,6 +274,15 @@ func TestTheConsoleDecodesProtobufWithoutASchemaID(t *testing.T) {
 	u.showsRecords(messages+choice+"&where=lines.price.cents=7&format=json", "Matching records: 1.",
 		`"value_decoded":"{\"lines\":`)
 	u.showsRecords("/topic/record?name=t&partition=0&offset=1"+choice, "1970-01-01T00:01:00Z")
+
+	const keys = "&key_proto_subject=my+orders&key_proto_message=Money" // of an imported file
+	u.showsRecords(messages+choice+keys, `name="value_subject" value="my orders"`, `name="key_message" value="Money"`)
+	const form = `do=Produce&value_subject=my orders&message=Order&key_subject=my orders&key_message=Money&key={"cents":7}`
+	u.answers(200, messages+choice+keys, form+"&value="+recordtest.OrderJSON, "Wrote the record", "Protobuf shop.Money")
+	if r := b.WaitForRecords(t, "t", 3)[2]; string(r.Key) != "\x08\x07" || string(r.Value) != recordtest.UnframedOrder {
+		t.Errorf("the record has the key %q and the value %q", r.Key, r.Value)
+	}
+	u.showsRecords(messages+keys+`&key={"cents":7}`, "Matching records: 1.", "--key-proto-subject 'my orders'")
 }
 
 func TestResendingNeedsTheRightsToReadAndToWrite(t *testing.T) {

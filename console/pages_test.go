@@ -142,11 +142,25 @@ func TestConsoleOpensNothingUnasked(t *testing.T) {
 }
 
 func TestConsolesTombstoneFindsItsKey(t *testing.T) {
-	u := newUser(t, karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 6))...))
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 6))...)
+	u := newUser(t, b)
 	u.post(200, messages, "do=Produce&partition=2&key=u1&value=v")
-	u.answers(200, messages, "do=Produce&key=u1&kind=null (tombstone)", "partition 4", "also written to partition 2",
+	u.answers(200, messages, "do=Produce&key=u1&kind=null (tombstone)", "partition 4", "stored key in partition 2",
 		"deletes nothing")
 	u.await(200, messages+"&format=csv", "2,1,")
+
+	b.Produce(t, "t", &kgo.Record{Key: []byte("\x00\x00\x00\x00\x00\x00\x00\x2a"), Value: []byte("v")})
+	u.answers(200, messages, "do=Produce&key=42&kind=null (tombstone)", "Wrote a tombstone for the stored key")
+	u.await(200, messages+"&format=csv&as=hex", ",000000000000002a,,")
+	u.answers(200, messages, "do=Produce&key=43&kind=null (tombstone)", "No record was written", "nothing to erase")
+}
+
+func TestCSVHasHeadersAsJSONPairs(t *testing.T) {
+	b := karsttest.Start(t, append(settings(on, loopback), karsttest.Topic("t", 1))...)
+	u := newUser(t, b)
+	b.Produce(t, "t", &kgo.Record{Headers: []kgo.RecordHeader{{Key: "a", Value: []byte("b c")}, {Key: "d"}}})
+	u.await(200, messages+"&format=csv", `"[[""a"",""b c""],[""d"",null]]"`)
+	u.await(200, messages+"&format=json", `"headers":[["a","b c"],["d",null]]`)
 }
 
 func TestConsoleChangesTopics(t *testing.T) {
@@ -171,8 +185,8 @@ func TestConsoleChangesTopics(t *testing.T) {
 	}
 	u.post(400, page, "do=Delete records&confirm=t&partition=1")
 	u.post(200, page, "do=Delete records&confirm=t&partition=1&before=1")
-	u.await(200, messages+"&from=time&at=@1h&format=csv", ",,ff00,[[a 62]],hex")
-	body := u.await(200, messages+"&from=time&at=-1h&format=csv", ",,ff00,[[a 62]],hex")
+	u.await(200, messages+"&from=time&at=@1h&format=csv", `,,ff00,"[[""a"",""b""]]",hex`)
+	body := u.await(200, messages+"&from=time&at=-1h&format=csv", `,,ff00,"[[""a"",""b""]]",hex`)
 	if strings.Contains(body, "gone") {
 		t.Error(body)
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/twmb/franz-go/pkg/kgo"
@@ -24,6 +25,8 @@ func produceForm(v *visit, t *metadata.Topic) {
 	if metadata.CopyOf(t) != nil { // topicTab says why
 		return
 	}
+	shown := protoParams(v) // new records get the encoding in which the page shows the others
+	const plainHelp = "Encodes the JSON as Protobuf without a schema id."
 	v.action(page.Form{Title: "Produce", Fields: []page.Field{
 		{Name: "key", Label: "Key", Hint: "null"},
 		{Name: "partition", Label: "Partition", Hint: "by key"},
@@ -32,9 +35,20 @@ func produceForm(v *visit, t *metadata.Topic) {
 		{Name: "headers", Label: "Headers, one per line", Type: "textarea", Hint: "name=value"},
 		{Name: "value_schema", Label: "Value schema", Hint: "none", Help: "Encodes the JSON value with a registered " +
 			"schema. Enter " + recordops.ChoiceGrammar + "."},
-		{Name: "message", Label: "Protobuf message", Hint: "first in the schema"},
+		{
+			Name: "value_subject", Label: "Plain Protobuf subject", Hint: "none", Help: plainHelp,
+			Value: shown.Get(protoValues.subject),
+		},
+		{Name: "message", Label: "Protobuf message", Hint: "first in the schema", Value: shown.Get(protoValues.message)},
 		{Name: "key_schema", Label: "Key schema", Hint: "none"},
-		{Name: "key_message", Label: "Key Protobuf message", Hint: "first in the schema"},
+		{
+			Name: "key_subject", Label: "Key plain Protobuf subject", Hint: "none", Help: plainHelp,
+			Value: shown.Get(protoKeys.subject),
+		},
+		{
+			Name: "key_message", Label: "Key Protobuf message", Hint: "first in the schema",
+			Value: shown.Get(protoKeys.message),
+		},
 	}}, func() (ops.Change, error) {
 		return ops.Change{Apply: func(context.Context) error { return produce(v, t) }}, nil
 	})
@@ -44,11 +58,11 @@ func produceForm(v *visit, t *metadata.Topic) {
 // mistake to consumers who expect Avro.
 func suggestSchemas(v *visit, like *recordops.View) {
 	values := map[string]string{}
-	if f := like.Value(); f.JSON != nil && !f.IsUnframed() { // a schema would add a frame
+	if f := like.Value(); f.JSON != nil && v.param(protoValues.subject) == "" {
 		id, _, message := f.Schema()
 		values["value_schema"], values["message"] = fmt.Sprint("id:", id), message
 	}
-	if f := like.Key(); f.JSON != nil {
+	if f := like.Key(); f.JSON != nil && v.param(protoKeys.subject) == "" {
 		id, _, message := f.Schema()
 		values["key_schema"], values["key_message"] = fmt.Sprint("id:", id), message
 	}
@@ -83,10 +97,12 @@ func produce(v *visit, t *metadata.Topic) error {
 	for _, h := range headers {
 		r.Headers = append(r.Headers, kgo.RecordHeader{Key: h[0], Value: []byte(h[1])})
 	}
-	if err := encodeBySchemas(v, r); err != nil {
+	codec := newCodec(v)
+	encodedKey, err := encodeBySchemas(v, codec, r)
+	if err != nil {
 		return httpErrorOf(err)
 	}
-	return sendRecord(v, r)
+	return sendRecord(v, r, codec, recordops.Origin{Placed: r.Partition >= 0, Encoded: encodedKey})
 }
 
 func dropSpace(r rune) rune {
@@ -96,22 +112,27 @@ func dropSpace(r rune) rune {
 	return r
 }
 
-func encodeBySchemas(v *visit, r *kgo.Record) error {
+func encodeBySchemas(v *visit, codec *recordops.Codec, r *kgo.Record) (encodedKey bool, err error) {
 	input := func(name string) string { return strings.TrimSpace(v.input(name)) }
 	choice := recordops.Choice{
 		Key: input("key_schema"), KeyMessage: input("key_message"), Value: input("value_schema"), Message: input("message"),
 	}
-	if input("kind") == "hex" && choice.Value != "" {
-		return invalid("A value schema requires JSON input. Select the text format, or clear the value schema to " +
-			"send raw bytes.")
+	if input("kind") == "hex" && (choice.Value != "" || input("value_subject") != "") {
+		return false, invalid("A value schema requires JSON input. Select the text format, or clear the value " +
+			"schema and the plain Protobuf subject to send raw bytes.")
 	}
-	codec := newCodec(v)
+	if codec.Unframed, _, err = protoValues.choose(v, input("value_subject"), choice.Message); err != nil {
+		return false, err
+	}
+	if codec.UnframedKey, _, err = protoKeys.choose(v, input("key_subject"), choice.KeyMessage); err != nil {
+		return false, err
+	}
 	codec.Claim = func(bytes int) (memory.Claim, error) { return v.HTTP.Reading.Wait(v.ctx, bytes) }
 	e, err := codec.Encoder(v.ctx, r.Topic, choice)
 	if err != nil {
-		return err
+		return false, err
 	}
-	return e.Encode(r)
+	return e.EncodedKey(), e.Encode(r)
 }
 
 // resendForm offers to write a record's key, value and headers again, byte for byte.
@@ -142,41 +163,63 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 		if r.Partition < 0 && r.Topic == t.Name { // whatever partitioner its producer used
 			r.Partition = old.Partition
 		}
-		return ops.Change{Apply: func(context.Context) error { return sendRecord(v, r) }}, nil
+		from := recordops.Origin{Placed: r.Partition >= 0, Copied: true}
+		return ops.Change{Apply: func(context.Context) error { return sendRecord(v, r, nil, from) }}, nil
 	})
 }
 
+// keySearchTime leaves a part of pageTimeout for writing the tombstones.
+const keySearchTime = 15 * time.Second
+
 // sendRecord produces a record and redirects to its topic. If the record's partition is negative,
-// its key chooses the partition.
-func sendRecord(v *visit, r *kgo.Record) error {
-	byKey := r.Partition < 0
-	if err := writeRecord(v, r); err != nil {
-		return err
-	}
+// its key chooses the partition. A tombstone also erases the other stored forms of its key, unless
+// it is an exact copy.
+func sendRecord(v *visit, r *kgo.Record, codec *recordops.Codec, from recordops.Origin) error {
+	erasure := recordops.Erasure{Client: v.ops(), Codec: codec, Topic: r.Topic}
+	search, cancel := context.WithTimeout(v.ctx, keySearchTime)
+	defer cancel()
 	var keys recordops.WrittenKeys
-	if byKey {
-		keys.Add(r)
-	} else {
-		keys.AddPlaced(r)
-	}
-	said := fmt.Sprintf("Wrote the record at offset %d in partition %d of %s.", r.Offset, r.Partition, r.Topic)
-	copies, warning := keys.Check(v.ctx, v.ops())
-	for _, tombstone := range copies {
-		if err := writeRecord(v, tombstone); err != nil {
-			return fmt.Errorf("%s Partition %d contains the same key, but writing the tombstone there failed: %w",
-				said, tombstone.Partition, err)
+	var said []string
+	began := time.Now()
+	if from.Placed && from.Copied || erasure.Add(search, r, from) {
+		if err := writeRecord(v, r); err != nil {
+			return err
 		}
-		said += fmt.Sprintf(" The tombstone was also written to partition %d, which contains the same key.",
-			tombstone.Partition)
+		if from.Placed {
+			keys.AddPlaced(r)
+		} else {
+			keys.Add(r)
+		}
+		said = append(said, fmt.Sprintf("Wrote the record at offset %d in partition %d of %s.", r.Offset, r.Partition,
+			r.Topic))
+	}
+	more, warnings, err := erasure.Search(search)
+	for _, tombstone := range more {
+		if failure := writeRecord(v, tombstone); failure != nil {
+			err = fmt.Errorf("writing the tombstone to partition %d failed: %w", tombstone.Partition, failure)
+			break
+		}
+		keys.AddPlaced(tombstone)
+		said = append(said, fmt.Sprintf("Wrote a tombstone for the stored key in partition %d.", tombstone.Partition))
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("%w; use kctl produce --tombstone, which has no time limit", err)
+	}
+	message := cmp.Or(strings.Join(said, " "), "No record was written.")
+	if err != nil {
+		return fmt.Errorf("%s The key may not be erased: %w", message, err)
 	}
 	v.redirect = addressByName("/topic/messages", r.Topic)
-	v.setSuccessMessage("%s", said)
-	warnings := keys.CheckSettings(v.ctx, v.ops(), r.Timestamp)
-	if warning != "" {
+	if shown := protoParams(v); len(shown) > 0 && r.Topic == v.param("name") {
+		v.redirect += "&" + shown.Encode()
+	}
+	v.setSuccessMessage("%s", message)
+	warnings = append(warnings, keys.CheckSettings(v.ctx, v.ops(), began)...)
+	if warning := keys.Check(v.ctx, v.ops()); warning != "" {
 		warnings = append(warnings, warning+". Use the Partition field to select a partition")
 	}
 	if len(warnings) > 0 {
-		v.setNeutralMessage("%s Warning: %s.", said, strings.Join(warnings, ". Warning: "))
+		v.setNeutralMessage("%s Warning: %s.", message, strings.Join(warnings, ". Warning: "))
 	}
 	return nil
 }

@@ -102,11 +102,13 @@ type Counted interface {
 // Named is a Schema that defines several message types, as Protobuf does. It can decode a record
 // that has no frame if the caller knows the name of the record's message.
 type Named interface {
-	// Messages returns the full names of the messages, each followed by those nested in it.
+	// Messages returns the full names of the messages, each followed by those nested in it. The
+	// messages of imported files come last.
 	Messages() []string
-	// MessagePath returns the Payload.Message for a name, with or without its package. The name may
-	// be empty if the schema has only one top-level message.
-	MessagePath(name string) ([]int, error)
+	// Message finds a message of the schema or its imports by name, with or without its package. It
+	// returns the schema in which the message has that Payload.Message. The name may be empty if the
+	// schema has only one top-level message.
+	Message(name string) (Schema, []int, error)
 }
 
 // Timed is a Schema whose JSON shows times as plain numbers, as Avro does.

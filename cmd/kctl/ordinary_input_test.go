@@ -24,6 +24,7 @@ func TestNoKeyIsDeletedInSilence(t *testing.T) {
 	w.hasRecords("t", 0)
 	w.says(jsonl+" --tombstone", 0, "1 record")
 	w.says(csv+" --tombstone", 0, "1 record")
+	w.says("produce t -k k --file "+w.file("v"), 0)
 	w.says("produce t --input jsonl --file "+w.file(`{"key":"k","value":null}`), 0, "1 record", "!warning")
 	w.says(`produce t --parse %k:%v\n --file `+w.file("k:\n"), 0, "warning.*tombstone")
 
@@ -91,12 +92,10 @@ func TestATombstoneFindsItsKey(t *testing.T) {
 			"was written to partition 4, but records with the same key also exist in partition 2; use -p")
 	})
 	w.says("produce t -k u1 -p 0 -X partitioner=consistent"+value, 0, "partitioner has no effect")
-	for _, single := range []string{"-k u1 --tombstone", "--input jsonl --file " + w.file(`{"key":"u1","value":null}`)} {
-		w.says("produce t --print "+single, 0, "3 records", `"partition":0`, `"partition":2`, `"partition":4`, "!warning")
-	}
-	w.says("produce t -k u1 --tombstone -p 1", 0, "1 record")
-	w.says(`produce t --tombstone --parse %k\n --file `+w.file("u1\nu2\n"), 0, "2 records",
-		"tombstones were not written")
+	w.says("produce t -k u1 --tombstone -p 1", exit.Precondition, "nothing was erased for 1 key")
+	w.says("produce t -k u1 --tombstone -p 0", 0, "1 record", "warning: records in another partition .* remain")
+	w.says("produce t --print -k u1 --tombstone", 0, "2 records", `"partition":2`, `"partition":4`, "!warning")
+	w.says("produce t -k u1 --tombstone", 0, "1 record", "!warning") // the others have their tombstones
 }
 
 func TestProduceSaysWhatWasWrittenBeforeAnError(t *testing.T) {

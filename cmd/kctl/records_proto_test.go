@@ -86,3 +86,41 @@ func TestProtobufWithoutASchemaIDIsDecoded(t *testing.T) {
 	w.says("consume t --proto-subject missing", exit.NotFound, "--proto-subject: .*missing")
 	w.says("consume t -s 2 -n 1 --proto-file "+money, 0, `^{"cents":0}`) // its only message
 }
+
+// The bytes are those of Python's protobuf library.
+func TestPlainProtobufWithImportsExtensionsAndKeys(t *testing.T) {
+	t.Parallel()
+	w := witnessOfOne(t, karsttest.Topic("t", 1, "cleanup.policy", "compact"), karsttest.Topic("copy", 1))
+	dir := t.TempDir()
+	file := func(name, text string) string {
+		path := filepath.Join(dir, name+".proto")
+		w.check(os.WriteFile(path, []byte(`syntax = "proto2"; package `+name+"; "+text), 0o600))
+		return " --proto-file " + path
+	}
+	feed := file("feed", `message Trip { optional string id = 1; extensions 1000 to 1999; }
+		message Key { oneof who { string email = 1; int64 user = 2; } optional string tenant = 3; }`)
+	nyc := file("nyc", `import "feed.proto"; extend feed.Trip { optional string train = 1001; }`)
+	bus := file("bus", `import "feed.proto"; extend feed.Trip { optional int32 seats = 1002; }`)
+	const key, keyJSON, trip = "10071a026575", `{"user":"7","tenant":"eu"}`, "0a0161ca3e0151d03e07"
+	w.says("produce t --key-enc hex --value-enc hex -k "+key+" --file "+w.file(trip), 0)
+
+	w.says("consume t --message feed.Trip"+nyc, 0, `"\[nyc.train\]":"Q"`, "@unknown")
+	w.says("consume t"+nyc, exit.Usage, "available messages: feed.Trip, feed.Key")
+	for _, files := range []string{nyc + bus, feed + nyc + bus, bus + nyc + feed + nyc} {
+		w.says("consume t --message Trip"+files, 0, `^{"id":"a","\[bus.seats\]":7,"\[nyc.train\]":"Q"}\n$`)
+	}
+	w.says("consume t --message Trip"+feed+file("other", "message Trip {}"), exit.Usage, "specify its full name")
+	w.says("consume t -f %k --key-message Key --key "+keyJSON+feed, 0, "^"+keyJSON, "!warning")
+
+	both := " --key-message Key --message Trip" + nyc + bus
+	lines := w.says("consume t -o jsonl"+both, 0, `"key_unframed":true`)
+	w.says("produce copy --input jsonl --file "+w.file(lines)+both, 0)
+	w.says("consume copy -o jsonl"+both, 0, regexp.QuoteMeta(lines[strings.Index(lines, `"key":`):]))
+	w.says("produce copy --message Trip --file "+w.file(`{"id":"a","[nyc.train]":"Q"}`)+nyc, 0)
+	w.says("consume copy -s 1 -f %v{hex}", 0, "^(0a0161ca3e0151|ca3e01510a0161)")
+	w.says("produce copy --message Trip --file "+w.file(`{"name":1}`)+nyc, exit.Usage, "name")
+
+	// Go writes a oneof last, so the key's bytes differ from Python's.
+	w.says(`produce t --tombstone --key-message Key -k {"tenant":"eu","user":7}`+feed, 0, "!warning")
+	w.keeps("t")
+}

@@ -36,10 +36,13 @@ func include[T any](p *page.Page, name string, data T) error {
 	return err
 }
 
-// The query parameters that choose how Protobuf values without a schema id are decoded.
+// The query parameters that choose how Protobuf values and keys without a schema id are decoded.
 const (
 	ProtoSubject = "proto_subject"
 	ProtoMessage = "proto_message"
+
+	KeyProtoSubject = "key_proto_subject"
+	KeyProtoMessage = "key_proto_message"
 )
 
 // Search adds the form that chooses records, filled in from the page's address. It suggests
@@ -73,6 +76,8 @@ func Search(p *page.Page, protoMessages []string) error {
 		[]page.Field{
 			field(ProtoSubject, "Protobuf subject", "such as "+q.Get("name")+"-value"),
 			field(ProtoMessage, "Protobuf message", "required if the schema has several"),
+			field(KeyProtoSubject, "Key Protobuf subject", "such as "+q.Get("name")+"-key"),
+			field(KeyProtoMessage, "Key Protobuf message", "required if the schema has several"),
 		},
 		protoMessages,
 		q.Get("invert") == "1",

@@ -22,7 +22,7 @@ type Style struct {
 	Mark    *regexp.Regexp // may be nil
 	Columns []recordops.Path
 	Whole   bool // the record has a page of its own
-	// Proto has ProtoSubject and ProtoMessage, which the links to a record's page pass on.
+	// Proto has ProtoSubject and the related parameters, which the links to a record's page pass on.
 	Proto url.Values
 }
 

@@ -25,8 +25,8 @@ import (
 type Codec struct {
 	// Claim, if set, reserves the memory that encoding one key or value takes.
 	Claim func(bytes int) (memory.Claim, error)
-	// Unframed, if set, decodes the values that name no schema.
-	Unframed *Unframed
+	// Unframed and UnframedKey, if set, are the messages of the values and keys that name no schema.
+	Unframed, UnframedKey *Unframed
 
 	registry *schemaops.Client
 	failures map[schemaName]failedLookup
@@ -114,9 +114,6 @@ func (f *Field) Schema() (id int32, t schema.Type, message string) {
 	return f.by.id, f.by.schema.Type(), f.by.message
 }
 
-// IsUnframed reports whether Codec.Unframed decoded the field.
-func (f *Field) IsUnframed() bool { return f.by.unframed }
-
 // Number returns the 64-bit integer in 8 bytes that are not text and have no schema.
 func (f *Field) Number() (int64, bool) {
 	if f.JSON != nil || f.Err != nil || !isLong(f.Raw) {
@@ -183,6 +180,7 @@ func (v *View) Key() *Field {
 	if !v.hasKey {
 		v.key.Raw, v.hasKey = v.record.Key, true
 		v.decode(&v.key, keyPart)
+		v.codec.unframed(keyPart).decode(&v.key)
 	}
 	return &v.key
 }
@@ -192,9 +190,7 @@ func (v *View) Value() *Field {
 	if !v.hasValue {
 		v.value.Raw, v.hasValue = v.record.Value, true
 		v.decode(&v.value, valuePart)
-		if v.codec != nil && v.codec.Unframed != nil {
-			v.codec.Unframed.decode(&v.value)
-		}
+		v.codec.unframed(valuePart).decode(&v.value)
 	}
 	return &v.value
 }

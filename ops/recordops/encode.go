@@ -21,7 +21,7 @@ import (
 const ChoiceGrammar = "latest, a version, or id:N"
 
 // Choice says by which schemas to encode. Versions are those of the subjects TOPIC-key and
-// TOPIC-value. A part without a choice stays as it is.
+// TOPIC-value. A part without a choice stays as it is, unless the codec has an Unframed for it.
 type Choice struct {
 	Key, Value string
 	Message    string // of a Protobuf value; empty: the first
@@ -39,6 +39,8 @@ type Encoder struct {
 	topic      string
 	idContext  string       // see Choice.Context
 	key, value schemaTarget // without a schema where none is chosen
+	// namedKeySchema is set if ParseJSON encoded the key of its last line.
+	namedKeySchema bool
 
 	// ParseJSON refuses a line with a key and without a value, which would delete that key.
 	// KeysOnly allows it. DefaultKey says that the caller gives a key to the lines that have none.
@@ -65,7 +67,11 @@ func (c *Codec) Encoder(ctx context.Context, topic string, choice Choice) (e *En
 func (e *Encoder) lookUpChosenSchema(ctx context.Context, p part, choice, message string) (t schemaTarget, err error) {
 	digits, byID := strings.CutPrefix(choice, "id:")
 	n, notNumber := strconv.ParseUint(digits, 10, 31)
-	switch {
+	switch plain := e.codec.unframed(p); {
+	case plain != nil && choice != "":
+		return t, fault.Invalidf("cannot be combined with plain Protobuf, which has no schema id")
+	case plain != nil:
+		return plain.by, nil
 	case choice == "" && message == "":
 		return t, nil
 	case choice == "":
@@ -112,6 +118,9 @@ func (e *Encoder) CheckType(want schema.Type) error {
 	}
 	return nil
 }
+
+// EncodedKey reports whether a schema encoded the key of the last record.
+func (e *Encoder) EncodedKey() bool { return e.key.schema != nil || e.namedKeySchema }
 
 // EncodesValues reports whether a schema is chosen for values.
 func (e *Encoder) EncodesValues() bool { return e.value.schema != nil }
@@ -170,7 +179,7 @@ func (t schemaTarget) encode(doc []byte) (_ []byte, err error) {
 	switch {
 	case err != nil:
 		return nil, fault.Invalidf("%s", err)
-	case t.inHeader:
+	case t.inHeader || t.unframed:
 		return append([]byte{}, payload.Bytes...), nil // empty is not null
 	}
 	return schema.Join(t.id, payload), nil
@@ -229,6 +238,7 @@ func ParseJSON(line []byte) (*kgo.Record, error) {
 // Timestamp is zero likewise. Unless the registry fails, the error is fault.Invalid. The record may
 // share the line's memory.
 func (e *Encoder) ParseJSON(ctx context.Context, line []byte) (*kgo.Record, error) {
+	e.namedKeySchema = false
 	r, key, value, err := e.parseLine(line)
 	if err != nil {
 		return nil, &fault.Error{Kind: fault.Invalid, Err: err}
@@ -252,7 +262,8 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPar
 	}
 	if g.unframed && t.schema == nil {
 		return nil, fault.Invalidf("cannot convert the data back to Protobuf: it was decoded from a record without " +
-			"a schema id; to copy the original bytes, consume with --decode=false")
+			"a schema id; specify --proto-file or --proto-subject, or copy the original bytes with " +
+			"`kctl consume --decode=false`")
 	}
 	// If the line names a schema id, null is a value that the schema has decoded, and not a
 	// tombstone.
@@ -262,12 +273,12 @@ func (e *Encoder) bytesOf(ctx context.Context, r *kgo.Record, p part, g inputPar
 		}
 		return data, nil
 	}
-	if t.schema != nil {
+	if t.schema != nil && (g.id == nil || !t.unframed) {
 		p.dropHeader(r)
 	} else if t, err = e.schemaNamedByLine(ctx, r, p, *g.id); err != nil {
 		return nil, err
 	}
-	t.message = cmp.Or(t.message, g.message)
+	t.message, e.namedKeySchema = cmp.Or(t.message, g.message), e.namedKeySchema || p == keyPart
 	return e.encodeWithReservation(t.encode, g.json)
 }
 

@@ -151,7 +151,7 @@ func (e *Encoder) parseLine(line []byte) (r *kgo.Record, key, value inputPart, e
 			}
 		case "timestamp":
 			r.Timestamp, err = timestampFromJSON(raw)
-		case "key", "key_schema_id", "key_message", "key_error":
+		case "key", "key_schema_id", "key_message", "key_error", "key_unframed":
 			err = key.set(name[len("key"):], raw)
 		case "value", "value_schema_id", "value_message", "value_error", "value_unframed":
 			err = value.set(name[len("value"):], raw)

@@ -4,16 +4,18 @@ import (
 	"bytes"
 	"encoding/binary"
 	"encoding/json"
+	"slices"
 	"strconv"
 
 	"github.com/karstlog/karst/schema"
 )
 
-// Key is a key as a person writes it: its text, the number in its 8 bytes, or what its schema
+// Key is a key as a person writes it: its text, the number in its 8 or 4 bytes, or what its schema
 // decodes it to.
 type Key struct {
 	text   []byte
 	number []byte // the 8 bytes that are shown as text; nil if there are none
+	short  []byte // the same number in 4 bytes; nil if it does not fit, or if they are text
 	doc    []byte // text, if it is a JSON object or array
 }
 
@@ -23,6 +25,9 @@ func NewKey(text string) *Key {
 	if n, err := strconv.ParseInt(text, 10, 64); err == nil && strconv.FormatInt(n, 10) == text {
 		if raw := binary.BigEndian.AppendUint64(nil, uint64(n)); isLong(raw) {
 			k.number = raw
+			if n == int64(int32(n)) && !IsText(raw[4:]) {
+				k.short = raw[4:]
+			}
 		}
 	}
 	if doc := Document(k.text); doc != nil && (doc[0] == '{' || doc[0] == '[') {
@@ -32,7 +37,24 @@ func NewKey(text string) *Key {
 }
 
 func (k *Key) isRaw(key []byte) bool {
-	return key != nil && (bytes.Equal(key, k.text) || k.number != nil && bytes.Equal(key, k.number))
+	return key != nil && bytes.Equal(key, k.text) ||
+		len(key) > 0 && (bytes.Equal(key, k.number) || bytes.Equal(key, k.short))
+}
+
+// forms lets a search for many keys use an index. If the key matches a record, one of its forms is
+// the record's key or is among its decodedForms.
+func (k *Key) forms() [][]byte {
+	return slices.DeleteFunc([][]byte{k.text, k.number, k.short, k.doc}, func(form []byte) bool { return form == nil })
+}
+
+func decodedForms(decoded []byte) [][]byte {
+	switch {
+	case decoded == nil:
+		return nil
+	case decoded[0] == '{' || decoded[0] == '[':
+		return [][]byte{sortedJSON(decoded)}
+	}
+	return [][]byte{decoded, Unquoted(decoded)}
 }
 
 // Excludes quickly rules out most record keys that do not match, namely those that cannot have a
@@ -77,6 +99,8 @@ func (k *Key) encodedLike(sample *Field) (form []byte, ok bool) {
 		return form, err == nil && bytes.Equal(again, sample.Raw)
 	case k.number != nil && isLong(sample.Raw):
 		return k.number, true
+	case k.short != nil && len(sample.Raw) == len(k.short) && !IsText(sample.Raw):
+		return k.short, true
 	}
 	return k.text, true
 }

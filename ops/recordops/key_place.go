@@ -134,7 +134,7 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 	reader := logread.Reader{Send: logread.Once(cl), MaxBytes: sampleBytes, Wait: time.Second}
 	f, err := reader.Fetch(ctx, g, from)
 	if err != nil || len(f.RecordBatches) == 0 {
-		return nil, cmp.Or(err, errNoSample)
+		return nil, cmp.Or(err, errNoRecords)
 	}
 	decoder := logread.NewDecoder(g.TopicPartition, maxSampledBatch)
 	for b, err := range logread.Batches(f) {
@@ -157,7 +157,7 @@ func keysFrom(ctx context.Context, cl *kgo.Client, g ops.PartitionLog, from int6
 // records beyond the limit are skipped.
 const maxSampledBatch = 4 << 20
 
-var errNoSample = errors.New("the broker returned no records")
+var errNoRecords = errors.New("the broker returned no records")
 
 func keyOnly(r *kgo.Record) *kgo.Record {
 	key := &kgo.Record{Topic: r.Topic, Partition: r.Partition, Key: slices.Clone(r.Key)}

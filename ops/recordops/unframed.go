@@ -10,8 +10,8 @@ import (
 	"github.com/karstlog/karst/schema/registry/state"
 )
 
-// Protobuf is a schema that the user has chosen for unframed values: those that have neither a schema
-// id prefix nor a schema header.
+// Protobuf is a schema that the user has chosen for unframed keys or values: those that have
+// neither a schema id prefix nor a schema header.
 type Protobuf struct {
 	ID     int32 // 0 if the schema is not registered
 	Schema schema.Schema
@@ -34,26 +34,36 @@ func LatestProtobuf(ctx context.Context, registry *schemaops.Client, subject str
 // Messages returns the full names of the schema's messages.
 func (p Protobuf) Messages() []string { return p.Schema.(schema.Named).Messages() }
 
-// Message selects the message of the values, as schema.Named does.
+// Message selects the message of the keys or values, as schema.Named does.
 func (p Protobuf) Message(name string) (*Unframed, error) {
-	path, err := p.Schema.(schema.Named).MessagePath(name)
+	s, path, err := p.Schema.(schema.Named).Message(name)
 	if err != nil {
 		return nil, fault.Invalidf("%s", err)
 	}
-	by := schemaTarget{id: p.ID, schema: p.Schema, message: p.Schema.RecordName(path), unframed: true}
+	by := schemaTarget{id: p.ID, schema: s, message: s.RecordName(path), unframed: true}
 	return &Unframed{by, path}, nil
 }
 
-// Unframed decodes values as one Protobuf message.
+// Unframed decodes and encodes keys or values as one Protobuf message.
 type Unframed struct {
 	by   schemaTarget
 	path []int
 }
 
+func (c *Codec) unframed(p part) *Unframed {
+	switch {
+	case c == nil:
+		return nil
+	case p == keyPart:
+		return c.UnframedKey
+	}
+	return c.Unframed
+}
+
 // decode skips a tombstone, and a field that names its own schema. A topic can mix framed and
 // unframed values, because a frame starts with a zero byte and a Protobuf message never does.
 func (u *Unframed) decode(f *Field) {
-	if f.Raw == nil || f.JSON != nil || f.Err != nil {
+	if u == nil || f.Raw == nil || f.JSON != nil || f.Err != nil {
 		return
 	}
 	f.payload = schema.Payload{Message: u.path, Bytes: f.Raw}

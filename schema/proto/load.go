@@ -1,6 +1,7 @@
 package proto
 
 import (
+	"cmp"
 	_ "embed"
 	"encoding/base64"
 	"errors"
@@ -169,7 +170,7 @@ func parse(name, text string) (parser.Result, error) {
 	}
 	tree, err := parser.Parse(name, strings.NewReader(text), ignoringErrors())
 	if err != nil {
-		return nil, compileError(err)
+		return nil, cmp.Or(unsupportedKeyword(text), compileError(err))
 	}
 	// The parser knows only edition 2023. Edition 2024 encodes records in the same way, so it is
 	// parsed as 2023.
@@ -272,10 +273,12 @@ func Imports(text string) (_ []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(file.FileDescriptorProto().Dependency, func(name string) bool {
-		_, builtin := builtinText(name)
-		return builtin || name == descriptorName
-	}), nil
+	return slices.DeleteFunc(file.FileDescriptorProto().Dependency, isBuiltin), nil
+}
+
+func isBuiltin(name string) bool {
+	_, ok := builtinText(name)
+	return ok || name == descriptorName
 }
 
 // importError names the imported file that has a fault. It has no Unwrap method, so that a

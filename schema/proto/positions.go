@@ -10,6 +10,8 @@ import (
 	"github.com/bufbuild/protocompile/ast"
 	"github.com/bufbuild/protocompile/parser"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/karstlog/karst/schema"
 )
 
 // origin says how a text declares a message. A record names its message by position, and Java's
@@ -153,12 +155,22 @@ func (s *parsed) pathOf(name string) ([]int, error) {
 			return path, nil
 		}
 	}
-	return nil, fmt.Errorf("the schema has no message %q; %s", name, s.availableMessages())
+	return nil, fmt.Errorf("the schema has no message %q; %s", name, available(messageNames(s.root)))
 }
 
-// Messages implements schema.Named.
-func (s *parsed) Messages() (names []string) {
-	eachMessage(s.root, func(m message) {
+// Messages implements schema.Named. It omits the messages of built-in imports.
+func (s *parsed) Messages() []string {
+	names := messageNames(s.root)
+	for _, file := range s.files {
+		if file != s.protocRoot && !isBuiltin(file.GetName()) {
+			names = append(names, messageNames(file)...)
+		}
+	}
+	return names
+}
+
+func messageNames(file *fileProto) (names []string) {
+	eachMessage(file, func(m message) {
 		if !isMapEntry(m.messageProto) {
 			names = append(names, m.name)
 		}
@@ -166,22 +178,50 @@ func (s *parsed) Messages() (names []string) {
 	return names
 }
 
-func (s *parsed) availableMessages() string {
-	names := s.Messages()
+func available(names []string) string {
 	return "available messages: " + strings.Join(names[:min(len(names), 20)], ", ")
 }
 
-// MessagePath implements schema.Named. It does not default to the first of several messages, because
+// Message implements schema.Named. It does not default to the first of several messages, because
 // bytes often decode as the wrong message without an error.
-func (s *parsed) MessagePath(name string) ([]int, error) {
-	if name == "" && len(s.root.MessageType) > 1 {
-		return nil, fmt.Errorf("the schema has several messages, so you must specify one; %s", s.availableMessages())
+func (s *parsed) Message(name string) (schema.Schema, []int, error) {
+	if all := s.Messages(); name == "" && len(s.root.MessageType) != 1 && len(all) > 0 {
+		return nil, nil, fmt.Errorf("the schema has several messages, so you must specify one; %s", available(all))
 	}
 	path, err := s.pathOf(name)
+	if err != nil && name != "" {
+		if s, err = s.rootedAt(name); err == nil {
+			path, err = s.pathOf(name)
+		}
+	}
 	if err == nil {
 		_, _, err = s.messageAt(path)
 	}
-	return path, err
+	return s, path, err
+}
+
+// rootedAt returns the schema with the imported file that defines a message as its root. A full name
+// takes precedence over a name without its package.
+func (s *parsed) rootedAt(name string) (*parsed, error) {
+	name = strings.TrimPrefix(name, ".")
+	var files []*fileProto
+	if m, ok := s.messages()[name]; ok {
+		files = append(files, m.file)
+	} else {
+		files = slices.DeleteFunc(slices.Clone(s.files), func(f *fileProto) bool {
+			return isBuiltin(f.GetName()) || findPath(f.MessageType, name) == nil
+		})
+	}
+	switch len(files) {
+	case 0:
+		return nil, fmt.Errorf("the schema has no message %q; %s", name, available(s.Messages()))
+	case 1:
+		rooted := *s
+		rooted.root, rooted.protocRoot = files[0], files[0]
+		return &rooted, nil
+	}
+	return nil, fmt.Errorf("several packages have a message %q; specify its full name, such as %s", name,
+		join(files[0].GetPackage(), name))
 }
 
 func findPath(list []*messageProto, name string) (path []int) {

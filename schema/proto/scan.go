@@ -46,6 +46,26 @@ func checkAndWrapText(text string) (string, error) {
 	return out.String(), nil
 }
 
+// unsupportedKeyword explains a syntax error that a keyword of edition 2024 causes, because the
+// parser does not know them. It returns nil if the text has none.
+func unsupportedKeyword(text string) error {
+	line, previous := 1, ""
+	for token := range tokens(text) {
+		line += strings.Count(token, "\n")
+		switch {
+		case strings.TrimSpace(token) == "" || token[0] == '/':
+			continue
+		case previous == "import" && token == "option":
+			return fmt.Errorf(`line %d: "import option" of edition 2024 is not supported; use a plain import`, line)
+		case (previous == "export" || previous == "local") && (token == "message" || token == "enum"):
+			return fmt.Errorf("line %d: the keyword %q of edition 2024 is not supported; remove it, which does not "+
+				"change how records are encoded", line, previous)
+		}
+		previous = token
+	}
+	return nil
+}
+
 // tokens splits a text into words, strings, comments and single bytes. Together they are the text.
 func tokens(text string) iter.Seq[string] {
 	return func(yield func(string) bool) {

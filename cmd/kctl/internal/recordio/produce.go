@@ -51,13 +51,16 @@ func NewProducer(s *ui.Session, c *cli.Context, topic string, opts ...kgo.Opt) (
 	p := &Producer{topic: topic, command: c.Context}
 	p.opts = slices.Concat(own, opts, []kgo.Opt{kgo.WithLogger(&p.retries)})
 	p.batchBytes.Store(1 << 20)
-	byTopic := kgo.ProducerBatchMaxBytesFn(func(string) int32 { return p.batchBytes.Load() })
+	byTopic := kgo.ProducerBatchMaxBytesFn(p.BatchBytes)
 	if p.Client, err = admin.Connect(s, c, admin.Writing, admin.With(p.opts...), admin.With(byTopic)); err != nil {
 		return nil, err
 	}
 	p.Resume()
 	return p, nil
 }
+
+// BatchBytes returns the size limit of a batch, for kgo.ProducerBatchMaxBytesFn.
+func (p *Producer) BatchBytes(string) int32 { return p.batchBytes.Load() }
 
 // Prepare returns the number of the topic's partitions, and fits the batches to the topic's limit.
 // A missing topic thus fails at once, and not only after the retries of the client.

@@ -40,8 +40,8 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"The default of 10 records does not apply with -s, -e, -n, -g, --tail, --follow or a search. "+
 			"With -n, the command waits until it has read that many records, unless --exit is specified.\n\n"+
 			"--key first searches the partition to which the topic's producers send that key, and then the other "+
-			"partitions. The key can be text, a number (matched as an 8-byte integer), or JSON for a key that has a "+
-			"schema.\n\n"+
+			"partitions. The key can be text, a number (matched as an 8-byte or 4-byte integer), or JSON for a key "+
+			"that has a schema.\n\n"+
 			"--where accepts "+recordops.ConditionGrammar+". Example fields: "+recordops.PathGrammar+". Times "+
 			"such as 2026-01-31T14:00Z or -2h and durations such as 90s are compared by value. A record without "+
 			"the field matches no condition, not even !=. To print all records except the matches, including those "+
@@ -54,7 +54,8 @@ func ConsumeCommand(s *ui.Session) *cli.Command {
 			"with --follow). If a committed offset is beyond the end of the log, the partition is read again.\n\n"+
 			"If fetches from a partition keep failing, the command reports the partition and the cause. It then "+
 			"exits with status 6 after --timeout, unless it is set to wait for new records.\n\n"+
-			"Records printed with -o jsonl can be written back byte for byte with kctl produce --input jsonl. On a "+
+			"Records printed with -o jsonl can be written back byte for byte with kctl produce --input jsonl, "+
+			"unless they are decoded: encoding the JSON again can give different bytes. On a "+
 			"terminal, control characters in records are escaped.",
 			"kctl consume orders -s @-2h -f '%d{rfc3339} %p/%o %k %v'",
 			"kctl consume orders --follow --grep refund -o jsonl",
@@ -399,11 +400,12 @@ func newRecordOutput(l *admin.Client, c *cli.Context, q consumeOptions) (*record
 	if err != nil {
 		return nil, err
 	}
-	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: recordops.NewCodec(registry)}
-	out.wants = out.q.filter.Wants(out.ctx, out.codec)
-	if out.codec.Unframed, err = unframedDecoder(l.Session, c, registry); err != nil {
+	codec, err := newCodec(l.Session, c, registry)
+	if err != nil {
 		return nil, err
 	}
+	out := &recordOutput{s: l.Session, q: q, ctx: c.Context, codec: codec}
+	out.wants = out.q.filter.Wants(out.ctx, out.codec)
 	return out, nil
 }
 

@@ -29,7 +29,8 @@ func choiceFlags() []cli.Flag {
 		&cli.BoolFlag{
 			Name: "decode",
 			Usage: "decode keys and values that have a schema and print them as JSON (default: enabled on a terminal " +
-				"or with --registry; use --decode in a pipe, or --decode=false for the raw bytes)",
+				"or with --registry or a plain Protobuf flag; use --decode in a pipe, or --decode=false " +
+				"for the raw bytes)",
 		},
 		admin.RegistryFlag(),
 	}
@@ -67,7 +68,7 @@ func parseChoice(c *cli.Context, terminal bool) (ch choice, err error) {
 	if ch.decode && c.String("output") == "hex" {
 		return ch, exit.Usagef("-o hex shows the raw bytes and cannot be used with --decode")
 	}
-	return ch, checkProtoFlags(c)
+	return ch, checkDecodingFlags(c)
 }
 
 // filterRecord reports whether a record passes the filters. The result view is nil unless the

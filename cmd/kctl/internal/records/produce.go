@@ -73,13 +73,21 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			"format with a length (%K, %V), a binary number, a zero byte or a different terminator preserves every "+
 			"byte.\n\n"+
 			"Without -p, keys are hashed to partitions as in the Java producer. A warning is printed if the topic "+
-			"already has those keys in other partitions. If the input is a single tombstone, the command searches "+
-			"for its key for at most 10 seconds, and also sends the tombstone to every partition that contains the "+
-			"key.\n\n"+
+			"already has those keys in other partitions.\n\n"+
+			"A tombstone (a null value) erases its key wherever the topic stores it. The command reads the topic "+
+			"once, finds the keys that kctl consume --key would match, and writes a tombstone with the stored bytes "+
+			"to each partition that contains them. It fails if the search cannot finish, for example without the "+
+			"Read permission, and warns about keys that have no values. The search runs at the end of the input, "+
+			"and periodically while the input stays open. A binary key matches only those bytes, and -p limits the "+
+			"tombstones to that partition.\n\n"+
+			"Without --tombstone, an input record that has a partition number, as in the output of kctl consume, "+
+			"is treated as a copy: it erases only the same key bytes, and with --keep-partitions there is no "+
+			"search.\n\n"+
 			"The command warns about tombstones sent to a topic that is not compacted, and about records that will "+
 			"expire early because their timestamps are old.\n\n"+
 			"With --value-schema, each value must be JSON, and is encoded with a schema from the subject "+
-			"TOPIC-value. Lines written by kctl consume --decode -o jsonl specify their own schemas.\n\n"+
+			"TOPIC-value. Lines written by kctl consume --decode -o jsonl specify their own schemas. With "+
+			"--proto-file or --proto-subject, the JSON is encoded as plain Protobuf, without a schema id.\n\n"+
 			"You can replay dead-letter records to their original topic. If a dead-letter record does not contain a "+
 			"copy of the original record, the original is fetched from that topic. If the original cannot be "+
 			"fetched, the dead-letter record is skipped with an error. If a replayed record is too large, its "+
@@ -108,6 +116,8 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 				"hex or base64"},
 			&cli.BoolFlag{Name: "tombstone", Usage: "send null values (tombstones); with -k and no input, send a " +
 				"single tombstone"},
+			&cli.BoolFlag{Name: "find-keys", Value: true, Usage: "search the topic for the keys of tombstones " +
+				"(default: enabled; with --find-keys=false, tombstones are sent as specified and may erase nothing)"},
 			&cli.StringFlag{Name: "timestamp", Usage: "`TIME`: timestamp for records that have no timestamp in the " +
 				"input (default: now)"},
 			&cli.StringFlag{Name: "acks", Usage: "`ACKS`: required acknowledgements: all (default), 1 or 0"},
@@ -126,7 +136,7 @@ func ProduceCommand(s *ui.Session) *cli.Command {
 			},
 			&cli.BoolFlag{Name: "print", Usage: "print a JSON line to stdout for each record written, with its " +
 				"topic, partition, offset and timestamp"},
-		}, schemaFlags(), output.Flags(), admin.Flags()),
+		}, schemaFlags(), protoFlags(), output.Flags(), admin.Flags()),
 		Action: s.Action(produce),
 	})
 }
@@ -138,10 +148,14 @@ type produceOptions struct {
 	fill       func(*kgo.Record) error
 	defaults   *kgo.Record // has the key of records that bring none
 	schemas    recordops.Choice
+	encoder    *recordops.Encoder
+	keyCodec   *recordops.Codec // for the search, which can run while the encoder is in use
 	limit      units.Rate
 	opts       []kgo.Opt
 	print      bool
 	keep       bool
+	tombstone  bool
+	findKeys   bool
 	byKey      bool         // the keys are the user's, and choose the partitions
 	lines      lineNumberer // nil if the input has no lines
 	closeInput func() error
@@ -241,6 +255,8 @@ func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error
 		q.opts = append(q.opts, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	q.byKey = !c.IsSet("partition") && !q.keep && !c.IsSet("gen")
+	q.tombstone = c.Bool("tombstone")
+	q.findKeys = c.Bool("find-keys") && !c.IsSet("gen") && (q.tombstone || !q.keep)
 	q.reading, q.stopReading = context.WithCancel(c.Context)
 	if q.src, err = openSource(s, c, &q); err != nil {
 		_ = q.closeInput()
@@ -414,18 +430,33 @@ type produceRun struct {
 		err     error
 	}
 	stop context.CancelFunc // stops reading the input
+
+	// sending is held while a record of the input is handed to the client, and during a search for
+	// the keys of tombstones. It protects the producer and erasure.
+	sending  sync.Mutex
+	erasure  recordops.Erasure
+	searcher sync.WaitGroup // of searchPeriodically
 }
 
 // produceAll sends everything the source has. It stops at the first error, of the input or of a record.
 func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (produceResult, error) {
 	begin := l.Session.Now()
-	defer q.stopReading()
-	w := &produceRun{stop: q.stopReading}
+	w := &produceRun{stop: q.stopReading, erasure: recordops.Erasure{
+		Client: l.Ops(), Codec: q.keyCodec, Topic: q.topic, MaxBatchBytes: recordio.MaxRecordsBytes,
+		NoAcks: l.Kafka.OptValue(kgo.RequiredAcks) == kgo.NoAck(),
+	}}
 	w.mu.topic = q.topic
-	if err := sendRecords(q.reading, l, q, w); err != nil && ctx.Err() == nil {
+	if err := sendRecords(ctx, l, q, w); err != nil && ctx.Err() == nil {
 		w.fail(err)
 	}
+	q.stopReading()
+	w.searcher.Wait()
 	err := l.Flush()
+	w.erase(ctx, l, q)
+	if n, _ := w.erasure.Pending(); n > 0 {
+		l.Session.Warn("the command stopped before it searched for %s, whose records may remain",
+			humanize.Count(n, "key"))
+	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.elapsed = l.Session.Now().Sub(begin)
@@ -433,7 +464,10 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 		err = errors.New(humanize.Count(w.mu.leftOut, "dead-letter record") + " could not be replayed")
 	}
 	if err = cmp.Or(ctx.Err(), w.mu.err, err); err == nil {
-		err = w.followKeysLocked(ctx, l, q)
+		if warning := w.mu.keys.Check(ctx, l.Ops()); warning != "" {
+			l.Session.Warn("%s; use -p to choose a partition", warning)
+		}
+		err = ctx.Err()
 	} else if w.mu.records > 0 || len(w.mu.account.failed) > 0 {
 		l.Session.Say("%s", &w.mu.account)
 	}
@@ -444,34 +478,10 @@ func produceAll(ctx context.Context, l *recordio.Producer, q produceOptions) (pr
 	return w.mu.produceResult, err
 }
 
-// followKeysLocked warns of keys that the topic has elsewhere, or sends a tombstone there.
-func (w *produceRun) followKeysLocked(ctx context.Context, l *recordio.Producer, q produceOptions) error {
-	copies, warning := w.mu.keys.Check(ctx, l.Ops())
-	if warning != "" {
-		l.Session.Warn("%s; use -p to choose a partition", warning)
-	}
-	if len(copies) == 0 {
-		return ctx.Err()
-	}
-	direct, err := l.Derive(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.AllowIdempotentProduceCancellation())
-	if err != nil {
-		return err
-	}
-	defer direct.Close()
-	ctx, cancel := context.WithTimeout(ctx, l.Timeout)
-	defer cancel()
-	return exit.Each(direct.ProduceSync(ctx, copies...), func(sent kgo.ProduceResult) error {
-		if sent.Err == nil {
-			l.Session.Say("the tombstone was also sent to partition %d, which contains records with the same key",
-				sent.Record.Partition)
-			w.countLocked(l, q, sent.Record)
-		}
-		return exit.About(fmt.Sprint("failed to send the tombstone to partition ", sent.Record.Partition), sent.Err)
-	})
-}
-
 // sendRecords reads records and hands them to the client until the source ends or something failed.
-func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w *produceRun) error {
+func sendRecords(command context.Context, l *recordio.Producer, q produceOptions, w *produceRun) error {
+	ctx := q.reading
+	startSearcher := sync.OnceFunc(func() { w.searcher.Go(func() { w.searchPeriodically(command, l, q) }) })
 	pace, putBack := recordio.NewPacer(q.limit), puttingBack(ctx, l, q.topic)
 	for n := int64(1); ; n++ {
 		r, err := q.src.Next()
@@ -482,7 +492,10 @@ func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w 
 		if q.lines != nil && r != nil { // an error of reading names its line itself
 			at.line = int64(q.lines.Line())
 		}
+		var origin recordops.Origin
 		if err == nil {
+			origin = recordops.Origin{Placed: !q.byKey, Copied: r.Partition >= 0 && !q.tombstone}
+			origin.Encoded = q.encoder.EncodedKey()
 			err = putBack(r)
 		}
 		if errors.Is(err, recordops.ErrNoOriginal) {
@@ -501,7 +514,18 @@ func sendRecords(ctx context.Context, l *recordio.Producer, q produceOptions, w 
 		if err := pace.Wait(ctx, int64(len(r.Key)+len(r.Value))); err != nil {
 			return nil
 		}
-		l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, at, r, err) })
+		w.sending.Lock()
+		if !q.findKeys || w.erasure.Add(ctx, r, origin) {
+			l.Send(r, func(r *kgo.Record, err error) { w.recordOutcome(l, q, at, origin, r, err) })
+		} else {
+			w.holdBack(at)
+		}
+		if pending, full := w.erasure.Pending(); full {
+			w.erase(command, l, q)
+		} else if pending > 0 {
+			startSearcher()
+		}
+		w.sending.Unlock()
 		if ctx.Err() != nil {
 			return nil
 		}
@@ -517,7 +541,9 @@ func (w *produceRun) fail(err error) {
 	w.stop()
 }
 
-func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at inputPlace, r *kgo.Record, err error) {
+func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at inputPlace, from recordops.Origin,
+	r *kgo.Record, err error,
+) {
 	if err != nil {
 		w.fail(exit.About(at.String(), err))
 	}
@@ -527,6 +553,7 @@ func (w *produceRun) recordOutcome(l *recordio.Producer, q produceOptions, at in
 	if err != nil {
 		return
 	}
+	w.erasure.Acknowledged(r, from)
 	if q.byKey {
 		w.mu.keys.Add(r)
 	} else {

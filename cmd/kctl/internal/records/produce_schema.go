@@ -20,26 +20,27 @@ func schemaFlags() []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{Name: "value-schema", Usage: "encode JSON values with `SCHEMA`: " + recordops.ChoiceGrammar},
 		&cli.StringFlag{Name: "key-schema", Usage: "encode JSON keys with `SCHEMA`; string keys do not need quotes"},
-		&cli.StringFlag{Name: "message", Usage: "`NAME`: Protobuf message type for values (default: the first " +
-			"message in the schema)"},
-		&cli.StringFlag{Name: "key-message", Usage: "`NAME`: Protobuf message type for keys (default: the first " +
-			"message in the schema)"},
 		admin.RegistryFlag(),
 	}
 }
 
 func schemaChoice(c *cli.Context) (recordops.Choice, error) {
+	plainKey, plainValue := plainProto(c)
+	plain := map[string]bool{"key": plainKey, "value": plainValue}
 	for _, part := range []string{"key", "value"} {
 		for _, other := range []string{part + "-enc", "gen"} {
 			if c.IsSet(part+"-schema") && c.IsSet(other) {
 				return recordops.Choice{}, exit.Usagef("specify --%s-schema or --%s, not both", part, other)
+			}
+			if plain[part] && c.IsSet(other) {
+				return recordops.Choice{}, exit.Usagef("--%s cannot be used with plain Protobuf %ss", other, part)
 			}
 		}
 	}
 	return recordops.Choice{
 		Key: c.String("key-schema"), KeyMessage: c.String("key-message"),
 		Value: c.String("value-schema"), Message: c.String("message"),
-	}, nil
+	}, checkProtoFlags(c)
 }
 
 // useSchemas looks up the chosen schemas, and makes the source and -k encode by them.
@@ -48,19 +49,25 @@ func (q *produceOptions) useSchemas(l *admin.Client, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := l.WithTimeout(c)
-	defer cancel()
-	e, err := recordops.NewCodec(registry).Encoder(ctx, q.topic, q.schemas)
+	codec, err := newCodec(l.Session, c, registry)
 	if err != nil {
 		return err
 	}
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	e, err := codec.Encoder(ctx, q.topic, q.schemas)
+	if err != nil {
+		return err
+	}
+	q.encoder, q.keyCodec = e, recordops.NewCodec(registry)
+	q.keyCodec.UnframedKey = codec.UnframedKey
 	e.KeysOnly, e.DefaultKey = c.Bool("tombstone"), c.IsSet("key")
 	if err := e.Encode(q.defaults); err != nil {
 		return exit.About("-k", err)
 	}
 	if src, ok := q.src.(*jsonSource); ok { // its lines may name their schemas
 		src.parse = func(line []byte) (*kgo.Record, error) { return e.ParseJSON(c.Context, line) }
-	} else if q.schemas != (recordops.Choice{}) {
+	} else if q.schemas != (recordops.Choice{}) || choosesProto(c) {
 		q.src = encodingSource(q.src, e, c.Bool("tombstone"), l.Session.WarnAbout(inputName(c)))
 	}
 	return nil
