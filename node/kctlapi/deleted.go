@@ -31,14 +31,18 @@ func (h *Handlers) deletedAPIs() []protocol.API {
 
 func (h *Handlers) listDeleted(ctx context.Context, c *protocol.Call, q private.ListDeletedRequest,
 ) private.DeletedTopics {
+	var a private.DeletedTopics
+	if len(h.o.Cluster.Support().Below(metadata.UndeleteLevel)) == 0 { // no promise during an upgrade
+		a.GraceMs = h.o.Retained.Grace().Milliseconds()
+	}
+	if q.GraceOnly {
+		return a
+	}
 	if err := h.o.Quorum.Barrier(ctx); err != nil { // the topic may just have been deleted through another broker
 		return private.DeletedTopics{Failure: broker.PrivateFailure(err)}
 	}
 	topics, silent := h.o.Retained.List(ctx, q.Topics)
-	a := private.DeletedTopics{GraceMs: h.o.Retained.Grace().Milliseconds(), Silent: reasonsOf(silent)}
-	if len(h.o.Cluster.Support().Below(metadata.UndeleteLevel)) > 0 { // no promise during an upgrade
-		a.GraceMs = 0
-	}
+	a.Silent = reasonsOf(silent)
 	who, now := h.o.Guard.Caller(c), h.o.Wall()
 	for _, t := range topics {
 		if who.Sees(acl.Topic, t.Name) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
@@ -34,6 +35,15 @@ func (c *Client) ListDeleted(ctx context.Context, wanted ...string) (private.Del
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
 	return askAnyBroker(ctx, c, private.ListDeleted, private.ListDeletedRequest{Topics: wanted})
+}
+
+// DeleteGrace returns how long the brokers retain a deleted topic. It returns 0 after an error, and
+// for brokers that retain nothing.
+func DeleteGrace(ctx context.Context, c ops.Client) time.Duration {
+	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
+	defer cancel()
+	a, _ := askAnyBroker(ctx, &Client{Client: c}, private.ListDeleted, private.ListDeletedRequest{GraceOnly: true})
+	return time.Duration(a.GraceMs) * time.Millisecond
 }
 
 // Named returns the deleted topics with a name, or else the one with that id.

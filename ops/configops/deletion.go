@@ -3,7 +3,6 @@ package configops
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -18,11 +17,7 @@ func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 	judge func(ops.TopicOutcome) error,
 ) ops.Change {
 	ch := deletion(ctx, c, topics, judge)
-	ctx, cancel := context.WithTimeout(ctx, ops.ResponseTimeout)
-	defer cancel()
-	// After an error, or with other brokers than Karst's, the deletion counts as final.
-	retention, _ := (&archiveops.Client{Client: c}).ListDeleted(ctx, *topics[0].Topic)
-	if grace := time.Duration(retention.GraceMs) * time.Millisecond; grace > 0 {
+	if grace := archiveops.DeleteGrace(ctx, c); grace > 0 {
 		ch.Reversible = true
 		ch.Losses = withLosses(ch.Losses, "`kctl topic undelete` can restore the records for "+humanize.Duration(grace)+
 			", unless a disk fills up first")

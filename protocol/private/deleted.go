@@ -10,6 +10,8 @@ var (
 // ListDeletedRequest asks for the deleted topics that have one of some names or ids, or for all.
 type ListDeletedRequest struct {
 	Topics []string `json:"topics,omitempty"`
+	// GraceOnly asks for no topics, so that the response does not wait for other brokers.
+	GraceOnly bool `json:"grace_only,omitempty"`
 }
 
 // DeletedTopics lists deleted topics by name and time.

@@ -390,6 +390,10 @@ func TestPurgeLeavesNoRecordOnAnyDisk(t *testing.T) {
 	if a, err := purge(people); err != nil || len(a.Silent) != 1 || len(s.filesWith(secret)) == 0 {
 		t.Errorf("a purge while a broker is down: %+v, %v", a, err)
 	}
+	grace, err := askController(s, private.ListDeleted, private.ListDeletedRequest{GraceOnly: true})
+	if err != nil || len(grace.Silent) > 0 || len(grace.Topics) > 0 {
+		t.Errorf("a request for the grace period has asked the other brokers: %+v, %v", grace, err)
+	}
 	s.Brokers[2].Restart()
 	s.awaitDeleted("other", "people")
 	if a, err := purge(people); err != nil || len(a.Silent) > 0 {
