@@ -72,7 +72,7 @@ func TestUndeleteUnderAnotherNameLeavesTheRecreatedTopicAlone(t *testing.T) {
 	s.commitOffset("billing", "orders", 1)
 
 	q := undeleteOf("orders")
-	s.rejectsUndelete(q, "--as")
+	s.rejectsUndelete(q, "`kctl topic undelete "+s.deletedTopics("orders").Topics[0].ID+"`. Or use --as")
 	q.As = "old"
 	s.undelete(q)
 	s.checkFilled("old", 0, 0, 20)

@@ -155,7 +155,8 @@ var Codes = map[int16]Code{
 		"to see the start and end offsets"},
 	2: {Failed, "the batch was corrupted in transit or on disk; run `kctl storage verify --data DIR` to check the " +
 		"files of a stopped broker"},
-	3:  {NotFound, "list the topics with `kctl topic list`, or create one with `kctl topic create NAME`"},
+	3: {NotFound, "list the topics with `kctl topic list`, restore a deleted one with `kctl topic undelete NAME`, or " +
+		"create one with `kctl topic create NAME`"},
 	5:  {Timeout, "a partition currently has no leader; run `kctl topic describe TOPIC --partitions` to see which one"},
 	6:  {Timeout, "the leader has changed or is not ready yet; run the command again, or check `kctl cluster health`"},
 	7:  {Timeout, "increase --timeout; the change may still be applied, so check before you retry"},

@@ -30,11 +30,11 @@ func topicUndeleteCommand(s *ui.Session) *cli.Command {
 			"committed offsets of its groups. Brokers retain a deleted topic for karst.delete.grace (a day by "+
 			"default), unless a disk is filling up. kctl topic list --deleted shows what can be restored. If several "+
 			"deleted topics have the same name, specify the id instead.\n\n"+
-			"If a client has created the topic again, stop its producers and consumers, and delete the new topic "+
-			"first. You can restore that one under another name with --as, if you need its records. Each deleted "+
-			"topic can be restored only once.\n\n"+
-			"Consumers continue from their committed offsets. The restored topic has a new id, so restart any client "+
-			"that does not resume.\n\n"+
+			"If a client has created the topic again, stop its producers, and let its groups catch up (kctl group "+
+			"wait). Then stop their consumers, delete the new topic, and restore the old one by its id. You can "+
+			"restore the new one under another name with --as. Each deleted topic can be restored only once.\n\n"+
+			"Consumers continue from their committed offsets, as after a restart. The restored topic "+
+			"has a new id, so restart any client that does not resume.\n\n"+
 			"The restore copies the records, so it needs disk space for a second copy. It runs on the brokers, and "+
 			"Ctrl-C does not stop it. To cancel it, delete the topic again.",
 			"kctl topic undelete orders",
@@ -108,7 +108,7 @@ func withRetained[T any](s *ui.Session, c *cli.Context, do func(*archiveops.Clie
 func topicUndelete(s *ui.Session, c *cli.Context) ([]undeleted, error) {
 	switch {
 	case c.NArg() == 0 || slices.Contains(c.Args().Slice(), ""):
-		return nil, exit.Usagef("missing topic")
+		return nil, exit.Usagef("missing topic; `kctl topic list --deleted` lists the deleted topics")
 	case c.IsSet("as") && (c.String("as") == "" || c.NArg() > 1):
 		return nil, exit.Usagef("--as requires a name and a single topic")
 	case c.NArg() > 1 && !c.Bool("wait"):
