@@ -1,15 +1,18 @@
 package certs
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/sha256"
 	"crypto/x509"
 	"encoding/asn1"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+	"unicode/utf16"
 
 	"software.sslmate.com/src/go-pkcs12"
 )
@@ -29,7 +32,7 @@ var (
 func (c *storeContents) readPKCS12(data []byte) error {
 	err := c.decodePKCS12(data)
 	if err == nil && !c.wantKeys && len(c.keys) > 0 && len(c.certs) > 1 {
-		err = c.dropUntrusted(data)
+		c.dropUntrusted(data)
 	}
 	switch {
 	case err == nil:
@@ -137,8 +140,18 @@ func item(bags ...[]byte) []byte { return encodeTypedValue(oidData, encode(seque
 
 // buildPKCS12 builds a PKCS12 file from encoded items.
 func buildPKCS12(password string, items ...[]byte) []byte {
-	safe, salt := sequence(items...), []byte{0}
-	mac := hmac.New(sha256.New, deriveKey(sha256.New, forMAC, bmpString(password), salt, 1, sha256.Size))
+	safe := sequence(items...)
+
+	// The MAC key by RFC 7292 appendix B, with one iteration and a salt of one block.
+	const block = sha256.BlockSize
+	var secret []byte
+	for _, unit := range utf16.Encode([]rune(password + "\x00")) {
+		secret = binary.BigEndian.AppendUint16(secret, unit)
+	}
+	secret = bytes.Repeat(secret, block)[:(len(secret)+block-1)/block*block]
+	salt := make([]byte, block)
+	key := sha256.Sum256(slices.Concat(bytes.Repeat([]byte{3}, block), salt, secret))
+	mac := hmac.New(sha256.New, key[:])
 	mac.Write(safe)
 
 	digest := sequence(sequence(encode(oidSHA256)), encode(mac.Sum(nil)))

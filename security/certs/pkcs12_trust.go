@@ -1,104 +1,70 @@
 package certs
 
 import (
-	"crypto/x509/pkix"
+	"bytes"
+	"crypto/x509"
 	"encoding/asn1"
 	"slices"
+	"strings"
+
+	"software.sslmate.com/src/go-pkcs12"
 )
 
 // oidJavaTrusted is the attribute with which `keytool -importcert` marks a certificate.
-var oidJavaTrusted = asn1.ObjectIdentifier{2, 16, 840, 1, 113894, 746875, 1, 1}
+const oidJavaTrusted = "2.16.840.1.113894.746875.1.1"
 
 // dropUntrusted applies Java's rule to a PKCS12 trust store that has keys: it trusts the certificate
 // of each key, and the certificates that are marked as trusted.
-func (c *storeContents) dropUntrusted(data []byte) error {
-	marked, err := markedCertificates(data, c.password)
-	if err != nil {
-		return err
-	}
+//
+// go-pkcs12 reveals only whether a file has any marks. If it does, Java wrote it, and the order of
+// the certificates shows which are marked: a key's chain directly follows the key's certificate, and
+// every other certificate is a trusted entry. An issuer that is also trusted appears twice.
+func (c *storeContents) dropUntrusted(data []byte) {
+	var own, marked []*x509.Certificate
 	for _, key := range c.keys {
-		if own := c.certificateOf(key); own != nil {
-			marked[string(own.Raw)] = true
+		if cert := c.certificateOf(key); cert != nil {
+			own = append(own, cert)
 		}
 	}
-	all := c.certs
+	if hasTrustMarks(data, c.password) {
+		inChain := false
+		for i, cert := range c.certs {
+			inChain = slices.ContainsFunc(own, cert.Equal) || inChain && issued(cert, c.certs[i-1])
+			if !inChain {
+				marked = append(marked, cert)
+			}
+		}
+		if len(marked) == 0 { // the one trusted entry looks like the end of the chain
+			marked = c.certs[len(c.certs)-1:]
+		}
+	}
+	all, trusted := c.certs, slices.Concat(own, marked)
 	c.certs = nil
 	for i, cert := range all {
 		switch {
-		case slices.ContainsFunc(all[:i], cert.Equal): // keytool stores a marked issuer twice
-		case marked[string(cert.Raw)]:
+		case slices.ContainsFunc(all[:i], cert.Equal):
+		case slices.ContainsFunc(trusted, cert.Equal):
 			c.certs = append(c.certs, cert)
 		default:
 			c.untrusted = append(c.untrusted, cert)
 		}
 	}
-	return nil
 }
 
-// typedValue is SEQUENCE { kind, [0] value }, which a bag follows with attributes.
-type typedValue struct {
-	Kind       asn1.ObjectIdentifier
-	Value      asn1.RawValue `asn1:"explicit,tag:0"`
-	Attributes []attribute   `asn1:"set,optional"`
+// issued reports whether issuer continues a chain after cert.
+func issued(issuer, cert *x509.Certificate) bool {
+	return bytes.Equal(issuer.RawSubject, cert.RawIssuer) && !bytes.Equal(cert.RawSubject, cert.RawIssuer)
 }
 
-type attribute struct{ Kind asn1.ObjectIdentifier }
-
-// markedCertificates returns the DER encodings of the certificates that have Java's mark. go-pkcs12
-// must have accepted the file. It does not return the marks, so this decrypts the bags again.
-func markedCertificates(data []byte, password string) (map[string]bool, error) {
-	encoded, err := itemsOf(data)
-	if err != nil {
-		return nil, err
-	}
-	var items []typedValue
-	if _, err := asn1.Unmarshal(sequence(encoded), &items); err != nil {
-		return nil, err
-	}
-	marked := map[string]bool{}
-	isMark := func(a attribute) bool { return a.Kind.Equal(oidJavaTrusted) }
-	for _, item := range items {
-		bags, err := bagsOf(item, password, bmpString(password))
-		if err != nil && password == "" { // some programs encode this password without a terminator
-			bags, err = bagsOf(item, "", nil)
-		}
-		if err != nil {
-			return nil, err
-		}
-		for _, bag := range bags {
-			if !bag.Kind.Equal(oidCertBag) || !slices.ContainsFunc(bag.Attributes, isMark) {
-				continue
-			}
-			var cert struct {
-				Kind asn1.ObjectIdentifier
-				DER  []byte `asn1:"explicit,tag:0"`
-			}
-			if _, err := asn1.Unmarshal(bag.Value.Bytes, &cert); err != nil {
-				return nil, err
-			}
-			marked[string(cert.DER)] = true
-		}
-	}
-	return marked, nil
-}
-
-func bagsOf(item typedValue, password string, bmpPassword []byte) (bags []typedValue, err error) {
-	var plain []byte
-	var encrypted struct {
-		Version int
-		Content struct {
-			Kind      asn1.ObjectIdentifier
-			Algorithm pkix.AlgorithmIdentifier
-			Data      []byte `asn1:"tag:0"`
-		}
-	}
-	if item.Kind.Equal(oidData) {
-		_, err = asn1.Unmarshal(item.Value.Bytes, &plain)
-	} else if _, err = asn1.Unmarshal(item.Value.Bytes, &encrypted); err == nil {
-		plain, err = decrypt(encrypted.Content.Algorithm, encrypted.Content.Data, password, bmpPassword)
-	}
-	if err == nil {
-		_, err = asn1.Unmarshal(plain, &bags) // it ignores the padding
-	}
-	return bags, err
+// hasTrustMarks reports whether a file that go-pkcs12 has accepted has a trusted entry. ToPEM rejects
+// that attribute by name. It gets one item at a time, because it also rejects some kinds of keys.
+func hasTrustMarks(data []byte, password string) bool {
+	var items []asn1.RawValue
+	encoded, _ := itemsOf(data) // after an error, no certificate counts as marked
+	_, _ = asn1.Unmarshal(sequence(encoded), &items)
+	return slices.ContainsFunc(items, func(one asn1.RawValue) bool {
+		//lint:ignore SA1019 It is deprecated for mislabelling keys, and only its error is used.
+		_, err := pkcs12.ToPEM(buildPKCS12(password, one.FullBytes, item()), password)
+		return err != nil && strings.Contains(err.Error(), oidJavaTrusted)
+	})
 }

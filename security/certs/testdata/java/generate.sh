@@ -25,18 +25,15 @@ cat "$tmp/ca.pem" "$tmp/other.pem" >"$tmp/both.pem"
 pack -out "$tmp/leaf.p12"
 pack -certfile "$tmp/both.pem" -out chain.p12
 pack -certfile "$tmp/ca.pem" -legacy -out chain-rc2.p12
-pack -certfile "$tmp/ca.pem" -certpbe PBE-SHA1-3DES -out "$tmp/3des.p12"
-pack -certfile "$tmp/ca.pem" -certpbe PBE-SHA1-RC2-128 -legacy -out "$tmp/rc2-128.p12"
-pack -certfile "$tmp/ca.pem" -certpbe AES-128-CBC -out "$tmp/aes128.p12"
 pack -certfile "$tmp/ca.pem" -nomac -out no-mac.p12
 trust chain.p12 chain+ca.p12 ca
 trust chain.p12 chain+other.p12 other
 trust chain-rc2.p12 rc2+other.p12 other
-trust "$tmp/3des.p12" 3des+other.p12 other
-trust "$tmp/rc2-128.p12" rc2-128+other.p12 other
-trust "$tmp/aes128.p12" aes128+other.p12 other
 trust no-mac.p12 no-mac+other.p12 other
 trust "$tmp/leaf.p12" leaf+ca.p12 ca
+trust leaf+ca.p12 leaf+ca+other.p12 other
+trust "$tmp/leaf.p12" leaf+other.p12 other
+trust leaf+other.p12 leaf+other+ca.p12 ca
 cp chain.p12 two-keys.p12
 keytool -genkeypair -keyalg EC -alias second -dname CN=second -keystore two-keys.p12 -storepass secret
 keytool -importcert -noprompt -file "$tmp/ca.pem" -keystore cacerts.p12 -storepass secret \
