@@ -17,7 +17,10 @@ const lastMillis = 253402300799999
 
 // Time reads a date with an optional time and zone (UTC without one), milliseconds since 1970,
 // "now", or a duration before now ("-2h"). It ignores a leading @, which marks a time in a position.
-func Time(s string, now time.Time) (time.Time, error) {
+func Time(s string, now time.Time) (time.Time, error) { return TimeIn(s, now, time.UTC) }
+
+// TimeIn is Time with another zone for a date that names none.
+func TimeIn(s string, now time.Time, local *time.Location) (time.Time, error) {
 	s = strings.TrimPrefix(s, "@")
 	if s == "now" {
 		return now, nil
@@ -37,7 +40,7 @@ func Time(s string, now time.Time) (time.Time, error) {
 		}
 		return time.UnixMilli(ms), nil
 	}
-	return Date(s)
+	return dateIn(s, local)
 }
 
 // RefuseDate returns an error for a number that also reads as a date, such as 20240101000000. It is
@@ -91,14 +94,22 @@ var (
 )
 
 // Date reads a date as ISO 8601, SQL, HTTP and mail write it, with an optional time and zone.
-func Date(s string) (time.Time, error) {
+func Date(s string) (time.Time, error) { return dateIn(s, time.UTC) }
+
+// IsLocal reports whether s is written as a date without a zone.
+func IsLocal(s string) bool {
+	m := dateForm().FindStringSubmatch(strings.TrimPrefix(s, "@"))
+	return m != nil && m[4] == ""
+}
+
+func dateIn(s string, local *time.Location) (time.Time, error) {
 	for _, layout := range []string{time.RFC1123Z, "Mon, 02 Jan 2006 15:04:05 GMT"} {
 		if t, err := time.Parse(layout, s); err == nil {
 			return t, nil
 		}
 	}
 	bad := fmt.Errorf("%.60q is not a time such as 2026-01-31T14:00Z, 2026-01-31, -2h or milliseconds since 1970 "+
-		"(UTC unless a time zone is specified)", s)
+		"(%s unless a time zone is specified)", s, local)
 	m := dateForm().FindStringSubmatch(s)
 	if m == nil {
 		return time.Time{}, bad
@@ -107,7 +118,7 @@ func Date(s string) (time.Time, error) {
 	if err != nil {
 		return time.Time{}, bad
 	}
-	t, err := inZone(clock, m[4])
+	t, err := inZone(clock, m[4], local)
 	if err != nil {
 		return time.Time{}, fmt.Errorf("%.60q is not a valid time: %w; use a UTC offset such as +01:00", s, err)
 	}
@@ -115,13 +126,20 @@ func Date(s string) (time.Time, error) {
 }
 
 // inZone reads the date and time of clock, which is given in UTC, as local time in zone, and
-// returns that moment.
-func inZone(clock time.Time, zone string) (time.Time, error) {
-	if zone == "" || utcForm().MatchString(zone) {
+// returns that moment. An empty zone stands for local.
+func inZone(clock time.Time, zone string, local *time.Location) (time.Time, error) {
+	if zone == "" {
+		return inRegion(clock, local)
+	}
+	if utcForm().MatchString(zone) {
 		return clock, nil
 	}
 	if m := regionForm().FindStringSubmatch(zone); m != nil {
-		return inRegion(clock, m[1])
+		region, err := time.LoadLocation(m[1])
+		if err != nil {
+			return time.Time{}, fmt.Errorf("the time zone %s is unknown", m[1])
+		}
+		return inRegion(clock, region)
 	}
 	if m := offsetForm().FindStringSubmatch(strings.Replace(zone, "−", "-", 1)); m != nil {
 		n, _ := strconv.Atoi(strings.Replace(m[2], ":", "", 1)) // digits
@@ -142,11 +160,7 @@ func inZone(clock time.Time, zone string) (time.Time, error) {
 
 // inRegion reads clock as local time in a region such as Europe/Paris. It tries the UTC offsets of
 // the day before and the day after, to detect a change of daylight saving time.
-func inRegion(clock time.Time, name string) (time.Time, error) {
-	region, err := time.LoadLocation(name)
-	if err != nil {
-		return time.Time{}, fmt.Errorf("the time zone %s is not installed on this machine", name)
-	}
+func inRegion(clock time.Time, region *time.Location) (time.Time, error) {
 	offsetAt := func(t time.Time) time.Duration {
 		_, seconds := t.In(region).Zone()
 		return time.Duration(seconds) * time.Second
@@ -159,5 +173,5 @@ func inRegion(clock time.Time, name string) (time.Time, error) {
 	case afterFits && !beforeFits:
 		return clock.Add(-after), nil
 	}
-	return time.Time{}, fmt.Errorf("in %s, this local time is skipped or repeated by a daylight saving change", name)
+	return time.Time{}, fmt.Errorf("in %s, this local time is skipped or repeated by a daylight saving change", region)
 }

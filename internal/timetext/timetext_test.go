@@ -33,7 +33,7 @@ func TestTimesThatDoNotFitOrHaveTwoReadings(t *testing.T) {
 	for s, want := range map[string]string{
 		"1709647629123456": "milliseconds", "1709647629123456789": "milliseconds", "17096476291234567890123": "milliseconds",
 		"2024-03-05 14:07 CST": "ambiguous", "2024-03-05 14:07+25": "unknown", "2024-03-05 14:07+130": "unknown",
-		"2024-03-05 02:07 PM": "unknown", "2024-03-05 14:07 Mars/Gale": "is not installed", "2024-02-30": "not a time",
+		"2024-03-05 02:07 PM": "unknown", "2024-03-05 14:07 Mars/Gale": "Mars/Gale is unknown", "2024-02-30": "not a time",
 		"2024-10-27 02:30 Europe/Berlin": "skipped or repeated", "2024-03-31 02:30 Europe/Berlin": "skipped or repeated",
 		"-6M": "180d for months", "-1h6M": "ambiguous", "-213504d": "292 years", "-106751d106751d": "292 years",
 		"-18446744073710": "292 years", "-": "not a duration", "-1h30": "not a duration",
