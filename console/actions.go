@@ -22,7 +22,8 @@ import (
 type planner func() (ops.Change, error)
 
 // action adds a form to the page, and runs its change if this request submits that form. After a
-// failure, the form keeps the values that the user has entered.
+// failure, the form keeps the values that the user has entered. A page that sets its Subject does so
+// before it adds forms.
 func (v *visit) action(f page.Form, plan planner) {
 	if !v.featureAllowed(v.site.Write) {
 		if note := (page.Note{Tone: page.Info, Text: readOnly}); !slices.Contains(v.Notes, note) {
@@ -32,10 +33,7 @@ func (v *visit) action(f page.Form, plan planner) {
 	}
 	if v.input("do") == f.Title {
 		notes := len(v.Notes)
-		ch, err := plan()
-		if err == nil {
-			err = v.run(&f, ch)
-		}
+		err := v.submit(&f, plan)
 		if err == nil && v.Status == http.StatusOK { // with another status, the change has written the answer
 			for _, n := range v.Notes[notes:] { // a redirect would drop them
 				v.setNeutralMessage("%s Note: %s.", v.said, n.Text)
@@ -45,18 +43,52 @@ func (v *visit) action(f page.Form, plan planner) {
 			return
 		}
 		if err != nil {
-			v.fail(httpErrorOf(err))
-			v.redirect, f = "", v.withSubmittedValues(f)
+			v.failure, v.redirect, f = httpErrorOf(err), "", v.withSubmittedValues(f)
+			v.fail(v.failure)
 		}
 	}
 	v.Forms = append(v.Forms, f)
 }
 
+// submit plans and runs the change of the posted form f, unless the form must not be applied.
+func (v *visit) submit(f *page.Form, plan planner) error {
+	if v.withheld != nil {
+		return v.withheld
+	}
+	if !v.sentBack("about", v.Subject) {
+		return refuse(http.StatusConflict, "Nothing was changed, because what this form refers to was recreated or "+
+			"has changed since you opened it. Check this page, then submit the form again.")
+	}
+	ch, err := plan()
+	if err != nil {
+		return err
+	}
+	return v.run(f, ch)
+}
+
+// sentBack reports whether a hidden field still has the value that the page would give it now, if
+// any. A program that posts without loading the page has no such field, and has reviewed nothing.
+func (v *visit) sentBack(name, now string) bool {
+	return now == "" || cmp.Or(v.input(name), now) == now
+}
+
+// digest stands for values that may be long, or may have names that are hidden from the user.
+func digest(values ...any) string {
+	return fmt.Sprintf("%x", sha256.Sum256([]byte(fmt.Sprintln(values...))))
+}
+
+func (v *visit) confirmed(ch ops.Change) bool { return ch.Word != "" && v.input("confirm") == ch.Word }
+
 // run carries out the change of the form f. Its message is green only if it is done, without a
 // warning. A page waits just briefly for that, and otherwise says how far the change has come.
 func (v *visit) run(f *page.Form, ch ops.Change) error {
-	if ch.Word != "" && v.input("confirm") == ch.Word {
-		ch.Losses = nil // the question has shown them
+	// Losses that count records never stay the same on a busy topic, so the page's Subject and the
+	// form's values are all that such a confirmation is tied to.
+	if v.confirmed(ch) && (ch.Counted || ch.Ordered) {
+		ch.Losses = nil
+	}
+	if ch.Apply != nil {
+		ch.Apply = ops.Tell(func() { v.applying = true }).Then(ch.Apply)
 	}
 	late := false
 	if confirm := ch.Confirm; confirm != nil {
@@ -87,11 +119,15 @@ func (v *visit) run(f *page.Form, ch ops.Change) error {
 	return nil
 }
 
-// ask turns f into the question about its losses. The question carries the submitted values hidden,
-// so that the answer is about exactly those.
+// ask returns nil if the user has confirmed these losses, and otherwise turns f into the question
+// about them. The question carries the submitted values hidden, so that the answer is about exactly
+// those.
 func (v *visit) ask(f *page.Form, losses []string, ch ops.Change) error {
-	word := ch.Word
-	var fields []page.Field
+	word, same := ch.Word, v.sentBack("reviewed", digest(losses))
+	if same && v.confirmed(ch) {
+		return nil
+	}
+	fields := []page.Field{hiddenField("reviewed", digest(losses))}
 	for _, field := range f.Fields {
 		fields = append(fields, hiddenField(field.Name, v.input(field.Name)))
 	}
@@ -101,7 +137,11 @@ func (v *visit) ask(f *page.Form, losses []string, ch ops.Change) error {
 		Help:   ch.Finality() + "You are connected to cluster " + strings.TrimSpace(v.Name+" at "+v.r.Host) + ".",
 		Fields: append(fields, page.Field{Name: "confirm", Label: "Type " + word + " to confirm"}),
 	}
-	if mistyped {
+	switch {
+	case !same && !ch.Counted && !ch.Ordered:
+		return refuse(http.StatusConflict, "Nothing was changed, because the losses are no longer those that you "+
+			"reviewed. Review them again, then confirm.")
+	case mistyped:
 		return invalid("Nothing was changed. Type %s to confirm.", word)
 	}
 	return refuse(http.StatusPreconditionRequired, "Nothing was changed yet. Review what will be lost, then confirm.")
@@ -126,11 +166,11 @@ func (v *visit) withSubmittedValues(f page.Form) page.Form {
 // request that submits the form, and do runs only if that is the plan which the user has seen. The
 // text plan holds what must not have changed.
 func (v *visit) plannedAction(f page.Form, plan string, do planner) {
-	digest := fmt.Sprintf("%x", sha256.Sum256([]byte(plan))) // a plan may be long, or have hidden names
+	seen := digest(plan)
 	f.Last, f.Help = true, strings.TrimSpace("Submitting this form executes the plan above. "+f.Help)
-	f.Fields = append(f.Fields, hiddenField("seen", digest))
+	f.Fields = append(f.Fields, hiddenField("seen", seen))
 	v.action(f, func() (ops.Change, error) {
-		if v.input("seen") != digest {
+		if v.input("seen") != seen {
 			return ops.Change{}, refuse(http.StatusConflict,
 				"Nothing was changed, because the plan has changed since you viewed it. Review the updated plan on this page.")
 		}
@@ -191,5 +231,8 @@ func (v *visit) showSuccessMessage() {
 		v.Note(page.Info, said)
 	case done:
 		v.Note(page.Good, "Done.")
+	}
+	if v.param("again") != "" {
+		v.Note(page.Info, "The form was submitted more than once, but was applied only once.")
 	}
 }

@@ -116,7 +116,7 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 	}
 	v.addQueryForm("Preview", page.Field{Name: "topic", Label: "Topic to restore", Suggestions: topics},
 		page.Field{Name: "as", Label: "New name"},
-		page.Field{Name: "at", Label: "Latest backup as of", Hint: "now, -2h, 2026-01-31 14:30"})
+		page.Field{Name: "at", Label: "Latest backup as of", Hint: "now, -2h, 2026-01-31 14:30", Time: true})
 	if v.param("topic")+v.param("as") == "" {
 		v.Lead(page.Info, "A restore creates a new topic from a backup and does not overwrite any data.",
 			"You can also restore a topic that was deleted after the backup.")
@@ -159,7 +159,7 @@ func restoreRequest(v *visit) (q private.RestoreRequest, _ error) {
 	if strings.TrimSpace(v.param("at")) == "" {
 		return q, nil
 	}
-	at, err := parseTime(v.param("at"))
+	at, err := v.timeParam("at")
 	q.AtMs = max(1, at.UnixMilli()) // 0 would ask for the newest backup
 	return q, err
 }

@@ -1,7 +1,6 @@
 package console
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 	"time"
@@ -29,12 +28,16 @@ func (v *visit) events(since, until time.Time, maxPages int) private.Events {
 
 func eventsPage(v *visit) error {
 	v.addQueryForm("Show",
-		page.Field{Name: "since", Label: "Since", Hint: "30d, or 2026-01-31 14:30"},
-		page.Field{Name: "until", Label: "Until", Hint: "now"})
-	since, err := parseTime(cmp.Or(v.param("since"), "30d"))
+		page.Field{Name: "since", Label: "Since", Hint: "30d, or 2026-01-31 14:30", Time: true},
+		page.Field{Name: "until", Label: "Until", Hint: "now", Time: true})
+	since := time.Now().AddDate(0, 0, -30)
 	var until time.Time
+	var err error
+	if v.param("since") != "" {
+		since, err = v.timeParam("since")
+	}
 	if err == nil && v.param("until") != "" {
-		if until, err = parseTime(v.param("until")); err == nil && !until.After(since) {
+		if until, err = v.timeParam("until"); err == nil && !until.After(since) {
 			err = invalid("The Until time must be later than the Since time.")
 		}
 	}

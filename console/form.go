@@ -27,6 +27,9 @@ const (
 	formCopies = 6
 )
 
+var errExpired = refuse(http.StatusForbidden, "Nothing was changed, because the form has expired. Submit it again. "+
+	"If this message returns, make sure that cookies are enabled.")
+
 // longFieldLines returns the most lines of a field that may be long, or 0 for any other field. The
 // lines of a value or a schema are no entries.
 func longFieldLines(name string) int {
@@ -90,7 +93,7 @@ func (v *visit) readForm(maxBytes int) error {
 		return err
 	}
 	if !hmac.Equal([]byte(v.input("token")), []byte(v.Token)) {
-		return refuse(http.StatusForbidden, "The form has expired. Reload the page, and make sure that cookies are enabled.")
+		return errExpired
 	}
 	return nil
 }

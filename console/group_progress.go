@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/group/lag"
 	"github.com/karstlog/karst/internal/humanize"
@@ -91,11 +94,60 @@ func queueTiles(v *visit, g readmodel.Group, p private.GroupProgress) {
 	}
 	v.Tile("Waiting", readmodel.Count(waiting.Sum()))
 	n := givenUp.Sum()
+	count := page.Hinted{Value: readmodel.Count(n)}
 	if atMost {
-		v.Tile("Given up", page.Shown{As: "at most " + humanize.Number(n), Export: n})
-	} else {
-		v.Tile("Given up", readmodel.Count(n))
+		count.Value = page.Shown{As: "at most " + humanize.Number(n), Export: n}
 	}
+	topic, known := deadLetterTopic(v, g.ID)
+	if n > 0 {
+		count.Hint = fateOfGivenUp(p, topic, known)
+	}
+	v.Tile("Given up", count)
+	switch {
+	case !known:
+		v.Tile("Dead-letter topic", readmodel.Unknown)
+	case topic == "":
+		v.Tile("Dead-letter topic", page.Shown{As: page.Hinted{Value: "none", Hint: "failed records are dropped"}, Export: ""})
+	default:
+		v.Tile("Dead-letter topic", topicLink(topic))
+	}
+}
+
+func deadLetterTopic(v *visit, group string) (topic string, known bool) {
+	if !v.may(acl.DescribeConfigs, acl.Group, group) {
+		return "", false
+	}
+	ctx, cancel := v.shortContext()
+	defer cancel()
+	r := ops.Resource{Kind: kmsg.ConfigResourceTypeGroupConfig, Name: group}
+	rows, err := v.ops().ConfigRows(ctx, r, []string{config.DeadLetterTopic})
+	for _, row := range rows {
+		topic = strings.TrimSpace(*cmp.Or(row.Value, new("")))
+	}
+	return topic, err == nil
+}
+
+// fateOfGivenUp says whether the records that a share group gives up are saved. The brokers count
+// dropped records only while no hour passes without one, so it cannot speak for older ones.
+func fateOfGivenUp(p private.GroupProgress, topic string, known bool) string {
+	var dropped, deleted int64
+	for _, t := range p.Topics {
+		deleted += t.Queue.Deleted
+		for _, streak := range t.Queue.Dropped {
+			dropped += streak.Records
+		}
+	}
+	switch {
+	case dropped > 0:
+		return humanize.Number(dropped) + " recently dropped without a copy"
+	case deleted > 0:
+		return humanize.Number(deleted) + " deleted before they were processed"
+	case !known:
+		return ""
+	case topic == "":
+		return "not saved in a dead-letter topic"
+	}
+	return "saved in the dead-letter topic while it was set"
 }
 
 // offsetsTable adds the table of a group's offsets and lag by partition. For a share group it

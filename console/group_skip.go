@@ -9,7 +9,6 @@ import (
 	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
-	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/groupops"
 	"github.com/karstlog/karst/ops/recordops"
@@ -63,10 +62,7 @@ func skipPage(v *visit, detail *readmodel.GroupDetail) error {
 		return httpErrorOf(err)
 	}
 	leadWithSkip(v, skip)
-	if g.Members > 0 {
-		v.Note(page.Warn, fmt.Sprintf("The group has %s. Stop its consumers first, or skip the record while they are running.",
-			humanize.Count(int64(g.Members), "member")))
-	}
+	noteMembers(v, g)
 	skipForm(v, r.Topic.Topic, skip, v.wantsLive(g, liveSkip))
 	if v.redirect != "" || v.Format() != "" {
 		return nil
@@ -104,6 +100,9 @@ func skipForm(v *visit, t *metadata.Topic, s groupops.Skip, live bool) {
 		v.redirect = addressByID("/group", s.Group)
 		v.setSuccessMessage("The record at offset %d in partition %d of %s was skipped. The group continues at offset %d.",
 			s.Record, s.Partition, s.Topic, s.To())
+		if live {
+			return v.awaitingRejoin(s.Group, change), nil
+		}
 		return change, nil
 	})
 }

@@ -7,8 +7,6 @@ import (
 	"maps"
 	"net/http"
 	"slices"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/karstlog/karst/console/page"
@@ -173,160 +171,23 @@ func groupPage(v *visit, detail *readmodel.GroupDetail) error {
 	showFindingsAbout(v, health.Groups, func(f health.Finding) bool { return f.Group == g.ID })
 	deletion := page.Form{Title: "Delete group", Danger: true, Button: review, Help: "The group's committed offsets " +
 		"will be deleted."}
+	// A group has no id. Its last rebalance shows whether consumers have used it since the review.
+	var lastUse int64
+	for _, r := range detail.Rebalances {
+		lastUse = r.Started
+	}
+	if g.Members == 0 { // otherwise the deletion says why it is impossible
+		v.Subject = digest(g.Type, lastUse)
+	}
 	v.action(deletion, func() (ops.Change, error) {
+		if err := v.require(acl.Delete, acl.Group, g.ID); err != nil {
+			return ops.Change{}, err
+		}
 		v.redirect = "/groups"
+		v.setSuccessMessage("Group %s was deleted.", g.ID)
 		ch := groupops.Deletion(v.ops(), []string{g.ID}, false, func(string, bool) {})
 		ch.Word = "delete" // not every id can be typed
 		return ch, nil
 	})
 	return nil
-}
-
-const allTopics = "all topics"
-
-// resetPage previews a reset. The form carries the previewed offsets, so exactly those are committed.
-func resetPage(v *visit, detail *readmodel.GroupDetail) error {
-	g, _ := v.withVisibleTopics(detail.Group)
-	topics := []string{allTopics}
-	for _, t := range g.Topics {
-		topics = append(topics, t.Topic)
-	}
-	v.addQueryForm("Preview", nameField, page.Field{Name: "topic", Label: "Topic", Options: topics}, partitionField,
-		page.Field{Name: "to", Label: "Move to", Options: []string{"oldest", "newest", "offset", "time", "shift"}},
-		page.Field{Name: "at", Label: "Offset, time or shift", Hint: "42, -2h, 2026-01-31, -100"})
-	if g.Members > 0 {
-		v.Note(page.Warn, "The group has active members. Stop them first, or reset the offsets while they are running.")
-	}
-	if v.param("to") == "" {
-		return nil
-	}
-	moves, err := planReset(v, g)
-	if err != nil {
-		return err
-	}
-	lags := map[ops.TopicPartition]readmodel.Count{}
-	for _, t := range g.Topics {
-		for i, p := range t.Positions {
-			lags[ops.TopicPartition{Topic: t.Topic, Partition: int32(i)}] = p.Lag
-		}
-	}
-	var rows [][]any
-	var plan strings.Builder
-	for _, m := range moves {
-		from := offsetCell(*cmp.Or(m.From, new(int64(-1))))
-		rows = append(rows, []any{m.Topic, page.ID(m.Partition), from, page.ID(m.To), lags[m.TopicPartition], m.End - m.To})
-		fmt.Fprintf(&plan, "%s %d %d\n", m.Topic, m.Partition, m.To)
-	}
-	v.Table("Preview", "Topic, Partition, Committed, New offset, Lag, New lag", rows)
-	if len(rows) == 0 {
-		return nil
-	}
-	f := page.Form{
-		Title: "Apply reset", Open: true, Danger: true, Fields: []page.Field{hiddenField("plan", plan.String())},
-		Help: "Nothing has changed yet. Submitting this form commits all the new offsets shown in the preview.",
-	}
-	live := v.wantsLive(g, liveReset)
-	if !live || v.offerLive(&f, liveReset, groupops.CommitLive(v.ops(), g.ID, moves)) {
-		v.action(f, func() (ops.Change, error) { return applyReset(v, g, live) })
-	}
-	return nil
-}
-
-// The titles of the forms that move a group while it has members.
-const liveReset, liveSkip = "Reset while running", "Skip while running"
-
-// wantsLive reports whether a page shows its live form. That stays valid if the members have just
-// left, as those do that crash on a record.
-func (v *visit) wantsLive(g readmodel.Group, title string) bool {
-	return g.Members > 0 || v.input("do") == title
-}
-
-// offerLive turns f into the form of a live change, or says why the coordinator would refuse that.
-func (v *visit) offerLive(f *page.Form, title string, ch ops.Change) bool {
-	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
-	if v.input("do") == title { // the change itself reports a refusal
-		return true
-	}
-	err := ch.Rehearse(v.ctx)
-	if err != nil {
-		v.Note(page.Warn, "The offsets cannot be changed while the group is running: "+err.Error()+
-			". Stop the consumers, then reload this page.")
-	}
-	return err == nil
-}
-
-// planReset plans an offset reset for the chosen partitions of the topics that the user may see. A
-// relative shift needs a committed offset to start from, so it skips partitions without one.
-func planReset(v *visit, g readmodel.Group) ([]groupops.OffsetMove, error) {
-	target, err := resetTarget(v.param("to"), strings.TrimSpace(v.param("at")))
-	if err != nil {
-		return nil, err
-	}
-	r := groupops.Reset{Group: g.ID, Target: target, Only: map[string][]int32{}, AllowNew: true}
-	for _, t := range g.Topics {
-		topic, ok := v.Image().Topic(t.Topic)
-		if chosen := cmp.Or(v.param("topic"), allTopics); !ok || chosen != allTopics && chosen != t.Topic {
-			continue
-		}
-		only, err := partitionOf(topic, v.param("partition"))
-		if err != nil {
-			return nil, err
-		}
-		for i, p := range t.Positions {
-			if (only < 0 || only == int32(i)) && (p.Committed.Known() || v.param("to") != "shift") {
-				r.Only[t.Topic] = append(r.Only[t.Topic], int32(i))
-			}
-		}
-	}
-	if len(r.Only) == 0 { // that would mean all topics, hidden ones too
-		return nil, nil
-	}
-	moves, err := groupops.PlanReset(v.ctx, v.ops(), r)
-	return moves, httpErrorOf(err)
-}
-
-// resetTarget translates the form into groupops.TargetGrammar.
-func resetTarget(to, at string) (string, error) {
-	switch {
-	case at != "" && (to == "newest" || to == "oldest"):
-		return "", invalid("To reset to the %s offset, leave the \"Offset, time or shift\" field empty. To use "+
-			"that field, set \"Move to\" to offset, time or shift.", to)
-	case to == "oldest":
-		return "start", nil
-	case to == "newest":
-		return "end", nil
-	case to == "offset":
-		offset, err := requiredNumber[int64]("Offset", at)
-		return fmt.Sprint(offset), err
-	case to == "time":
-		when, err := parseTime(at)
-		return ops.TimePosition(when), err
-	case to == "shift":
-		by, err := strconv.ParseInt(at, 10, 64)
-		if err != nil {
-			return "", invalid("Shift: %q is invalid. Enter a number of offsets, such as -100.", at)
-		}
-		return fmt.Sprintf("%+d", by), nil
-	}
-	return "", invalid("%q is not a valid position.", to)
-}
-
-func applyReset(v *visit, g readmodel.Group, live bool) (ops.Change, error) {
-	var moves []groupops.OffsetMove
-	for line := range strings.SplitSeq(strings.TrimSpace(v.input("plan")), "\n") {
-		var tp ops.TopicPartition
-		var offset int64
-		if _, err := fmt.Sscan(line, &tp.Topic, &tp.Partition, &offset); err != nil || offset < 0 {
-			return ops.Change{}, invalid("The submitted plan is invalid. Preview the reset again.")
-		}
-		moves = append(moves, groupops.MoveTo(g.ID, tp, offset))
-	}
-	if g.Type == groupops.Share {
-		groupops.AsShare(moves)
-	}
-	v.redirect = addressByID("/group", g.ID)
-	if live {
-		return groupops.CommitLive(v.ops(), g.ID, moves), nil
-	}
-	return groupops.Commit(v.ops(), moves), nil
 }

@@ -74,7 +74,14 @@ func (v *visit) admit(rt route) error {
 		return nil
 	}
 	if v.posted() {
-		if err := v.readForm(maxLoginBytes); err != nil {
+		// Only the login form is needed here. The browser keeps any other form during the login.
+		switch err := v.readForm(maxLoginBytes); {
+		case errors.Is(err, errExpired) && v.input("do") == loginTitle:
+			v.r.PostForm.Del("do")
+			loginPage(v)
+			v.Notes = nil
+			return err
+		case err != nil && !errors.Is(err, errExpired) && statusOf(err) != http.StatusRequestEntityTooLarge:
 			return err
 		}
 	}
@@ -162,9 +169,13 @@ const (
 // after the login.
 func loginPage(v *visit) {
 	v.Title = loginTitle
+	user := ""
+	if v.input("do") == loginTitle { // other forms have a user too
+		user = v.input("user")
+	}
 	const help = "Enter the credentials of a SCRAM or PLAIN user of this cluster."
 	v.Forms = []page.Form{{Title: loginTitle, Open: true, Help: help, Fields: []page.Field{
-		{Name: "user", Label: "User", Value: v.input("user")}, {Name: "password", Label: "Password", Type: "password"},
+		{Name: "user", Label: "User", Value: user}, {Name: "password", Label: "Password", Type: "password"},
 	}}}
 	if v.site.SignOn {
 		v.SignOn, v.Forms[0].Help = signOnLink(v.With()), "Or enter the credentials of a SCRAM or PLAIN user of this cluster."
@@ -184,7 +195,9 @@ func loginPage(v *visit) {
 		} else {
 			v.fail(refuse(http.StatusUnauthorized, noPasswords))
 		}
-	case v.posted() || v.Format() != "" || !browser:
+	case v.posted() && browser:
+		v.fail(refuse(http.StatusUnauthorized, "Nothing was changed, because your session has expired. Log in again."))
+	case v.Format() != "" || !browser:
 		if !browser && len(v.r.Cookies()) == 0 { // a browser would open a dialog of its own
 			v.w.Header().Set("WWW-Authenticate", challenge(passwords))
 		}
@@ -195,6 +208,9 @@ func loginPage(v *visit) {
 }
 
 func logOut(v *visit) error {
+	if v.withheld != nil {
+		return v.withheld
+	}
 	v.site.sessions.end(v.cookie)
 	v.redirect = "/"
 	return nil

@@ -27,6 +27,7 @@ var (
 )
 
 func messagesPage(v *visit, t *metadata.Topic) error {
+	v.pinTime("at")
 	produceForm(v, t)
 	if v.redirect != "" {
 		return nil
@@ -239,7 +240,7 @@ func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (positio
 		position = fmt.Sprint(offset)
 	case "time":
 		var when time.Time
-		if when, err = parseTime(at); err == nil {
+		if when, err = v.timeParam("at"); err == nil {
 			byTime, err = t.Offsets(v.ctx, when.UnixMilli())
 		}
 		position = "@" + when.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano)

@@ -265,8 +265,8 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	retry(t, func() error { return countRecords(app, 120) })
 	app.post(403, messages, "do=Produce&value=x")
 	app.post(403, "/topics", "do=Create topic&topic=new")
-	const reset = "/group/reset?name=g&topic=t&to=shift&at=-3"
-	app.await(200, reset, `value="t 0 7`)
+	const reset = "/group/reset?name=g&to=shift&at=-3"
+	app.await(200, reset, "will read 3 records again")
 	app.post(403, reset, "do=Apply reset&plan=t 0 7")
 	ops.post(200, reset, "do=Apply reset&plan=t 0 7")
 	if got, err := admin.FetchOffsets(t.Context(), "g"); err != nil || got["t"][0].At != 7 {

@@ -162,11 +162,18 @@ func subjectPage(v schemaVisit) error {
 	shown.Deleted = !slices.Contains(live, shown.Version)
 	v.Title, v.Command = shown.Subject, getCommand(shown)
 	v.versionTiles(shown)
+	if first, err := v.registry.Version(v.ctx, subject, slices.Min(append(all, shown.Version)), true); err == nil {
+		v.Subject = digest(first.ID) // after a permanent deletion, a subject begins again with version 1
+	}
 	v.addSchemaForm(shown)
 	v.warnIfIncomplete(v.showSubjectSettings(shown.Subject))
 	v.addDeletionForms(shown, len(live) == 0)
-	if i := slices.Index(all, shown.Version); against == 0 && i > 0 {
-		against = all[i-1]
+	peers := live // compatibility is checked against these
+	if shown.Deleted {
+		peers = all
+	}
+	if i := slices.Index(peers, shown.Version); against == 0 && i > 0 {
+		against = peers[i-1]
 	}
 	if against != 0 {
 		v.warnIfIncomplete(v.showChanges(shown, against))

@@ -13,6 +13,7 @@ import (
 	"github.com/karstlog/karst/schema"
 	"github.com/karstlog/karst/schema/formats"
 	"github.com/karstlog/karst/schema/registry/state"
+	"github.com/karstlog/karst/security/acl"
 )
 
 const (
@@ -156,9 +157,12 @@ func (v schemaVisit) showSubjectSettings(subject string) error {
 	}, func() (ops.Change, error) { return v.setCompatibility(subject, config) })
 	v.action(page.Form{
 		Title: "Set mode", Button: "Save",
-		Help: "READONLY rejects changes. IMPORT accepts schemas with explicit ids, and can be enabled only if the " +
-			"subject or registry contains no schemas.",
-		Fields: []page.Field{field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes()))},
+		Help: "READONLY rejects changes. IMPORT accepts schemas with explicit ids, and is meant for a " +
+			"subject or registry that contains no schemas.",
+		Fields: []page.Field{
+			field("mode", "Mode", string(mode), ownMode, schemaops.Names(schemaops.Modes())),
+			{Name: "force", Label: "Allow IMPORT although schemas exist (force=true)", Type: "checkbox"},
+		},
 	}, func() (ops.Change, error) { return v.setMode(subject, mode, ownMode) })
 	return nil
 }
@@ -186,7 +190,7 @@ func (v schemaVisit) setMode(subject string, now state.Mode, own bool) (ch ops.C
 	if v.input("mode") != inherit {
 		mode, err = schemaops.OneOf("mode", v.input("mode"), schemaops.Modes())
 	}
-	ch = v.registry.ModeChange(subject, mode, false, &now, &own)
+	ch = v.registry.ModeChange(subject, mode, v.input("force") != "", &now, &own)
 	ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
 		v.setSuccessMessage("The mode of %s is now %s.", cmp.Or(subject, "the registry"), now)
 	}))
@@ -204,6 +208,11 @@ func (v schemaVisit) addDeletionForms(s state.Version, subjectDeleted bool) {
 		}
 		f := page.Form{Title: title, Danger: true, Button: review, Help: schemaops.Consequence(permanent)}
 		v.action(f, func() (ops.Change, error) {
+			if topic := state.TopicOf(s.Subject); topic != "" {
+				if err := v.require(acl.Delete, acl.Topic, topic); err != nil {
+					return ops.Change{}, err
+				}
+			}
 			d, err := v.registry.PlanDeletion(v.ctx, s.Subject, version, permanent)
 			v.redirect = subjectAddress(s.Subject, version)
 			if permanent {

@@ -88,6 +88,7 @@ func TestConsoleManagesSchemas(t *testing.T) {
 	shows(200, subject, remove("version 2"), "Deleted version 2 of t-value", "This version is deleted")
 	shows(409, subject, remove("version 2"), "not currently available") // the page now shows version 1
 	shows(200, "/registry/subjects/t-value/versions", nil, `^\[1\]`)
+	shows(200, subject, order(strings.Replace(note, "note", "remark", 1)), "Changes from version 1 to 3")
 	shows(200, subject+"&version=2", remove("version 2 permanently"), "Permanently deleted version 2")
 	shows(404, "/registry/schemas/ids/2", nil)
 }
@@ -140,5 +141,6 @@ func TestConsoleShowsAndChangesOnlyTheUsersSchemas(t *testing.T) {
 	as(reader, 202, public, `do=New+version&schema="long"&only_compare=on`)
 	as(reader, 403, public, `do=New+version&schema="long"`)
 	as(reader, 403, public, "do=Set+compatibility&level=NONE&policy=STRICT")
+	as(reader, 403, public, "do=Delete+subject")
 	as(reader, 403, public, "do=Delete+subject&confirm=public-value")
 }

@@ -133,7 +133,7 @@ func settingChange(v *visit, r ops.Resource, key, text string) ops.Change {
 		v.setSuccessMessage("%s of %s was reset to its default.", key, whose)
 		return configops.Change(v.ops(), r.Unset(key), func([]ops.Alteration) {})
 	}
-	value := r.FromWords(key, text)
+	value := ops.ConfigText(r.Scope(), key, text)
 	if text == noPolicy && strings.HasSuffix(key, cleanupPolicy) {
 		value = ""
 	}

@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -77,6 +78,7 @@ type PageOptions struct {
 type site struct {
 	PageOptions
 	sessions       *sessions
+	submissions    submissions
 	scans, exports chan struct{}
 	tails          *fair.Slots
 }
@@ -134,6 +136,7 @@ func routes() []route {
 func Pages(o PageOptions, next http.Handler) http.Handler {
 	s := &site{PageOptions: o, sessions: newSessions(), tails: &fair.Slots{Limit: maxTails}}
 	s.scans, s.exports = make(chan struct{}, maxScans), make(chan struct{}, maxExports)
+	s.submissions.known = map[submissionKey]*submission{}
 	all := s.endpoints()
 	all["/"] = next.ServeHTTP
 	return all.mux()
@@ -177,6 +180,11 @@ func (s *site) handler(rt route) http.HandlerFunc {
 			return
 		}
 		lobby.Admit(r.Context())
+		if v.posted() {
+			var end func()
+			r, end = outlastBrowser(r)
+			defer end()
+		}
 		v.login.serve(w, r, func(w http.ResponseWriter, r *http.Request) {
 			defer v.use(w, r)()
 			v.serve(rt)
@@ -252,10 +260,13 @@ func servePage(v *visit, rt route) (err error) {
 		return refuse(http.StatusForbidden, readOnly)
 	}
 	if v.posted() {
-		if err := v.readUsersForm(); err != nil {
+		end, err := v.beginSubmission()
+		defer end()
+		if err != nil || v.redirect != "" {
 			return err
 		}
 	}
+	v.Serial = v.site.submissions.nextSerial()
 	if v.view, err = v.Model.View(v.ctx); err != nil {
 		return err
 	}
@@ -271,7 +282,8 @@ func servePage(v *visit, rt route) (err error) {
 	defer v.client.Close()
 	v.admin = kadm.NewClient(v.client)
 	if err = rt.show(v); err == nil && v.posted() && v.redirect == "" && v.Status == http.StatusOK {
-		return refuse(http.StatusConflict, "Nothing was changed: this action is not currently available.")
+		return cmp.Or(v.withheld,
+			refuse(http.StatusConflict, "Nothing was changed: this action is not currently available."))
 	}
 	return err
 }

@@ -130,7 +130,7 @@ func createTopic(v *visit) (ops.Change, error) {
 		if given[s[0]] {
 			return ops.Change{}, invalid("%s is specified more than once.", s[0])
 		}
-		value := ops.TopicResource("").FromWords(s[0], s[1])
+		value := ops.ConfigText(config.ScopeTopic, s[0], s[1])
 		given[s[0]], t.Configs = true, append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: s[0], Value: &value})
 	}
 	return createTopicFromForm(v, t)
@@ -203,7 +203,7 @@ func topicForms(v *visit, t *metadata.Topic) {
 		if err != nil {
 			return ops.Change{}, err
 		}
-		v.redirect = "/topics"
+		topics[0].TopicID, v.redirect = t.ID, "/topics" // the id that the user has reviewed
 		v.setSuccessMessage("Topic %s was deleted.", t.Name)
 		return configops.Deletion(v.ctx, v.ops(), topics, ops.TopicOutcome.Failure), nil
 	})

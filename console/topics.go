@@ -115,6 +115,7 @@ func topicTab(tab string, show func(*visit, *metadata.Topic) error) func(*visit)
 		for _, other := range []string{"Producers", "Settings"} {
 			v.Tabs = append(v.Tabs, link(other, addressByName("/topic/"+strings.ToLower(other), name)))
 		}
+		v.Subject = t.ID.String()
 		if c := metadata.CopyOf(t); c != nil {
 			v.Note(page.Info, fmt.Sprintf("The %v.", &metadata.CopyingError{Topic: name, Copy: *c}))
 		}

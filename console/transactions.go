@@ -145,6 +145,10 @@ func transactionPage(v *visit) error {
 			return ops.Change{}, refuse(http.StatusConflict, "The transaction that you selected has already ended, "+
 				"and a new transaction has started.")
 		}
+		if err := v.require(acl.Write, acl.TransactionalID, id); err != nil {
+			return ops.Change{}, err
+		}
+		v.setSuccessMessage("The transaction of %s was aborted, and its producer was fenced.", id)
 		ch := txnops.Abort(v.ops(), txnops.NewTransaction(t))
 		ch.Word = "abort" // not every id can be typed
 		return ch, nil

@@ -17,7 +17,6 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/internal/stall"
-	"github.com/karstlog/karst/internal/timetext"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol"
 	"github.com/karstlog/karst/protocol/private"
@@ -48,6 +47,9 @@ type visit struct {
 	redirect          string
 	said              string // what an action has changed
 	saidNeutrally     bool
+	withheld          error                                      // why the posted form must not be applied
+	applying          bool                                       // its change has begun
+	failure           error                                      // of its action
 	impairments       func(int32) (private.ImpairedBroker, bool) // set by the first call of impairment
 }
 
@@ -173,6 +175,9 @@ func (v *visit) featureAllowed(setting bool) bool {
 // addQueryForm adds the form that chooses what the page shows.
 func (v *visit) addQueryForm(title string, fields ...page.Field) {
 	for i, f := range fields {
+		if f.Time {
+			v.pinTime(f.Name)
+		}
 		fields[i].Value = v.param(f.Name)
 	}
 	v.Query = &page.Form{Title: title, Fields: fields}
@@ -233,25 +238,6 @@ func requiredNumber[N int32 | int64](label, text string) (N, error) {
 		return 0, invalid("%s: a number is required.", label)
 	}
 	return n, err
-}
-
-// parseTime reads a date and time, which is UTC unless it names a zone, or an age such as -2h.
-func parseTime(text string) (time.Time, error) {
-	text = strings.TrimPrefix(strings.TrimSpace(text), "@")
-	if strings.Trim(text, "+-.0123456789") == "" && strings.Count(text, "-") < 2 { // 20260131 is no age, and not in 1970
-		return time.Time{}, invalid("%q is not a valid time. Use a format such as 2026-01-31 14:30 (UTC) or -2h.", text)
-	}
-	if _, err := timetext.Duration(text); err == nil {
-		text = "-" + text // nothing lies in the future
-	}
-	t, err := timetext.Time(text, time.Now())
-	if err != nil {
-		return time.Time{}, invalid("%s.", err)
-	}
-	if t.Unix() >= 0 {
-		return t, nil
-	}
-	return time.Time{}, invalid("%q is not a time after 1970.", text)
 }
 
 // parsePairs reads lines of the form name=value.

@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"time"
+
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // The statuses of a change. Scripts read them.
@@ -56,6 +58,9 @@ type Change struct {
 	Implied func(context.Context) []string
 	// Counted says that the losses count records, which the user is told even after agreeing.
 	Counted bool
+	// Check fails if the change is certain to fail, so that the user is not asked about it. It changes
+	// nothing, and runs only before a question.
+	Check Step
 	// Rehearse takes the place of Apply in a dry run, and fails where Apply would.
 	Rehearse Step
 	// Apply makes the change. It is nil if there is nothing to do.
@@ -106,6 +111,18 @@ func Partly(succeeded int, err error) error {
 type partial struct{ error }
 
 func (p partial) Unwrap() error { return p.error }
+
+// Foreseen is the result of Change.Check for a change of several items, of which some will be
+// rejected. It only warns if the change can succeed for the others.
+func (c Client) Foreseen(items int, rejections []error) error {
+	if len(rejections) == items {
+		return fault.All(rejections...)
+	}
+	for _, err := range rejections {
+		c.Warn("%s", fault.Text(err))
+	}
+	return nil
+}
 
 // ErrNotAgreed is in the error of a change that the user has not agreed to.
 var ErrNotAgreed = errors.New("nothing was changed")
@@ -169,6 +186,9 @@ func (r Runner) review(ctx context.Context, ch Change) error {
 	case r.DryRun || r.Agreed:
 		r.Show(losses)
 		return nil
+	}
+	if err := ch.Check.run(ctx); err != nil {
+		return err
 	}
 	return r.Ask(losses)
 }

@@ -191,17 +191,6 @@ func Canonical(scope config.Scope, name, value string) string {
 	return value
 }
 
-// ConfigText is Canonical for a value that is to be set: a decimal number keeps its digits, as on
-// the broker.
-func ConfigText(scope config.Scope, name, value string) string {
-	if o, ok := config.Lookup(scope, name); ok {
-		if v, err := o.Text(value); err == nil {
-			return v
-		}
-	}
-	return value
-}
-
 // Hidden is printed in place of a value that is secret, or that the brokers withhold.
 const Hidden = "[hidden]"
 

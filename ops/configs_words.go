@@ -7,15 +7,20 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
+
+	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/pattern"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // Explained is a setting's value for people.
 type Explained struct {
 	// Words is the value in a unit that suits it, such as "7 days" or "no limit", or else the value
-	// itself. Typed is what a user would type: Words if FromWords reads that back exactly, and
+	// itself. Typed is what a user would type: Words if ConfigText reads that back exactly, and
 	// otherwise the value.
 	Words, Typed string
 	Doc          string
@@ -25,19 +30,19 @@ type Explained struct {
 }
 
 type unit struct {
-	word, suffix string
-	size         int64
+	word string
+	size int64
 }
 
 var (
 	timeUnits = []unit{
-		{"day", "d", 86_400_000},
-		{"hour", "h", 3_600_000},
-		{"minute", "m", 60_000},
-		{"second", "s", 1000},
-		{"millisecond", "ms", 1},
+		{"day", 86_400_000},
+		{"hour", 3_600_000},
+		{"minute", 60_000},
+		{"second", 1000},
+		{"millisecond", 1},
 	}
-	sizeUnits = []unit{{"TiB", "", 1 << 40}, {"GiB", "", 1 << 30}, {"MiB", "", 1 << 20}, {"KiB", "", 1 << 10}}
+	sizeUnits = []unit{{"TiB", 1 << 40}, {"GiB", 1 << 30}, {"MiB", 1 << 20}, {"KiB", 1 << 10}}
 	// unitMillis is indexed by config.Unit.
 	unitMillis = [...]int64{config.Milliseconds: 1, config.Seconds: 1000, config.Minutes: 60_000, config.Hours: 3_600_000}
 )
@@ -108,18 +113,61 @@ func timeInWords(ms int64) (words string, exact bool) {
 	return "", false
 }
 
-// FromWords is ConfigText, but also accepts the wording that Explain produces, such as "7 days".
-func (r Resource) FromWords(name, text string) string {
-	o, _ := config.Lookup(r.Scope(), name)
-	lower := strings.ToLower(text)
+// timeWords matches a number with a unit of time that is spelled out.
+var timeWords = pattern.Lazy(`(?i)([\d.]+) *(millisecond|second|minute|hour|day|week|year)s?\b *`)
+
+// ConfigText converts a value that a user has typed, such as 7d, "2 weeks" or "forever", to the
+// text that Kafka's brokers accept. Unlike Canonical, it keeps the digits of a decimal number, as
+// the broker does. It returns a value that it cannot read as it is.
+func ConfigText(scope config.Scope, name, value string) string {
+	o, known := config.Lookup(scope, name)
+	if !known {
+		return value
+	}
+	text := value
 	without, _ := unlimitedValue(o)
-	if lower == "forever" || lower == "never" || lower == "no limit" {
-		return cmp.Or(without, text)
+	if slices.Contains([]string{"forever", "never", "no limit"}, strings.ToLower(text)) {
+		text = cmp.Or(without, text)
+	} else if o.Unit > config.Bytes {
+		text = timeWords().ReplaceAllStringFunc(text, withSymbol)
 	}
-	for _, u := range slices.Backward(timeUnits) {
-		if number, ok := strings.CutSuffix(strings.TrimSuffix(lower, "s"), u.word); ok && o.Unit > config.Bytes {
-			return ConfigText(r.Scope(), name, strings.TrimSpace(number)+u.suffix)
+	if text, err := o.Text(text); err == nil {
+		return text
+	}
+	return value
+}
+
+// withSymbol rewrites a match of timeWords with the symbol of its unit. A year is 365 days.
+func withSymbol(term string) string {
+	m := timeWords().FindStringSubmatch(strings.ToLower(term))
+	switch n, err := strconv.ParseFloat(m[1], 64); {
+	case err != nil:
+		return term
+	case m[2] == "year":
+		return strconv.FormatFloat(365*n, 'f', -1, 64) + "d"
+	case m[2] == "millisecond":
+		return m[1] + "ms"
+	}
+	return m[1] + m[2][:1]
+}
+
+// CheckUnits rejects a duration or a size whose unit ConfigText has not understood. The brokers
+// would reject it too, but would not say what they accept.
+func CheckUnits(changes []Alteration) error {
+	return fault.Each(changes, func(a Alteration) error {
+		o, _ := config.Lookup(a.Resource.Scope(), a.Key)
+		if a.To == nil || o.Unit == config.NoUnit || !strings.ContainsFunc(*a.To, unicode.IsLetter) ||
+			strings.Contains(*a.To, "${") { // the broker resolves a config provider
+			return nil
 		}
-	}
-	return ConfigText(r.Scope(), name, text)
+		_, err := o.Text(*a.To)
+		if err == nil {
+			return nil
+		}
+		example := "a duration such as 90 seconds, 12 hours, 30 days, 2 weeks or 1 year"
+		if o.Unit == config.Bytes {
+			example = "a size such as 512 KiB or 2 GiB"
+		}
+		return fault.About(a.Resource.String(), fault.WithMessage(kerr.InvalidConfig, fmt.Sprint(err, "; expected ", example)))
+	})
 }

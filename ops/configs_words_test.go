@@ -28,7 +28,7 @@ func TestSettingsInWords(t *testing.T) {
 	if got := BrokerDefaults().Explain("log.retention.hours", "168"); got.Words != "7 days" || got.Changeable {
 		t.Errorf("%+v", got)
 	}
-	if got := TopicResource("t").FromWords("segment.ms", "forever"); got != "forever" {
+	if got := ConfigText(config.ScopeTopic, "segment.ms", "forever"); got != "forever" {
 		t.Errorf("a setting without such a value takes it as %s", got)
 	}
 }
@@ -39,7 +39,7 @@ func TestWordsAreReadBackExactly(t *testing.T) {
 		for _, o := range config.Options(r.Scope()) {
 			for _, value := range []string{o.Default, "-1", "1", "1000", "1536", "60000", "86400001", "1073741824"} {
 				typed := r.Explain(o.Name, value).Typed
-				read := Canonical(r.Scope(), o.Name, r.FromWords(o.Name, typed))
+				read := Canonical(r.Scope(), o.Name, ConfigText(r.Scope(), o.Name, typed))
 				if want, err := o.Canonical(value); err == nil && read != want {
 					t.Errorf("%s=%s is shown as %q and read as %s", o.Name, value, typed, read)
 				}

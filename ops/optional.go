@@ -49,8 +49,7 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 		op = acl.DescribeConfigs
 	}
 	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] && o.needsCluster(ctx, req.Key()) {
-		return nil, fault.WithMessage(kerr.ClusterAuthorizationFailed, "this requires the "+op.String()+" "+
-			"permission on the cluster")
+		return nil, LacksPermission(op, acl.Cluster)
 	}
 	return o.to.Request(ctx, req)
 }
@@ -145,6 +144,18 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 		}
 	}
 	return forbidden
+}
+
+// LacksPermission is the error for a resource that Forbidden has returned.
+func LacksPermission(op acl.Operation, t acl.ResourceType) error {
+	code, resource := kerr.ClusterAuthorizationFailed, "cluster"
+	switch t {
+	case acl.Topic:
+		code, resource = kerr.TopicAuthorizationFailed, "topic"
+	case acl.Group:
+		code, resource = kerr.GroupAuthorizationFailed, "group"
+	}
+	return fault.WithMessage(code, "this requires the "+op.String()+" permission on the "+resource)
 }
 
 // DropHiddenGroups removes the groups that the user is known not to be allowed to describe, and

@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/karstlog/karst/ops/fault"
@@ -26,13 +27,7 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 	topics ...kmsg.CreateTopicsRequestTopic,
 ) ([]TopicOutcome, error) {
 	type topic = kmsg.CreateTopicsRequestTopic
-	var settings []Alteration
-	for _, t := range topics {
-		for _, s := range t.Configs {
-			settings = append(settings, Alteration{Resource: TopicResource(t.Topic), Key: s.Name, To: s.Value})
-		}
-	}
-	if err := CheckValueSizes(settings); err != nil {
+	if err := CheckValueSizes(settingsOf(topics...)); err != nil {
 		return nil, err
 	}
 	size := func(t topic) int {
@@ -40,6 +35,15 @@ func (c Client) CreateTopics(ctx context.Context, dry bool,
 	}
 	return alterInPieces(Pieces(topics, size), func(t topic) string { return t.Topic },
 		func(some []topic) ([]TopicOutcome, error) { return c.createTopics(ctx, dry, some) })
+}
+
+func settingsOf(topics ...kmsg.CreateTopicsRequestTopic) (settings []Alteration) {
+	for _, t := range topics {
+		for _, s := range t.Configs {
+			settings = append(settings, Alteration{Resource: TopicResource(t.Topic), Key: s.Name, To: s.Value})
+		}
+	}
+	return settings
 }
 
 // alterInPieces stops at the first request that fails. If earlier ones have changed something, the
@@ -106,15 +110,27 @@ func (c Client) addPartitions(ctx context.Context, dry bool, topics []kmsg.Creat
 // DeleteTopics deletes topics, and returns the outcomes as CreateTopics does. Other brokers may
 // still list the topics: see WaitForAbsence.
 func (c Client) DeleteTopics(ctx context.Context, names ...string) ([]TopicOutcome, error) {
-	return alterInPieces(Pieces(names, NameSize), func(name string) string { return name },
-		func(some []string) ([]TopicOutcome, error) { return c.deleteTopics(ctx, some) })
+	return c.deleteIdentified(ctx, names, nil)
 }
 
-func (c Client) deleteTopics(ctx context.Context, names []string) ([]TopicOutcome, error) {
+// deleteIdentified deletes a topic by its id if ids has one, so that a newer topic of the same name
+// is safe.
+func (c Client) deleteIdentified(ctx context.Context, names []string, ids map[string][16]byte,
+) ([]TopicOutcome, error) {
+	return alterInPieces(Pieces(names, NameSize), func(name string) string { return name },
+		func(some []string) ([]TopicOutcome, error) { return c.deleteTopics(ctx, some, ids) })
+}
+
+func (c Client) deleteTopics(ctx context.Context, names []string, ids map[string][16]byte) ([]TopicOutcome, error) {
 	req := kmsg.NewPtrDeleteTopicsRequest()
-	req.TimeoutMillis, req.TopicNames = c.timeoutMillis(), names
+	req.TimeoutMillis, req.TopicNames = c.timeoutMillis(), names // for versions without ids
+	byID := map[[16]byte]string{}
 	for _, name := range names {
-		req.Topics = append(req.Topics, kmsg.DeleteTopicsRequestTopic{Topic: &name})
+		t := kmsg.DeleteTopicsRequestTopic{Topic: &name}
+		if id := ids[name]; id != [16]byte{} {
+			t, byID[id] = kmsg.DeleteTopicsRequestTopic{TopicID: id}, name
+		}
+		req.Topics = append(req.Topics, t)
 	}
 	resp, err := req.RequestWith(ctx, c.Kafka)
 	if err != nil {
@@ -122,8 +138,11 @@ func (c Client) deleteTopics(ctx context.Context, names []string) ([]TopicOutcom
 	}
 	var out []TopicOutcome
 	for _, t := range resp.Topics {
-		name := *cmp.Or(t.Topic, new(""))
-		out = append(out, TopicOutcome{Topic: name, Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)})
+		o := TopicOutcome{Topic: *cmp.Or(t.Topic, new(byID[t.TopicID])), Err: fault.Kafka(t.ErrorCode, t.ErrorMessage)}
+		if t.ErrorCode == kerr.UnknownTopicID.Code {
+			o.Err = ErrRecreated
+		}
+		out = append(out, o)
 	}
 	return out, nil
 }

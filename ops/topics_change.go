@@ -18,7 +18,13 @@ import (
 // TopicCreation creates topics, and waits for them with WaitForNewTopics.
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
-		return c.CreateTopics(ctx, dry, topics...)
+		settings := settingsOf(topics...)
+		if err := CheckUnits(settings); err != nil {
+			return nil, err
+		}
+		outcomes, err := c.CreateTopics(ctx, dry, topics...)
+		c.warnOfIneffective(settings, createdTraits(outcomes))
+		return outcomes, err
 	}, c.WaitForNewTopics)
 }
 
@@ -46,10 +52,10 @@ func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(To
 	for _, t := range topics {
 		ids[*t.Topic] = t.TopicID
 	}
-	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
+	ch := topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		names := slices.Sorted(maps.Keys(ids))
 		if !dry {
-			return c.DeleteTopics(ctx, names...)
+			return c.deleteIdentified(ctx, names, ids)
 		}
 		refused, err := Undeletable(ctx, c, topics)
 		var outcomes []TopicOutcome
@@ -63,6 +69,8 @@ func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(To
 		maps.DeleteFunc(ids, func(name string, _ [16]byte) bool { return !slices.Contains(names, name) })
 		return c.WaitForAbsence(ctx, ids)
 	})
+	ch.Check = func(ctx context.Context) error { return c.checkDeletion(ctx, topics) }
+	return ch
 }
 
 func topicChange(judge func(TopicOutcome) error, send func(context.Context, bool) ([]TopicOutcome, error),

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"context"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // WithoutInternal leaves out the topics that a pattern must not delete: the brokers' own topics,
@@ -21,8 +24,8 @@ func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataRespon
 	}), err
 }
 
-// Undeletable returns the outcomes of the topics that brokers refuse to delete. It is for a dry
-// run, which DeleteTopics lacks. A topic whose settings the user may not see counts as deletable.
+// Undeletable returns the outcomes of the topics that brokers refuse to delete. It stands in
+// for a dry run, which DeleteTopics lacks. Settings that the user may not see count as harmless.
 func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
 	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
 	if err != nil {
@@ -50,6 +53,39 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 	}
 	return refused, nil
 }
+
+// checkDeletion is Change.Check for topics. Unlike a dry run, which a reviewer with read-only access
+// may use, it also requires the permission.
+func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataResponseTopic) error {
+	rejections := map[string]error{}
+	undeletable, _ := Undeletable(ctx, c, topics) // after an error, the brokers decide
+	for _, o := range undeletable {
+		rejections[o.Topic] = o.Failure()
+	}
+	forbidden := Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, namesOf(topics)...)
+	maps.DeleteFunc(forbidden, func(_ string, is bool) bool { return !is })
+	// Apache Kafka also accepts Delete on the cluster, which it does not report.
+	if len(forbidden) > 0 && c.isKarst(ctx) {
+		for name := range forbidden {
+			rejections[name] = fault.About("topic "+name, LacksPermission(acl.Delete, acl.Topic))
+		}
+	}
+	var sorted []error
+	for _, name := range slices.Sorted(maps.Keys(rejections)) {
+		sorted = append(sorted, rejections[name])
+	}
+	return c.Foreseen(len(topics), sorted)
+}
+
+// isKarst reports whether the brokers offer Karst's own requests to this client.
+func (c Client) isKarst(ctx context.Context) bool {
+	keys, _ := apiKeys(ctx, c.Kafka) // none after an error
+	return slices.Contains(keys, private.GroupLags.Key())
+}
+
+// ErrRecreated is the outcome for a topic that no longer has the id with which a change was planned.
+var ErrRecreated = fault.WithMessage(kerr.UnknownTopicOrPartition,
+	"the topic was deleted or recreated after the change was planned")
 
 func namesOf(topics []kmsg.MetadataResponseTopic) (names []string) {
 	for _, t := range topics {

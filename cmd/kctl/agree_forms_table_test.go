@@ -9,6 +9,9 @@ type formCase struct {
 	want               string // a pattern for the refusal, or for the losses and warnings; "" if there are none
 	word               string // what kctl wants typed; "" if nothing is lost
 	refused            bool
+	// shows is a command that prints what was stored. Its output must match the pattern stored, and
+	// must be the same for both surfaces.
+	shows, stored string
 }
 
 // uncompared has the forms whose change no command of kctl plans, each with the reason.
@@ -28,7 +31,7 @@ var computedTitles = map[string][]string{
 	"actions.go: f.Title":                nil, // the question about another form
 	"visit.go: title":                    nil, // it chooses what a page shows
 	"login.go: loginTitle":               {"Log in"},
-	"groups.go: title":                   {"Reset while running", "Skip while running"},
+	"group_reset.go: title":              {"Reset while running", "Skip while running"},
 	"settings.go: changeSetting":         {"Change setting"},
 	`mirror_forms.go: c.tab + " mirror"`: {"Pause mirror", "Resume mirror"},
 	"schemas_forms.go: title":            {"Delete version 2", "Delete subject", "Delete subject permanently"},
@@ -44,10 +47,12 @@ var formCases = []formCase{
 	},
 	{
 		form: "Clone topic", page: "/topic?name=@-new", fields: "topic=@-twin", line: "topic create @-twin -r 3",
+		shows: "partition list @-twin" + layout, stored: "0:3",
 	},
 	{
 		form: "Add partitions", page: "/topic?name=@-new", fields: "total=9",
 		line: "topic add-partitions @-new --to 9", want: "with a key",
+		shows: "partition list @-new" + layout, stored: "8:3",
 	},
 	{
 		form: "Add partitions", page: "/topic?name=@-new", fields: "total=2",
@@ -80,22 +85,26 @@ var formCases = []formCase{
 	},
 	{
 		form: "Delete records", page: "/topic?name=@", fields: "partition=0&before=3",
-		line: "topic trim @ --before-offset 0:3",
-		want: `offsets 0 to 2.*3 records.*not yet consumed by group @ \(2 records\), group @-jobs \(1 record\)`,
-		word: "@",
+		line:  "topic trim @ --before-offset 0:3",
+		want:  `offsets 0 to 2.*3 records.*not yet consumed by group @ \(2 records\), group @-jobs \(1 record\)`,
+		word:  "@",
+		shows: "kafka-get-offsets --topic @ --time -2", stored: "@:0:3",
 	},
 	{form: "Apply reset", page: "/group/reset?name=@&topic=@&to=oldest", line: "group reset @ --topic @ --to start --yes"},
 	{
 		form: "Skip this record", page: "/group/skip?name=@&topic=@&partition=0",
-		line: "group reset @ --topic @ --to +1 --yes",
+		line:  "group reset @ --topic @ --to +1 --yes",
+		shows: "group export @" + committed, stored: "@:0=4",
 	},
 	{
 		form: "Reset while running", page: "/group/reset?name=@-replays&to=oldest",
 		line: "group reset @-replays --to start --live --yes", want: "may be processed again",
+		shows: "group export @-replays" + committed, stored: ":0=0",
 	},
 	{
 		form: "Skip while running", page: "/group/skip?name=@-skips&topic=@-moved&partition=0",
 		line: "group reset @-skips --to +1 --live --yes", want: "may be processed again",
+		shows: "group export @-skips" + committed, stored: ":0=2",
 	},
 	{
 		form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=1,1",
@@ -130,17 +139,26 @@ var formCases = []formCase{
 		line: "topic delete @", word: "@",
 		want: `2 records.*not yet consumed by group @ \(1 record\), group @-jobs \(2 records\)\n` +
 			`@ was last written @; recent producers: "kgo" .*\ngroups of @: @ \(classic, offsets only\), @-jobs`,
+		shows: "partition list @", stored: "^$",
 	},
 	{
 		form: "Delete group", page: "/group?name=@-idle", line: "group delete @-idle",
 		want: "offsets for 1 partition", word: "@-idle",
+		shows: "group export @-idle", stored: "^$",
 	},
 	{
 		form: "Abort transaction", page: "/transaction?name=@", line: "txn abort --txn-id @ --fence",
 		want: "will be fenced", word: "@",
+		shows: "txn describe @ -o go={{.state}}", stored: "Empty|CompleteAbort",
 	},
-	{form: "Pause mirror", page: "/mirrors/pause?mirror=@", line: "mirror pause @"},
-	{form: "Resume mirror", page: "/mirrors/resume?mirror=@", line: "mirror resume @"},
+	{
+		form: "Pause mirror", page: "/mirrors/pause?mirror=@", line: "mirror pause @",
+		shows: "mirror status @ -o go={{.state}}", stored: "PAUSED",
+	},
+	{
+		form: "Resume mirror", page: "/mirrors/resume?mirror=@", line: "mirror resume @",
+		shows: "mirror status @ -o go={{.state}}", stored: "MIRRORING",
+	},
 	{
 		form: "Delete topic", page: "/topic?name=@-copy", line: "topic delete @-copy", want: "will recreate @-copy",
 		word: "@-copy",
@@ -192,15 +210,18 @@ var formCases = []formCase{
 	},
 	{
 		form: "Register a schema", page: "/schemas", fields: `subject=@&schema="int"`,
-		line: `schema register @ <"int"`,
+		line:  `schema register @ <"int"`,
+		shows: "schema get @", stored: "int",
 	},
 	{
 		form: "New version", page: "/schemas/subject?name=@", fields: `schema="long"`,
-		line: `schema register @ <"long"`,
+		line:  `schema register @ <"long"`,
+		shows: "schema get @", stored: "long",
 	},
 	{
 		form: "Set compatibility", page: "/schemas/subject?name=@", fields: "level=FULL&policy=STRICT",
-		line: "schema config @ --compatibility FULL",
+		line:  "schema config @ --compatibility FULL",
+		shows: "schema config @ -o json", stored: "FULL",
 	},
 	{
 		form: "Set mode", page: "/schemas/subject?name=@", fields: "mode=IMPORT", line: "schema mode @ --set IMPORT",
@@ -209,14 +230,17 @@ var formCases = []formCase{
 	{
 		form: "Delete version 2", page: "/schemas/subject?name=@", line: "schema delete @ --version 2",
 		want: "will lose version 2", word: "@",
+		shows: "schema get @", stored: "int",
 	},
 	{
 		form: "Delete subject", page: "/schemas/subject?name=@", line: "schema delete @", want: "remain readable",
-		word: "@",
+		word:  "@",
+		shows: "schema get @", stored: "^$",
 	},
 	{
 		form: "Delete subject permanently", page: "/schemas/subject?name=@", line: "schema delete @ --permanent",
 		want: "never be decoded", word: "@",
+		shows: "schema list @ --deleted", stored: "^$",
 	},
 	{form: "Drain", page: "/broker?id=3", line: "broker drain 3"},
 	{form: "Undrain", page: "/broker?id=3", line: "broker drain 3 --undo"},

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -82,7 +83,8 @@ func startSurfaces(t *testing.T) surfaces {
 		s.shareFrom(name+"-jobs", name, 2)
 		s.fill(name+"-moved", "v", 3)
 		for _, group := range []string{name + "-replays", name + "-skips"} {
-			member := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(name+"-moved"), kgo.DisableAutoCommit())
+			member := s.client(kgo.ConsumerGroup(group), kgo.ConsumeTopics(name+"-moved"), kgo.DisableAutoCommit(),
+				kgo.HeartbeatInterval(200*time.Millisecond))
 			s.check(member.CommitRecords(t.Context(), member.PollRecords(t.Context(), 1).Records()...))
 		}
 		s.check(s.transactional(name).ProduceSync(t.Context(), &kgo.Record{Topic: "other"}).FirstErr())
@@ -122,6 +124,9 @@ func (s surfaces) inConsole(c formCase) (got told) {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
 		// A live form has its warning before it is sent.
 		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
+		if c.form == "Apply reset" {
+			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, nameless(html.UnescapeString(page)))
+		}
 		return c.refused || strings.Contains(page, `name="do" value="`+c.form+`"`)
 	})
 	status, page := s.submit(own(c.page), c.form, own(c.fields))
@@ -150,7 +155,11 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	}
 	session, _, errOut := clitest.Session(own(c.word)+"\n", nil)
 	session.InTTY = true
-	if err := run(s.Context(), session, s.argv(line)); err != nil {
+	argv := s.argv(line)
+	for i := range argv {
+		argv[i] = strings.ReplaceAll(argv[i], "~", " ")
+	}
+	if err := run(s.Context(), session, argv); err != nil {
 		got.refusal = nameless(err.Error())
 	}
 	said := nameless(errOut.String())
@@ -165,6 +174,18 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	return got
 }
 
+// storedBy waits until the command c.shows prints what the case expects, and returns its output.
+func (s surfaces) storedBy(name string, c formCase) (out string) {
+	if c.shows != "" {
+		s.until(fmt.Sprintf("%s shows %s after %+v", name, c.stored, c), func() bool {
+			out, _, _ = execute(s.T, "", s.argv(strings.ReplaceAll(c.shows, "@", name))...)
+			out = nameless(out)
+			return regexp.MustCompile(c.stored).MatchString(out)
+		})
+	}
+	return out
+}
+
 // nameless takes out what differs between the things of the two surfaces.
 func nameless(text string) string {
 	return regexp.MustCompile(ofKctl+"|"+ofConsole+`|producer \d+|\d+m?s? ago`).ReplaceAllString(text, "@")
@@ -172,7 +193,8 @@ func nameless(text string) string {
 
 func TestEveryFormSaysWhatKctlSays(t *testing.T) {
 	forms, covered := consoleForms(t), slices.Collect(maps.Keys(uncompared))
-	for _, c := range formCases {
+	cases := slices.Concat(formCases, awkwardCases)
+	for _, c := range cases {
 		covered = append(covered, c.form)
 	}
 	for _, title := range slices.Concat(forms, covered) {
@@ -182,12 +204,16 @@ func TestEveryFormSaysWhatKctlSays(t *testing.T) {
 	}
 	testkit.SlowParallel(t)
 	s := startSurfaces(t)
-	for _, c := range formCases {
+	for _, c := range cases {
 		if c.before != "" {
 			s.says(strings.ReplaceAll(c.before, "@", ofKctl), 0)
 			s.says(strings.ReplaceAll(c.before, "@", ofConsole), 0)
 		}
-		web, cli := s.inConsole(c), s.inKctl(c)
+		web, byWeb := s.inConsole(c), s.storedBy(ofConsole, c)
+		cli, byCLI := s.inKctl(c), s.storedBy(ofKctl, c)
+		if byWeb != byCLI {
+			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
+		}
 		// kctl puts the subject and Kafka's name of the error before a broker's message.
 		alike := strings.HasSuffix(cli.refusal, web.refusal) && slices.Equal(web.losses, cli.losses) &&
 			slices.Equal(web.warnings, cli.warnings)

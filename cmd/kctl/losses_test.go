@@ -68,10 +68,11 @@ func TestASettingThatDeletesRecordsIsALoss(t *testing.T) {
 	}
 	for _, harmless := range []string{
 		"plain -c retention.ms=6d", "plain -c retention.ms=30d", "plain -c retention.bytes=1MiB", "empty -c retention.ms=1",
-		"table -c retention.ms=1", "kept -c cleanup.policy= -c retention.ms=1",
+		"kept -c cleanup.policy= -c retention.ms=1",
 	} {
 		w.atTerminal("topic alter "+harmless, "", 0, "^$")
 	}
+	w.atTerminal("topic alter table -c retention.ms=1", "", 0, "^warning: .* has no effect .*\n$")
 	w.atTerminal("topic alter plain -c retention.ms=4d", "plain", 0, "in the cluster at "+w.addr)
 	w.says("topic alter plain -c retention.ms=2d", 0, "warning: "+three, "done")
 	w.says("kafka-configs --alter --topic plain --add-config retention.ms=30", 0, "warning: plain will lose")

@@ -31,6 +31,7 @@ type Field struct {
 	Help                     string // below it
 	Options                  []string
 	Suggestions              []string // offered while one types
+	Time                     bool     // it may hold a time, so the browser sends its zone
 }
 
 // RowForm is a cell that opens into a form.
@@ -52,12 +53,13 @@ func (p *Page) InRow(label string, f Form) *RowForm {
 type sendable struct {
 	Form
 	ID, Action, Token string
+	Serial, Subject   string
 	InRow             bool
 }
 
 func (p *Page) sendable(f Form, id string) sendable {
 	f.Button = cmp.Or(f.Button, f.Title)
-	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token}
+	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token, Serial: p.Serial, Subject: p.Subject}
 }
 
 // actions sorts a page's forms by where they appear: behind the main button, in the menu, or

@@ -31,6 +31,9 @@ type Page struct {
 	Tables              []*Table
 	More                string // the address that continues the page
 	Command             string // does the same in a shell
+	// The page's forms send these back. Serial differs for each response. Subject identifies what the
+	// page is about, if another thing can take its name.
+	Serial, Subject string
 	// Live makes the browser fetch the page every few seconds, and put in what has changed.
 	Live bool
 	// Uses names further assets to load. Each name stands for NAME.css and NAME.js.
@@ -130,7 +133,7 @@ func (p *Page) With(pairs ...string) string {
 // Without returns the page's query parameters, except the named ones.
 func (p *Page) Without(names ...string) url.Values {
 	q := p.URL.Query()
-	for _, name := range append(names, "done", "said", "seal") {
+	for _, name := range append(names, "done", "said", "seal", "again") {
 		q.Del(name)
 	}
 	return q

@@ -54,7 +54,7 @@ func Search(p *page.Page, protoMessages []string) error {
 	}
 	more := []page.Field{
 		field("from", "From", "", "newest", "oldest", "offset", "time"),
-		field("at", "Offset or time", "42, -2h, 2026-01-31"),
+		{Name: "at", Label: "Offset or time", Hint: "42, -2h, 2026-01-31", Value: q.Get("at"), Time: true},
 		field("partition", "Partition", "0, or all"),
 		field("columns", "Columns", "status, customer.id"),
 		field("filter", "Regular expression", ""),

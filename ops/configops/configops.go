@@ -32,7 +32,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 ) ops.Change {
 	var sent []ops.Alteration
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
-		if err := refuseHalf(ctx, c, changes); err != nil {
+		if err := cmp.Or(ops.CheckUnits(changes), refuseHalf(ctx, c, changes)); err != nil {
 			return err
 		}
 		mirrorops.WarnOfOverwrites(ctx, c, changes)
@@ -41,6 +41,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		sent, err = ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: dry, NoWait: true})
 		accepted(sent)
 		WarnOfDeadLetters(ctx, c, sent, created...)
+		c.WarnOfIneffective(ctx, sent)
 		return ops.Partly(len(sent), err)
 	}, func(ctx context.Context) error {
 		WarnOfUnknown(c, sent)
@@ -48,12 +49,24 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		return c.WaitForAlterations(ctx, sent)
 	})
 	ch.Losses = func(ctx context.Context) ([]string, error) { return Losses(ctx, c, changes), nil }
+	ch.Check = func(ctx context.Context) error {
+		if taken, err := validate(ctx, c, changes); len(taken) == 0 {
+			return err
+		}
+		return nil
+	}
 	ch.Word, ch.Ordered = "delete", true
 	first := changes[0].Resource
 	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
 		ch.Word = first.Name
 	}
 	return ch
+}
+
+// validate returns the changes that the brokers would accept.
+func validate(ctx context.Context, c ops.Client, changes []ops.Alteration) ([]ops.Alteration, error) {
+	c.Warn = func(string, ...any) {} // the change itself warns
+	return ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
 }
 
 // refuseHalf returns an error if the brokers would take a default and refuse a setting that overrides
@@ -63,8 +76,7 @@ func refuseHalf(ctx context.Context, c ops.Client, changes []ops.Alteration) err
 	if !slices.ContainsFunc(changes, isOfBrokers) || !slices.ContainsFunc(changes, ofOther) {
 		return nil
 	}
-	c.Warn = func(string, ...any) {} // the change itself warns
-	taken, err := ops.AlterConfigs(ctx, c, changes, ops.AlterOptions{Dry: true})
+	taken, err := validate(ctx, c, changes)
 	for _, key := range slices.Concat(topicKeys, config.TopicProtections()) {
 		o, _ := config.Lookup(config.ScopeTopic, key) // they all exist
 		unrelated := func(a ops.Alteration) bool { return a.Key != key && !slices.Contains(o.Synonyms, a.Key) }

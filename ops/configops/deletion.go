@@ -34,8 +34,12 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 		deed := "will be deleted with all records in its " + humanize.Count(len(t.Partitions), "partition")
 		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, deed: deed, whole: true})
 	}
-	for _, note := range archiveops.KeptAfterDeletion(ctx, c, names...) {
-		c.Warn("%s", note)
+	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
+		if refused, _ := ops.Undeletable(ctx, c, topics); len(refused) < len(topics) { // or the deletion fails
+			for _, note := range notes {
+				c.Warn("%s", note)
+			}
+		}
 	}
 	mirrorops.WarnOfNewCopies(ctx, c, names)
 	ch := c.TopicDeletion(topics, judge)

@@ -12,6 +12,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // TrimRow is a partition whose first records are deleted.
@@ -56,7 +57,19 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 			return append(lines, freedByTrim(ctx, c, topic, rows)), err
 		},
 		Counted: true, Word: topic,
-		Apply: func(ctx context.Context) error { return trim(ctx, c, rows) },
+		Check: func(ctx context.Context) error {
+			if ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, topic)[topic] {
+				return fault.About("topic "+topic, ops.LacksPermission(acl.Delete, acl.Topic))
+			}
+			return nil
+		},
+		Apply: func(ctx context.Context) error {
+			// DeleteRecords has no topic id, and the user may have spent a long time at the question.
+			if now, err := c.Topics(ctx, []string{topic}, true); err == nil && now[0].TopicID != topics[0].TopicID {
+				return fault.About("topic "+topic, ops.ErrRecreated)
+			}
+			return trim(ctx, c, rows)
+		},
 	}, nil
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/security/acl"
 )
 
 // Delete deletes groups with their offsets, and returns the outcome of each.
@@ -40,7 +41,8 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			groups, err = DescribeGroups(ctx, c, []string{name})
 		}
 		if err == nil && len(groups[0].Members) > 0 {
-			return fault.About("group "+name, kerr.NonEmptyGroup)
+			return fault.About("group "+name, fault.WithMessage(kerr.NonEmptyGroup,
+				"a group with members cannot be deleted; stop its consumers first"))
 		}
 		return err
 	}
@@ -77,6 +79,18 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 				return nil, fault.Each(names, Missing)
 			}
 			return lines, nil
+		},
+		Check: func(ctx context.Context) error {
+			var rejections []error
+			forbidden := ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Group, names...)
+			for _, name := range names {
+				if forbidden[name] {
+					rejections = append(rejections, fault.About("group "+name, ops.LacksPermission(acl.Delete, acl.Group)))
+				} else if err := foresee(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
+					rejections = append(rejections, err)
+				}
+			}
+			return c.Foreseen(len(names), rejections)
 		},
 		Rehearse: func(ctx context.Context) error {
 			return judge(func(name string) error { return foresee(ctx, name) })

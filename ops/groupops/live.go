@@ -57,9 +57,29 @@ func CommitLive(c ops.Client, group string, moves []OffsetMove) ops.Change {
 // rejoinTimeout covers the default heartbeat intervals of clients, and the rebalance after them.
 const rejoinTimeout = 15 * time.Second
 
-// AwaitRejoin waits for the members that a live reset has removed, and warns of those that stay
+// AwaitingRejoin returns the live change ch with a confirmation that waits for the members. The wait
+// has a time limit of its own within ctx, because the reset may use up that of the change.
+func AwaitingRejoin(ctx context.Context, c ops.Client, group string, ch ops.Change) ops.Change {
+	var members int
+	var unknown error
+	ch.Apply = ops.Step(func(ctx context.Context) error {
+		members, unknown = CountMembers(ctx, c, group)
+		return nil
+	}).Then(ch.Apply)
+	ch.Confirm = ops.Tell(func() {
+		if unknown != nil {
+			c.Warn("cannot determine how many members should rejoin the group after the reset; run `kctl group " +
+				"describe` to check that all consumers have reconnected")
+		} else if members > 0 {
+			awaitRejoin(ctx, c, group, members)
+		}
+	})
+	return ch
+}
+
+// awaitRejoin waits for the members that a live reset has removed, and warns of those that stay
 // away. That is no failure: the offsets are stored, and a member may just be busy.
-func AwaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
+func awaitRejoin(ctx context.Context, c ops.Client, group string, removed int) {
 	limit := min(rejoinTimeout, c.Timeout)
 	asking, cancel := context.WithTimeout(ctx, limit+ops.ResponseTimeout)
 	defer cancel()

@@ -1,6 +1,7 @@
 package groupops
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -42,6 +43,12 @@ func (m OffsetMove) Delta() *int64 {
 	d := m.To - *m.From
 	return &d
 }
+
+// ReadAgain returns how many records the group will consume again.
+func (m OffsetMove) ReadAgain() int64 { return max(0, *cmp.Or(m.From, &m.To)-m.To) }
+
+// Skipped returns how many records the group will not consume.
+func (m OffsetMove) Skipped() int64 { return max(0, m.To-*cmp.Or(m.From, &m.To)) }
 
 // clampedTo limits a move to the offsets that the log has.
 func (m OffsetMove) clampedTo(g ops.PartitionLog) OffsetMove {
@@ -230,8 +237,11 @@ func resetTargets(ctx context.Context, c ops.Client, target string, have map[ops
 		return nil, false, ErrTarget
 	}
 	if at, err := timetext.Time(target, c.Now()); ops.IsTime(target) && err == nil && at.After(c.Now()) {
-		c.Warn("%s is in the future, so the group will skip its backlog; times without a time zone are interpreted "+
-			"as UTC", target)
+		hint := ""
+		if timetext.IsLocal(target) {
+			hint = "; times without a time zone are interpreted as UTC"
+		}
+		c.Warn("%s is in the future, so the group will skip its backlog%s", target, hint)
 	}
 	to, err = c.Resolve(ctx, p, logs)
 	return to, p.Kind == ops.PerPartition, err

@@ -1,5 +1,6 @@
 // What the pages gain from JavaScript. Each of them can be read and used without it.
 import "./charts.js";
+import "./forms.js";
 import "./jump.js";
 import "./live.js";
 import { $, on, remember } from "./dom.js";

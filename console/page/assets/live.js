@@ -12,7 +12,8 @@ const inUse = (node) => node.contains(document.activeElement) || selected(node) 
 // form belongs to its key, or an open one would end up beside the values of another row.
 function key(node) {
   if (node.localName === "tr") {
-    return JSON.stringify([node.cells[0]?.textContent, ...[...node.querySelectorAll("[type=hidden]")].map((i) => i.value)]);
+    const values = [...node.querySelectorAll("[type=hidden]:not([data-keep])")].map((input) => input.value);
+    return JSON.stringify([node.cells[0]?.textContent, ...values]);
   }
   return `${node.nodeName} ${node.getAttribute?.("id") ?? ""}`;
 }

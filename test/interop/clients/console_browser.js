@@ -197,6 +197,7 @@ async function main() {
   await require("./console_schemas.js")(page, kit);
   const viewer = await logIn(browser, { javaScriptEnabled: false }, "viewer");
   await require("./console_actions.js")(page, { ...kit, kafka, viewer });
+  await require("./console_forms.js")({ ...kit, browser, baseURL });
   await browser.close();
   assert.equal(problems.length, 0);
 }

@@ -140,7 +140,7 @@ async function frame(page, { inspect, hostile, plain }) {
   await page.selectOption("[name=to]", "time");
   await page.fill("[name=at]", "2024-03-05 14:30");
   await Promise.all([page.waitForEvent("load"), page.keyboard.press("Enter")]);
-  assert.equal(await page.inputValue("[name=at]"), "2024-03-05 14:30 +05:30");
+  assert.equal(await page.inputValue("[name=at]"), "2024-03-05 14:30:00 +05:30");
   assert.equal(await page.locator(".note.bad").count(), 0);
 
   const light = await background(page);

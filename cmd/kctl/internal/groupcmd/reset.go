@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -50,11 +48,11 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 		},
 		{
 			Key: "records_again", Head: "READ AGAIN", Right: true, Doc: "number of records that will be consumed again",
-			Value: func(m groupops.OffsetMove) any { return max(0, -valueOrZero(m.Delta())) },
+			Value: func(m groupops.OffsetMove) any { return m.ReadAgain() },
 		},
 		{
 			Key: "records_skipped", Head: "SKIPPED", Right: true, Doc: "number of records that will be skipped",
-			Value: func(m groupops.OffsetMove) any { return max(0, valueOrZero(m.Delta())) },
+			Value: func(m groupops.OffsetMove) any { return m.Skipped() },
 		},
 		{
 			Key: "note", Doc: "how the offset was adjusted, or why the reset failed; otherwise empty",
@@ -66,13 +64,6 @@ func moveColumns() []output.Column[groupops.OffsetMove] {
 			Value: func(m groupops.OffsetMove) any { return m.Status },
 		},
 	}
-}
-
-func valueOrZero(n *int64) int64 {
-	if n == nil {
-		return 0
-	}
-	return *n
 }
 
 func groupResetCommand(s *ui.Session) *cli.Command {
@@ -128,54 +119,29 @@ func groupReset(s *ui.Session, c *cli.Context) ([]groupops.OffsetMove, error) {
 	if r.Copied, err = offsetsToCopy(ctx, l, r); err != nil {
 		return nil, err
 	}
-	moves, err := groupops.PlanReset(ctx, l.Ops(), r)
+	moves, err := r.Plan(ctx, l.Ops())
 	if errors.Is(err, groupops.ErrTarget) {
 		return nil, exit.Usagef("--to %s: %s", r.Target, err)
 	} else if err != nil {
 		return nil, err
 	}
-	if len(moves) == 0 {
-		return nil, &exit.Error{Status: exit.NotFound, Text: "none of the group's partitions match the selection"}
-	}
-	warnOfTimestamp(s, r.Target, moves)
 	if isShareGroupCommand(c) {
 		groupops.AsShare(moves)
 	}
 	if c.Bool("live") {
-		return moves, resetLive(ctx, c, l, moves)
+		return moves, resetLive(c, l, moves)
 	}
 	_, err = l.Run(c, groupops.Commit(l.Ops(), moves))
 	return moves, err
 }
 
-// warnOfTimestamp warns of a target that rpk would read as a Unix timestamp. Here it is an offset,
-// and the group would skip its whole backlog.
-func warnOfTimestamp(s *ui.Session, target string, moves []groupops.OffsetMove) {
-	n, err := strconv.ParseUint(target, 10, 63)
-	reached := func(m groupops.OffsetMove) bool { return m.To >= int64(n) }
-	if err == nil && n >= 1e9 && !slices.ContainsFunc(moves, reached) {
-		s.Warn("%s is interpreted as an offset, and is beyond the end of every partition; to reset by "+
-			"timestamp, specify a date, a relative time such as -2h, or @MILLISECONDS", target)
-	}
-}
-
-func resetLive(ctx context.Context, c *cli.Context, l *admin.Client, moves []groupops.OffsetMove) error {
+func resetLive(c *cli.Context, l *admin.Client, moves []groupops.OffsetMove) error {
 	group := c.Args().First()
-	members, unknown := groupops.CountMembers(ctx, l.Ops(), group)
-	status, err := l.Run(c, groupops.CommitLive(l.Ops(), group, moves))
-	if err != nil {
-		return err
+	_, err := l.Run(c, groupops.AwaitingRejoin(c.Context, l.Ops(), group, groupops.CommitLive(l.Ops(), group, moves)))
+	if err == nil {
+		l.Warn("%s", groupops.LiveEffect)
 	}
-	l.Warn("%s", groupops.LiveEffect)
-	switch {
-	case status != ops.Done:
-	case unknown != nil:
-		l.Warn("cannot determine how many members should rejoin the group after the reset; run `kctl group " +
-			"describe` to check that all consumers have reconnected")
-	case members > 0:
-		groupops.AwaitRejoin(c.Context, l.Ops(), group, members)
-	}
-	return nil
+	return err
 }
 
 // offsetsToCopy reads the targets group:OTHER and file:FILE. It returns nil for all others.

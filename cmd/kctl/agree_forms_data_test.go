@@ -1,0 +1,101 @@
+package main
+
+import (
+	"slices"
+	"strings"
+	"testing"
+)
+
+// These commands print what the forms of topics, groups and schemas store.
+const (
+	keyValues = " -o go={{.key}}={{.value}}"
+	layout    = " -o go={{.partition}}:{{.replicas|len}}"
+	committed = " -o go={{.topic}}:{{.partition}}={{.offset}}"
+)
+
+// awkwardCases gives the forms of topics, settings, groups and schemas input that is easy to misread.
+// In a command, ~ stands for a space within an argument.
+var awkwardCases = []formCase{
+	{
+		form: "Create topic", page: "/topics",
+		fields: "topic= @-odd &partitions=2&replicas=2&min-isr=5&retention=2 weeks&settings=segment.bytes = 1.5 GiB",
+		line:   "topic create @-odd -p 2 -r 2 -c min.insync.replicas=5 -c retention.ms=2~weeks -c segment.bytes=1.5~GiB",
+		want:   "exceeds the replication factor of 2",
+		shows:  "config get topic @-odd retention.ms segment.bytes" + keyValues, stored: `(?s)=1209600000.*=1610612736`,
+	},
+	{
+		form: "Change retention", page: "/topic?name=@-odd", fields: "retention=1 Year",
+		line:  "topic alter @-odd -c retention.ms=1~Year",
+		shows: "config get topic @-odd retention.ms" + keyValues, stored: "=31536000000",
+	},
+	{
+		form: "Change retention", page: "/topic?name=@-odd", fields: "retention=2 months",
+		line: "topic alter @-odd -c retention.ms=2~months", want: "expected a duration such as", refused: true,
+	},
+	{
+		form: "Change setting", page: "/topic/settings?name=@-odd", fields: "setting=retention.ms&value=forever",
+		line:  "topic alter @-odd -c retention.ms=forever",
+		shows: "config get topic @-odd retention.ms" + keyValues, stored: "=-1",
+	},
+	{
+		form: "Change setting", page: "/topic/settings?name=@-odd", fields: "setting=min.insync.replicas&value=3",
+		line: "topic alter @-odd -c min.insync.replicas=3", want: "exceeds the replication factor of 2",
+	},
+	{
+		form: "Change retention", page: "/topic?name=@-table", fields: "retention=1 day 12 hours",
+		before: "topic create @-table -p 1 -c cleanup.policy=compact",
+		line:   "topic alter @-table -c retention.ms=1~day~12~hours", want: "has no effect",
+		shows: "config get topic @-table retention.ms" + keyValues, stored: "=129600000",
+	},
+	{
+		form: "Delete topic", page: "/topic?name=@-odd",
+		before: "config set broker default karst.topic.protected=" + ofKctl + "-odd," + ofConsole + "-odd",
+		line:   "topic delete @-odd", want: "protected", refused: true,
+	},
+	{
+		form: "Delete topic", page: "/topic?name=__consumer_offsets", line: "topic delete __consumer_offsets",
+		want: "internal", refused: true,
+	},
+	{
+		form: "Delete group", page: "/group?name=@-replays", line: "group delete @-replays", want: "with members",
+		refused: true,
+	},
+	{
+		form: "Apply reset", page: "/group/reset?name=@-part&to=offset&at=99",
+		before: "group reset @-part --topic @-odd:1 --topic @-moved --to start --allow-new-topics --yes",
+		line:   "group reset @-part --to 99 --yes", want: "^skipped 1 partition",
+		shows: "group export @-part" + committed, stored: "@-moved:0=3",
+	},
+	{
+		form: "Apply reset", page: "/group/reset?name=@-part&topic=@-moved&to=time&at=2024-01-08+9:30&zone=Asia/Tokyo",
+		line:  "group reset @-part --topic @-moved --to 2024-01-08~9:30~Asia/Tokyo --yes",
+		shows: "group export @-part" + committed, stored: "@-moved:0=0",
+	},
+	{
+		form: "Apply reset", page: "/group/reset?name=@-part&topic=@-odd&to=oldest",
+		line: "group reset @-part --topic @-odd --to start --yes", want: "no committed offset", refused: true,
+	},
+	{
+		form: "Apply reset", page: "/group/reset?name=@-part&topic=@-odd&to=oldest&new=1",
+		line:  "group reset @-part --topic @-odd --to start --allow-new-topics --yes",
+		shows: "group export @-part" + committed, stored: "@-odd:0=0",
+	},
+	{
+		form: "Set mode", page: "/schemas/subject?name=@-full", fields: "mode=IMPORT&force=1",
+		before: "schema config @-full --compatibility NONE", line: "schema mode @-full --set IMPORT --force",
+		shows: "schema mode @-full -o json", stored: "IMPORT",
+	},
+}
+
+// The test covers the forms of topics, groups, schemas, transactions and mirrors.
+func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
+	cases := slices.Concat(formCases, awkwardCases)
+	for _, c := range cases {
+		section := func(prefix string) bool { return strings.HasPrefix(c.page, prefix) }
+		compares := func(other formCase) bool { return other.form == c.form && other.shows != "" && !other.refused }
+		if slices.ContainsFunc([]string{"/topic", "/group", "/schemas", "/transaction", "/mirrors"}, section) &&
+			!slices.ContainsFunc(cases, compares) {
+			t.Errorf("no case compares what the form %q stores", c.form)
+		}
+	}
+}
