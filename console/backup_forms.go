@@ -1,9 +1,11 @@
 package console
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -106,17 +108,16 @@ func backupNoteTexts(v *visit, notes []private.Note) (texts []string) {
 	return texts
 }
 
-// restorePage shows the plan of `kctl backup restore --topic --as`, and starts it.
+// restorePage shows the plan of `kctl backup restore --topic`, and starts it.
 func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) error {
-	var topics []string
-	for _, t := range status.Topics() {
-		if t.Backup && !metadata.IsInternal(t.Name) && v.seesTopic(t.Name) {
-			topics = append(topics, t.Name)
-		}
-	}
-	v.addQueryForm("Preview", page.Field{Name: "topic", Label: "Topic to restore", Suggestions: topics},
-		page.Field{Name: "as", Label: "New name"},
-		page.Field{Name: "at", Label: "Latest backup as of", Hint: "now, -2h, 2026-01-31 14:30", Time: true})
+	// The brokers' advice names the flags of the command, so the labels have them too.
+	v.addQueryForm("Preview",
+		page.Field{Name: "topic", Label: "Topic to restore", Suggestions: restorableTopics(v, status)},
+		page.Field{Name: "as", Label: "New name (--as)", Hint: "the original name"},
+		page.Field{Name: "at", Label: "As of (--at)", Hint: "now, -2h, 2026-01-31 14:30", Time: true},
+		page.Field{Name: "point", Label: "Backup (--point)", Hint: "the latest"},
+		page.Field{Name: "exact", Label: "Stop exactly at that time (--exact)", Type: "checkbox"},
+		page.Field{Name: "partial", Label: "Accept missing data (--partial)", Type: "checkbox"})
 	if v.param("topic")+v.param("as") == "" {
 		v.Lead(page.Info, "A restore creates a new topic from a backup and does not overwrite any data.",
 			"You can also restore a topic that was deleted after the backup.")
@@ -132,16 +133,19 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 		return httpErrorOf(err)
 	}
 	showRestorePlan(v, q, job.Plan)
-	q.AtMs, q.Point = 0, job.Plan.Point.Name // a backup that is made from now on is not taken
-	job.Request = q
-	v.Command = fmt.Sprintf("kctl backup restore --topic %s --as %s --point %s",
-		humanize.ShellWord(q.Topic), humanize.ShellWord(q.As), humanize.ShellWord(q.Point))
-	v.plannedAction(page.Form{Title: "Start restore"}, fmt.Sprintln(q.Point, q.Topic, q.As), func() (ops.Change, error) {
+	name, f := cmp.Or(q.As, q.Topic), page.Form{Title: "Start restore"}
+	if q.Exact { // a relative time such as -2h must mean the same when the form is submitted
+		f.Fields = []page.Field{hiddenField("at-ms", fmt.Sprint(q.AtMs))}
+	} else {
+		q.AtMs, q.Point = 0, job.Plan.Point.Name // a backup that is made from now on is not taken
+	}
+	job.Request, v.Command = q, restoreCommand(q)
+	v.plannedAction(f, fmt.Sprintln(job.Plan.Point.Name, v.Command), func() (ops.Change, error) {
 		v.redirect = "/backups"
 		v.setSuccessMessage("The restore of %s as %s has started and continues in the background. Reload this page "+
-			"to see its state under Last restore.", q.Topic, q.As)
+			"to see its state under Last restore.", q.Topic, name)
 		ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
-			v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, q.As,
+			v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, name,
 				strings.Join(backupNoteTexts(v, job.Ended.Notes), " "))
 		}))
 		return ch, nil
@@ -149,15 +153,53 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 	return nil
 }
 
+// restorableTopics returns the topics that are backed up, and the recently deleted ones, which may be.
+func restorableTopics(v *visit, status health.Archive) (topics []string) {
+	for _, t := range status.Topics() {
+		if t.Backup {
+			topics = append(topics, t.Name)
+		}
+	}
+	for _, e := range v.events(time.Time{}, time.Time{}, maxEventPages).Events {
+		if e.Name == "topic-deleted" {
+			topics = append(topics, e.Topic)
+		}
+	}
+	topics = slices.DeleteFunc(topics, func(t string) bool { return metadata.IsInternal(t) || !v.seesTopic(t) })
+	return slices.Compact(slices.Sorted(slices.Values(topics)))
+}
+
+func restoreCommand(q private.RestoreRequest) string {
+	command := "kctl backup restore --topic " + humanize.ShellWord(q.Topic)
+	if q.As != "" {
+		command += " --as " + humanize.ShellWord(q.As)
+	}
+	if q.Exact {
+		command += " --exact --at " + humanize.Timestamp(q.AtMs)
+	} else {
+		command += " --point " + humanize.ShellWord(q.Point)
+	}
+	if q.Partial {
+		command += " --partial"
+	}
+	return command
+}
+
 // restoreRequest reads what to restore. Without a topic, that would be a request to restore
 // the whole cluster.
-func restoreRequest(v *visit) (q private.RestoreRequest, _ error) {
+func restoreRequest(v *visit) (q private.RestoreRequest, err error) {
 	q.Topic, q.As = strings.TrimSpace(v.param("topic")), strings.TrimSpace(v.param("as"))
-	if q.Topic == "" || q.As == "" {
-		return q, invalid("The topic to restore and a new name are both required.")
-	}
-	if strings.TrimSpace(v.param("at")) == "" {
+	q.Point, q.Exact, q.Partial = strings.TrimSpace(v.param("point")), v.param("exact") != "", v.param("partial") != ""
+	switch {
+	case q.Topic == "":
+		return q, invalid("The topic to restore is required.")
+	case strings.TrimSpace(v.param("at")) == "":
 		return q, nil
+	case q.Point != "":
+		return q, invalid("--at and --point cannot be used together")
+	case v.input("at-ms") != "":
+		q.AtMs, err = requiredNumber[int64]("at-ms", v.input("at-ms"))
+		return q, err
 	}
 	at, err := v.timeParam("at")
 	q.AtMs = max(1, at.UnixMilli()) // 0 would ask for the newest backup
@@ -170,7 +212,7 @@ func showRestorePlan(v *visit, q private.RestoreRequest, plan private.RestorePla
 		notes = append(notes, "This restore was already started by an earlier request. Submitting the form does not "+
 			"start a second restore. It tracks the existing restore, and resumes it if it has failed.")
 	}
-	v.Lead(page.Info, fmt.Sprintf("The topic %s will be restored as %s.", q.Topic, q.As),
+	v.Lead(page.Info, fmt.Sprintf("The topic %s will be restored as %s.", q.Topic, cmp.Or(q.As, q.Topic)),
 		append([]string{"The data will be read from backup `" + plan.Point.Name + "`."}, notes...)...)
 	if q.AtMs != 0 {
 		v.TitledTile("Asked for", "Requested time", time.UnixMilli(q.AtMs))

@@ -152,7 +152,7 @@ func brokerPage(v *visit) error {
 	v.Tile("Uptime", page.Millis(b.Node.UptimeMs))
 	v.Tile("Version", b.Node.Version)
 	settingForm(v, "The change applies to this broker. ", ops.BrokerResource(b.ID))
-	drainForm(v, b)
+	drainForms(v, b)
 	directoriesTable(v, b)
 	certificatesTable(v, b)
 	var rows [][]any
@@ -171,22 +171,48 @@ func brokerPage(v *visit) error {
 	return nil
 }
 
-func drainForm(v *visit, b readmodel.Broker) {
-	f, answer := page.Form{Title: "Drain", Danger: true}, "Broker %d is draining: partition leadership is moving to "+
-		"other brokers."
-	f.Help = "Moves partition leadership to other brokers until this broker is restarted or undrained."
-	if b.State == "draining" {
-		f = page.Form{Title: "Undrain", Help: "Allows this broker to lead partitions again.", Main: true}
-		answer = "Broker %d can lead partitions again."
+// drainForms adds the forms that start, repeat and end a drain. A drain moves leadership only while it
+// is being requested, so it must be repeated when its obstacles are gone.
+func drainForms(v *visit, b readmodel.Broker) {
+	draining := b.State == "draining"
+	if !draining || b.Leaders > 0 {
+		v.action(page.Form{
+			Title: "Drain", Danger: true,
+			Help: "Moves partition leadership to other brokers until this broker is restarted or undrained.",
+		}, func() (ops.Change, error) {
+			d := &brokerops.Drain{Broker: b.ID}
+			ch := d.Change(v.ops(), v.controller())
+			ch.Apply = ch.Apply.Then(ops.Tell(func() { v.setSuccessMessage("%s", drainState(b.ID, d.Leaders)) }))
+			ch.Confirm = nil // the broker's page shows what the drain waits for
+			return ch, nil
+		})
 	}
-	v.action(f, func() (ops.Change, error) {
-		v.setSuccessMessage(answer, b.ID)
-		ch := (&brokerops.Drain{Broker: b.ID, Undo: !f.Danger}).Change(v.ops(), v.controller())
-		if f.Danger {
-			ch.Confirm = nil // the broker's page shows the leaderships go
-		}
-		return ch, nil
-	})
+	if !draining {
+		return
+	}
+	v.action(page.Form{Title: "Undrain", Help: "Allows this broker to lead partitions again.", Main: true},
+		func() (ops.Change, error) {
+			v.setSuccessMessage("Broker %d can lead partitions again.", b.ID)
+			return (&brokerops.Drain{Broker: b.ID, Undo: true}).Change(v.ops(), v.controller()), nil
+		})
+	if b.Leaders == 0 || v.redirect != "" {
+		return
+	}
+	ctx, cancel := v.shortContext()
+	defer cancel()
+	var details []string
+	for _, obstacle := range brokerops.DrainObstacles(ctx, v.ops(), b.ID) {
+		details = append(details, asSentence(obstacle))
+	}
+	v.Lead(page.Warn, drainState(b.ID, b.Leaders),
+		append(details, "When each of its partitions has another in-sync replica, select Drain again.")...)
+}
+
+func drainState(id int32, leaders int) string {
+	if leaders == 0 {
+		return fmt.Sprintf("Broker %d is drained, and leads no partitions.", id)
+	}
+	return fmt.Sprintf("Broker %d is draining, but still leads %s.", id, humanize.Count(leaders, "partition"))
 }
 
 func showFindingsOfBroker(v *visit, id int32) {

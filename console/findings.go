@@ -49,7 +49,11 @@ func (v *visit) examination() (r health.Result) {
 	if r.Known() {
 		v.Examined = "Health checks last ran " + humanize.Duration(max(time.Second, age.Round(time.Second))) + " ago."
 	}
-	r.Findings = v.redact(r.With(health.QuickLook(v.healthCluster(), time.Now())))
+	cluster := v.healthCluster()
+	if current := r.WithoutRecovered(cluster); len(current) < len(r.Findings) && v.view.At.After(r.Began) {
+		r.Findings, v.Soon = current, true
+	}
+	r.Findings = v.redact(r.With(health.QuickLook(cluster, time.Now())))
 	const unexamined = "logs, topics, transactions, groups, mirrors and backups"
 	if r.Err != nil {
 		gap := health.Gap{What: unexamined, Why: "the health checks failed to run: " + fault.Plain(r.Err.Error())}

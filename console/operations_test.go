@@ -71,7 +71,6 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 	u.answers(200, "/topic?name=t", "do=Delete records&partition=0&before=1&confirm=t", "Deleted the records before offset 1 in partition 0 of t")
 
 	// A move to the stopped broker cannot finish.
-	const lists = "/topic/settings?name=t&format=csv"
 	change := func(form string) {
 		t.Helper()
 		retry(t, func() error {
@@ -81,24 +80,28 @@ func TestConsoleWithABrokerAway(t *testing.T) {
 			return nil
 		})
 	}
-	change("do=Move partition&topic=t&partition=0&brokers=1,3")
+	retry(t, func() error {
+		_, body := u.send("/moves", u.signed("do=Move partition&topic=t&partition=0&brokers=1,3"))
+		if !strings.Contains(body, "broker 3 is down, so the reassignment of 1 partition to it cannot finish") {
+			return errors.New(body)
+		}
+		return nil
+	})
 	u.await(200, "/moves?format=csv", `t,0,"1, 3",3,`)
+	u.await(200, "/moves", "t-0: broker 3 is down.")
 	u.post(400, "/moves", "do=Set throttle&rate=0")
-	change("do=Set throttle&rate=2")
-	u.await(200, "/moves", "2.0 MiB/s")
-	u.await(200, "/config?format=csv", "follower.replication.throttled.rate,2097152")
-	change("do=Move partition&topic=t&partition=1&brokers=2,3")
-	u.await(200, lists, `follower.replication.throttled.replicas,"0:3,1:3"`)
-	u.await(200, lists, `leader.replication.throttled.replicas,"0:1,1:2"`)
+	change("do=Set throttle&rate=2MiB/s")
+	u.await(200, "/moves?format=json", `"throttle":2097152`)
+	change("do=Move partition&topic=t&partition=1&brokers=2,3&throttle=0.5MiB/s")
+	u.await(200, "/moves?format=csv", ",524288,,broker 3 is down\nt,1,")
+	change("do=Remove throttle")
+	u.await(200, "/moves?format=csv", ",0,,broker 3 is down\nt,1,")
 	change("do=Cancel move&topic=t&partition=0")
 	change("do=Cancel move&topic=t&partition=1")
 	u.await(200, "/moves", "No reassignments are in progress")
 	u.await(200, "/topic?name=t&format=csv", "\n0,1,1,1,")
 	u.answers(200, "/moves", "do=Cancel move&topic=t&partition=0", "nothing to change")
-	change("do=Remove throttle")
-	for _, side := range []string{"leader", "follower"} {
-		u.await(200, lists, side+".replication.throttled.replicas,,default")
-	}
+	u.answers(409, "/moves", "do=Set throttle&rate=2MiB/s", "no reassignment is copying data")
 	u.await(200, "/moves?format=json", `"not_on_the_preferred_leader":1}`)
 }
 
@@ -231,6 +234,7 @@ func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
 	ops.post(200, "/", "do=Log in&user=ops&password=first-secret")
 	app.post(200, "/", "do=Log in&user=app&password=second-secret")
 	ops.post(200, "/topics", "do=Create topic&topic=t")
+	ops.post(201, "/users", "do=Add user&user=new")
 	ops.post(200, "/users", "do=Set password&user=new&password=third-secret")
 	ops.post(200, "/acls", "do=Add ACL&principal=User:app&operation=DESCRIBE&type=CLUSTER")
 	ops.await(200, "/", "certificate-expiring")
@@ -245,7 +249,7 @@ func TestConsoleShowsSecurityAndIsAudited(t *testing.T) {
 		t.Error("the page shows another user's token")
 	}
 	app.expect(403, messages, "")
-	app.post(403, "/moves", "do=Set throttle&rate=1")
+	app.post(403, "/broker?id=1", "do=Change setting&setting=log.retention.bytes&value=-1")
 	b.Stop()
 	lines, err := os.ReadFile(trail)
 	if err != nil || strings.Contains(string(lines), "-secret") {

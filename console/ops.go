@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -21,7 +22,7 @@ func (v *visit) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
 		Derive: v.connect,
-		Warn:   func(format string, args ...any) { v.Note(page.Warn, fault.Plain(fmt.Sprintf(format, args...))) },
+		Warn:   func(format string, args ...any) { v.Note(page.Warn, fault.WithoutCodes(fmt.Sprintf(format, args...))) },
 	}
 }
 
@@ -82,11 +83,5 @@ func httpErrorOf(err error) error {
 	return err
 }
 
-// alter sends settings that delete no records, as a part of a change that waits for them.
-func (v *visit) alter(changes []ops.Alteration) error {
-	if len(changes) == 0 {
-		return nil
-	}
-	_, err := ops.AlterConfigs(v.ctx, v.ops(), changes, ops.AlterOptions{NoWait: true})
-	return httpErrorOf(err)
-}
+// asSentence turns a message of package ops, which begins with a word in lower case, into a sentence.
+func asSentence(message string) string { return strings.ToUpper(message[:1]) + message[1:] + "." }

@@ -245,6 +245,7 @@ func TestConsoleActsAsItsUserOnEveryBroker(t *testing.T) {
 	}
 	newUser(t, c.Broker(1)).post(401, "/", "do=Log in&user=ops&password=two")
 	ops := logIn(2, "user=ops&password=one")
+	ops.post(201, "/users", "do=Add user&user=app")
 	ops.post(200, "/users", "do=Set password&user=app&password=two")
 	ops.post(200, "/acls", "do=Add ACL&principal=User:app&operation=DESCRIBE&type=GROUP&resource=g")
 	const read = "principal=User:app&operation=READ&type=TOPIC&resource=t&host=127.0.0.1"

@@ -3,6 +3,7 @@ package console_test
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"regexp"
 	"strings"
 	"sync/atomic"
@@ -196,9 +197,18 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 	u.expect(409, restore, "") // the name is taken
 	u.expect(404, "/backups/restore?topic=other&as=new", "")
 	u.expect(404, "/backups/restore?topic=t&as=new&at=1970-01-01", "")
-	for _, bad := range []string{"topic=+&as=new", "topic=t", "topic=t&as=new&at=noon"} {
+	for _, bad := range []string{"topic=+&as=new", "topic=t&as=new&at=noon", "topic=t&at=1h&point=p"} {
 		u.expect(400, "/backups/restore?"+bad, "")
 	}
+
+	// A deleted topic is suggested, and gets its own name back.
+	if _, err := kadm.NewClient(client).DeleteTopic(t.Context(), "t"); err != nil {
+		t.Fatal(err)
+	}
+	u.await(200, "/backups/restore", `<option value="t">`)
+	chosen := "/backups/restore?topic=t&partial=1&point=" + url.QueryEscape(second)
+	u.answers(200, chosen, u.planned(chosen, second+" --partial"), "The topic t was restored as t.")
+	u.await(200, messages, ">second<")
 }
 
 func TestPauseAndResumeAMirror(t *testing.T) {

@@ -63,7 +63,7 @@ func describeRebalance(v *visit, plan partitionops.Plan, throttle int64) string 
 func rebalancePage(v *visit) error {
 	v.Live, v.Command = false, "kctl partition rebalance"
 	movesTabs(v, "Rebalance")
-	rate := cmp.Or(v.param("throttle"), "50MiB/s")
+	rate := cmp.Or(v.param("throttle"), exampleThrottle)
 	throttle, err := partitionops.ParseThrottle(rate)
 	if err != nil {
 		return httpErrorOf(err)

@@ -94,7 +94,10 @@ func (v schemaVisit) redirectToSchemaByID() error {
 }
 
 func (v schemaVisit) warnOfUnownedTopic() {
-	if t, err := v.registry.Topic(v.ctx); err == nil && t.Exists && !t.Owned { // not every user may ask
+	if !v.mayDescribeCluster() { // the denial would be audited
+		return
+	}
+	if t, err := v.registry.Topic(v.ctx); err == nil && t.Exists && !t.Owned {
 		v.Note(page.Info, fmt.Sprintf("Schemas cannot be changed here, because another registry or a mirror writes "+
 			"to topic %s. After that registry or mirror has stopped, run: kctl schema adopt", t.Name))
 	}

@@ -6,15 +6,16 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/aclrules"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -65,33 +66,54 @@ func codeError(code int16, message *string) error {
 	return withBrokerMessage(kerr.ErrorForCode(code), *cmp.Or(message, new("")))
 }
 
-func accessFields() []page.Field {
+func accessFields(resource page.Field) []page.Field {
 	return []page.Field{
-		{Name: "principal", Label: "Principal", Hint: "User:alice or Group:sales"},
+		{Name: "principal", Label: "Principal", Hint: "alice or Group:sales"},
 		{Name: "operation", Label: "Operation", Options: strings.Fields(
 			"READ WRITE CREATE DELETE ALTER DESCRIBE DESCRIBE_CONFIGS ALTER_CONFIGS CLUSTER_ACTION IDEMPOTENT_WRITE ALL")},
 		{Name: "type", Label: "Resource type", Options: strings.Fields("TOPIC GROUP CLUSTER TRANSACTIONAL_ID DELEGATION_TOKEN")},
-		{Name: "resource", Label: "Resource"},
+		resource,
 		{Name: "host", Label: "Host", Hint: "any"},
 	}
 }
 
-func readACL(get func(string) string) (kmsg.CreateACLsRequestCreation, error) {
-	a := kmsg.CreateACLsRequestCreation{Principal: get("principal"), ResourceName: get("resource"), Host: cmp.Or(get("host"), "*")}
-	if err := cmp.Or(
-		a.Operation.UnmarshalText([]byte(get("operation"))), a.ResourceType.UnmarshalText([]byte(get("type"))),
-		a.ResourcePatternType.UnmarshalText([]byte(cmp.Or(get("pattern"), "LITERAL"))),
-		a.PermissionType.UnmarshalText([]byte(cmp.Or(get("permission"), "ALLOW"))),
-	); err != nil {
-		return a, invalid("%v", err)
+// readResourceType also checks that the fields which every ACL has are filled in.
+func readResourceType(get func(string) string) (acl.ResourceType, error) {
+	t, err := aclrules.ParseEnum("resource type", get("type"), acl.Topic, acl.User)
+	if err == nil && (get("principal") == "" || get("resource") == "" && t != acl.Cluster) {
+		err = invalid("A principal and a resource are required.")
 	}
-	if a.ResourceType == kmsg.ACLResourceTypeCluster {
-		a.ResourceName = cmp.Or(a.ResourceName, "kafka-cluster")
+	return t, err
+}
+
+// readRules reads an ACL form as `kctl acl` reads its flags. The form of a table row is exact, because
+// it must also select an ACL that those flags cannot express, such as a literal name that ends in *.
+func readRules(v *visit) (aclrules.Rules, error) {
+	is, get := aclrules.Switches{Exact: v.input("exact") != "", Prefix: v.input("pattern") == "PREFIXED"}, v.input
+	if !is.Exact {
+		get = func(name string) string { return strings.TrimSpace(v.input(name)) }
 	}
-	if a.Principal == "" || a.ResourceName == "" {
-		return a, invalid("A principal and a resource are required.")
+	t, err := readResourceType(get)
+	if err != nil {
+		return aclrules.Rules{}, err
 	}
-	return a, nil
+	is.Cluster = t == acl.Cluster
+	flags := map[string][]string{
+		strings.ToLower(cmp.Or(get("permission"), "allow")): {get("principal")}, "op": {get("operation")},
+	}
+	if get("host") != "" {
+		flags["host"] = []string{get("host")}
+	}
+	for flag, of := range aclrules.ResourceFlags {
+		if of == t {
+			flags[flag] = []string{get("resource")}
+		}
+	}
+	rules, err := aclrules.Parse(func(flag string) []string { return flags[flag] }, is)
+	if err == nil && !rules.NamesPrincipal() {
+		err = invalid("The permission must be ALLOW or DENY.")
+	}
+	return rules, err
 }
 
 func aclsPage(v *visit) error {
@@ -110,31 +132,33 @@ func aclsPage(v *visit) error {
 			permission.Tone = page.Good
 		}
 		rows = append(rows, []any{
-			b.Principal, permission, kmsg.ACLOperation(b.Operation), kmsg.ACLResourceType(b.Type), b.Name,
+			b.Principal, permission, kmsg.ACLOperation(b.Operation), kmsg.ACLResourceType(b.Type),
+			page.Hinted{Value: b.Name, Hint: patternCaveat(b)},
 			kmsg.ACLResourcePatternType(b.Pattern), b.Host,
 		})
 	}
 	t := v.Table("ACLs", "Principal, Permission, Operation, Resource type, Resource, Pattern, Host", rows)
 	t.Empty = "No ACLs yet."
 	t.Add("Remove", func(row []any) any {
-		f := page.Form{Title: "Remove ACL", Danger: true, Button: review}
+		f := page.Form{Title: "Remove ACL", Danger: true, Button: review, Fields: []page.Field{hiddenField("exact", "1")}}
 		for i, name := range strings.Fields("principal permission operation type resource pattern host") {
 			f.Fields = append(f.Fields, hiddenField(name, page.Text(row[i])))
 		}
 		return v.rowFormCell("Remove", f)
 	})
-	fields := append(accessFields(), page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
+	resource := page.Field{Name: "resource", Label: "Resource", Hint: "orders, shop-*", Help: "A name that ends in * is " +
+		"a prefix. Separate several topics with commas."}
+	fields := append(accessFields(resource),
+		page.Field{Name: "pattern", Label: "Pattern", Options: []string{"LITERAL", "PREFIXED"}},
 		page.Field{Name: "permission", Label: "Permission", Options: []string{"ALLOW", "DENY"}})
-	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACL(v) })
-	v.action(page.Form{Title: "Remove ACL", Fields: fields, Danger: true, Button: review}, func() (ops.Change, error) {
-		a, badACL := readACL(v.input)
-		found, err := all.ToDelete(func(b acl.Binding) bool { return b == bindingOf(a) })
-		v.setSuccessMessage("Removed: %s.", aclInWords(a))
-		return v.ops().ACLChange(found, false, nil), cmp.Or(badACL, err)
-	})
+	v.action(page.Form{Title: "Add ACL", Fields: fields}, func() (ops.Change, error) { return addACLs(v, all) })
+	v.action(page.Form{
+		Title: "Remove ACL", Fields: append(slices.Clip(fields), hiddenField("exact", "")), Danger: true, Button: review,
+	}, func() (ops.Change, error) { return removeACLs(v, all) })
 	v.ops().WarnOfIdleACLs(v.ctx, all.Sorted())
 	memberOf := page.Field{Name: "groups", Label: "Member of", Hint: "sales; contractors"}
-	v.addQueryForm("Check access", slices.Insert(accessFields(), 1, memberOf)...)
+	v.addQueryForm("Check access", slices.Insert(accessFields(page.Field{Name: "resource", Label: "Resource"}), 1,
+		memberOf)...)
 	if v.param("operation") == "" {
 		return nil
 	}
@@ -142,13 +166,16 @@ func aclsPage(v *visit) error {
 }
 
 func checkAccess(v *visit) error {
-	a, err := readACL(v.param)
-	if err != nil {
-		return err
+	get := func(name string) string { return strings.TrimSpace(v.param(name)) }
+	t, badType := readResourceType(get)
+	op, err := aclrules.ParseEnum("operation", get("operation"), acl.All, acl.TwoPhaseCommit)
+	if err := cmp.Or(badType, err); err != nil {
+		return httpErrorOf(err)
 	}
 	d, err := private.CheckACL.Call(v.ctx, v.client.SeedBrokers()[0], private.ACLQuestion{
-		Principal: a.Principal, Host: v.param("host"), Groups: ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
-		Operation: int8(a.Operation), ResourceType: int8(a.ResourceType), Resource: a.ResourceName,
+		Principal: aclrules.Principal(get("principal")), Host: get("host"),
+		Groups:    ops.GroupPrincipals(strings.Split(v.param("groups"), ";")),
+		Operation: int8(op), ResourceType: int8(t), Resource: cmp.Or(get("resource"), acl.ClusterName),
 	})
 	if err := cmp.Or(err, d.Err()); err != nil {
 		return err
@@ -161,29 +188,67 @@ func checkAccess(v *visit) error {
 	return nil
 }
 
-func bindingOf(a kmsg.CreateACLsRequestCreation) acl.Binding {
-	return acl.Binding{
-		Type: acl.ResourceType(a.ResourceType), Name: a.ResourceName, Pattern: acl.PatternType(a.ResourcePatternType),
-		Principal: a.Principal, Host: a.Host, Operation: acl.Operation(a.Operation),
-		Permission: acl.Permission(a.PermissionType),
+// patternCaveat says why an ACL does not match what it seems to, or is empty.
+func patternCaveat(b acl.Binding) string {
+	switch {
+	case metadata.ACL(b).NamesNoTopic():
+		return "matches no topic"
+	case strings.Contains(b.Name, acl.Wildcard) && (b.Name != acl.Wildcard || b.Pattern != acl.Literal):
+		return "this * is not a wildcard"
 	}
+	return ""
 }
 
-func aclInWords(a kmsg.CreateACLsRequestCreation) string {
-	b := bindingOf(a)
+// resourceInWords writes the resource of an ACL as the forms read it.
+func resourceInWords(b acl.Binding) string {
+	text := strings.ToLower(b.Type.String()) + " " + b.Name
 	if b.Pattern == acl.Prefixed {
-		b.Name += "*"
+		text += acl.Wildcard
 	}
-	return fmt.Sprintf("%s %s to %s %s %s", b.Permission, b.Principal, b.Operation, b.Type, b.Name)
+	if caveat := patternCaveat(b); caveat != "" {
+		text += " (" + caveat + ")"
+	}
+	return text
 }
 
-func addACL(v *visit) (ops.Change, error) {
-	a, err := readACL(v.input)
-	if err != nil {
-		return ops.Change{}, err
+func aclsInWords(bindings []acl.Binding) string {
+	var texts []string
+	for _, b := range bindings {
+		texts = append(texts, fmt.Sprintf("%s %s to %s %s", b.Permission, b.Principal, b.Operation, resourceInWords(b)))
 	}
-	v.setSuccessMessage("Added: %s.", aclInWords(a))
-	return v.ops().ACLChange([]acl.Binding{bindingOf(a)}, true, nil), nil
+	return strings.Join(texts, "; ")
+}
+
+func addACLs(v *visit, have ops.ACLs) (ch ops.Change, _ error) {
+	rules, err := readRules(v)
+	if err != nil {
+		return ch, err
+	}
+	bindings, err := rules.Bindings()
+	if err != nil {
+		return ch, err
+	}
+	v.setSuccessMessage("Added: %s.", aclsInWords(bindings))
+	if !slices.ContainsFunc(bindings, func(b acl.Binding) bool { return !have[b] }) {
+		v.setNeutralMessage("Already present: %s.", aclsInWords(bindings))
+	}
+	return v.confirmLockout(v.ops().ACLChange(bindings, true, nil), ops.AccessChange{Add: bindings}), nil
+}
+
+func removeACLs(v *visit, have ops.ACLs) (ch ops.Change, _ error) {
+	rules, err := readRules(v)
+	if err != nil {
+		return ch, err
+	}
+	found, err := have.ToDelete(rules.Selects)
+	v.setSuccessMessage("Removed: %s.", aclsInWords(found))
+	return v.confirmLockout(v.ops().ACLChange(found, false, nil), ops.AccessChange{Remove: found}), err
+}
+
+// confirmLockout returns ch, with the question about a lockout if it removes the last administrator.
+func (v *visit) confirmLockout(ch ops.Change, change ops.AccessChange) ops.Change {
+	v.ops().ConfirmLockout(v.ctx, &ch, change, func() *private.Asker { return &private.Asker{Principal: v.principal} })
+	return ch
 }
 
 func quotasPage(v *visit) error {
@@ -194,11 +259,7 @@ func quotasPage(v *visit) error {
 	var rows [][]any
 	for _, q := range quotas {
 		for key, value := range q.Values {
-			shown := page.Hinted{Value: value}
-			if strings.HasSuffix(key, "byte_rate") {
-				shown.Hint = page.Words(page.Rate(value))
-			}
-			rows = append(rows, []any{q.Entity.Parts(), key, shown})
+			rows = append(rows, []any{q.Entity.Parts(), key, page.Hinted{Value: value, Hint: ops.FormatQuota(key, value)}})
 		}
 	}
 	slices.SortFunc(rows, func(a, b []any) int { return cmp.Compare(fmt.Sprint(a), fmt.Sprint(b)) })
@@ -208,31 +269,32 @@ func quotasPage(v *visit) error {
 		{Name: "entity", Label: "Name", Hint: "empty for the default quota"},
 		{Name: "quota", Label: "Quota", Options: strings.Fields(
 			"producer_byte_rate consumer_byte_rate request_percentage controller_mutation_rate connection_creation_rate")},
-		{Name: "value", Label: "Value"},
+		{Name: "value", Label: "Value", Hint: "10MiB/s, 50%, 20/s"},
 	}}, func() (ops.Change, error) { return setQuota(v) })
 	return nil
 }
 
-func setQuota(v *visit) (ops.Change, error) {
-	entity := ops.QuotaEntity{v.input("type"): nil}
-	if name := v.input("entity"); name != "" {
-		entity[v.input("type")] = &name
+func setQuota(v *visit) (ch ops.Change, _ error) {
+	entity, name := ops.QuotaEntity{v.input("type"): nil}, strings.TrimSpace(v.input("entity"))
+	if name != "" {
+		entity.Set(v.input("type"), name)
+	} else if v.input("entity") != "" {
+		return ch, invalid("The name is blank. For the default quota, leave it empty.")
 	}
-	text := strings.TrimSpace(v.input("value"))
-	value, err := strconv.ParseFloat(cmp.Or(text, "0"), 64)
+	key, err := ops.QuotaKey(v.input("quota"))
 	if err != nil {
-		return ops.Change{}, invalid("Value: %q is not a number.", text)
-	}
-	if text != "" && value == 0 { // AlterQuota would remove it
-		return ops.Change{}, invalid("Value: a quota must be greater than 0. To remove the quota, leave the value empty.")
-	}
-	whose := v.input("type") + " " + cmp.Or(v.input("entity"), "(default)")
-	v.setSuccessMessage("%s of %s is now %s.", v.input("quota"), whose, text)
-	if text == "" {
-		v.setSuccessMessage("%s of %s was removed.", v.input("quota"), whose)
-		_, ch, err := v.ops().QuotaRemoval(v.ctx, entity, v.input("quota"))
 		return ch, err
 	}
-	q := ops.Quota{Entity: entity, Values: map[string]float64{v.input("quota"): value}}
-	return v.ops().QuotaChange(q), nil
+	text := strings.TrimSpace(v.input("value"))
+	if text == "" {
+		v.setSuccessMessage("%s of %s was removed.", key, entity)
+		_, ch, err := v.ops().QuotaRemoval(v.ctx, entity, key)
+		return ch, err
+	}
+	limit, err := ops.ParseQuota(key, text)
+	if err != nil {
+		return ch, err
+	}
+	v.setSuccessMessage("%s of %s is now %s.", key, entity, ops.FormatQuota(key, limit))
+	return v.ops().QuotaChange(ops.Quota{Entity: entity, Values: map[string]float64{key: limit}}), nil
 }

@@ -39,7 +39,9 @@ func TestStrangerCannotSignOnAsAnotherUser(t *testing.T) {
 	byUserInfo := "name=x&claims=" + url.QueryEscape(`{"name":null}`) + "&userinfo="
 	u.refuses(401, "a user with a password", u.signOn("/", byUserInfo+url.QueryEscape(`{"name":"ann"}`)), "")
 	u.await(200, u.signOn("/topics", byUserInfo+url.QueryEscape(`{"name":"app"}`)), "<bdi>app</bdi>")
-	c.browser(c.ca.Issue("ops")).post(200, "/users", "do=Set password&user=app&password=canary")
+	admin := c.browser(c.ca.Issue("ops"))
+	admin.post(201, "/users", "do=Add user&user=app")
+	admin.post(200, "/users", "do=Set password&user=app&password=canary")
 	u.await(401, "/topics", "Log in")
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/internal/lobby"
 	"github.com/karstlog/karst/internal/memory"
 	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/ops/partitionops"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/readmodel"
 	"github.com/karstlog/karst/security/acl"
@@ -81,6 +82,7 @@ type site struct {
 	submissions    submissions
 	scans, exports chan struct{}
 	tails          *fair.Slots
+	moves          partitionops.Meter
 }
 
 type route struct {

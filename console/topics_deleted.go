@@ -64,9 +64,14 @@ func undeleteForm(v *visit, cluster *archiveops.Client, t private.DeletedTopic) 
 		Title: "Restore topic", Open: true,
 		Help: "Restores the records, the settings and the committed offsets of groups. Clients can use the topic " +
 			"when all records have been copied.",
-		Fields: []page.Field{{Name: "as", Label: "Name", Hint: t.Name}},
+		Fields: []page.Field{
+			{Name: "as", Label: "Name (--as)", Hint: t.Name},
+			{Name: "partial", Label: "Restore what is left if data is missing (--partial)", Type: "checkbox"},
+		},
 	}, func() (ops.Change, error) {
-		job := archiveops.Undeletion{Topic: t.TopicRef, As: v.input("as"), Progress: func(archiveops.Progress) {}}
+		job := archiveops.Undeletion{
+			Topic: t.TopicRef, As: v.input("as"), Partial: v.input("partial") != "", Progress: func(archiveops.Progress) {},
+		}
 		ch, err := job.Change(v.ctx, cluster)
 		for _, n := range job.Plan.Notes {
 			v.Note(page.Warn, strings.TrimSuffix(n.Text, "."))

@@ -17,6 +17,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/aclrules"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -58,12 +59,12 @@ func userForms(v *visit, users map[string]ops.Credentials) {
 	v.action(passwordForm(field), func() (ops.Change, error) {
 		v.setSuccessMessage("The password of %s was changed.", user)
 		if users[user] == nil {
-			v.setSuccessMessage("User %s was added with the password that you entered.", user)
+			return ops.Change{}, cmp.Or(badName, ops.MissingUser(user))
 		}
 		password := func() (string, error) { return v.input("password"), nil }
 		ch := v.ops().PasswordChange(user, users[user], users[user].Renewed(), password)
 		ch.Apply = outlastLogin(ch.Apply)
-		return ch, badName
+		return ch, nil
 	})
 	var answer ops.Revocation
 	complete := func(context.Context) error {
@@ -77,7 +78,10 @@ func userForms(v *visit, users map[string]ops.Credentials) {
 		v.setSuccessMessage("User %s was deleted. The user's ACLs were kept.", user)
 		ch, err := v.ops().UserDeletion(user, users[user], &answer)
 		ch.Word, ch.Apply = "delete", outlastLogin(ch.Apply.Then(complete))
-		return ch, cmp.Or(badName, err)
+		if err := cmp.Or(badName, err); err != nil {
+			return ch, err
+		}
+		return v.confirmLockout(ch, ops.AccessChange{DeletedUsers: []string{user}}), nil
 	})
 	v.action(page.Form{
 		Title: "Revoke user", Danger: true, Button: review, Fields: []page.Field{field},
@@ -120,10 +124,7 @@ func permissionsOf(acls ops.ACLs, principal string) any {
 		if b.Principal != principal {
 			continue
 		}
-		resource := strings.ToLower(b.Type.String()) + " " + b.Name
-		if b.Pattern == acl.Prefixed {
-			resource += "*"
-		}
+		resource := resourceInWords(b)
 		if b.Permission != acl.Allow {
 			resource += " denied"
 		}
@@ -142,7 +143,7 @@ func permissionsOf(acls ops.ACLs, principal string) any {
 
 func passwordForm(user page.Field) page.Form {
 	return page.Form{
-		Title: "Set password", Help: "Replaces all of the user's credentials. If the user does not exist, it is created.",
+		Title: "Set password", Help: "Replaces all of the user's credentials.",
 		Fields: []page.Field{user, {Name: "password", Label: "New password", Type: "password"}},
 	}
 }
@@ -164,8 +165,8 @@ func addUserForm(open bool) page.Form {
 		roles := []string{"producer", "consumer", "producer and consumer", noRole}
 		f.Fields = append(f.Fields,
 			page.Field{Name: "role", Label: "Permissions", Options: roles},
-			page.Field{Name: "topic", Label: "Topic", Hint: "orders", Help: "Use orders* to match all topics with " +
-				"that prefix."},
+			page.Field{Name: "topic", Label: "Topics", Hint: "orders, shop-*", Help: "A name that ends in * is a " +
+				"prefix. Separate several topics with commas."},
 			page.Field{Name: "group", Label: "Consumer group", Hint: "same as the user name", Help: "A prefix such as " +
 				"billing* is also accepted."})
 	}
@@ -175,7 +176,7 @@ func addUserForm(open bool) page.Form {
 // addUser creates a user. It responds with a page instead of a redirect, so that the password
 // appears in no URL.
 func addUser(v *visit, users map[string]ops.Credentials, acls ops.ACLs) (ops.Change, error) {
-	name, badName := ops.UserName(strings.TrimSpace(v.input("user")))
+	name, badName := ops.UserName(v.input("user"))
 	bindings, badRole := roleBindings(name, v.input("role"), v.input("topic"), v.input("group"))
 	password, want := rand.Text(), users[name].Renewed()
 	ch, err := v.ops().UserCreation(name, users[name], want, func() (string, error) { return password, nil })
@@ -207,30 +208,21 @@ func showPassword(v *visit, name, password string) {
 	}
 }
 
-// roleBindings returns the ACLs of kctl's roles. A name that ends in * is a prefix.
-func roleBindings(user, roles, topic, group string) ([]acl.Binding, error) {
+// roleBindings returns the ACLs of `kctl acl create --role`.
+func roleBindings(user, roles, topics, group string) ([]acl.Binding, error) {
 	if roles == "" || roles == noRole {
 		return nil, nil
 	}
-	names := map[acl.ResourceType]string{acl.Topic: strings.TrimSpace(topic), acl.Group: strings.TrimSpace(group)}
-	if names[acl.Topic] == "" {
+	if strings.TrimSpace(topics) == "" {
 		return nil, invalid("The %q role requires a topic. Enter * for all topics.", roles)
 	}
-	all := ops.ACLs{}
-	for role := range strings.SplitSeq(roles, " and ") {
-		if role != "producer" && role != "consumer" {
-			return nil, invalid("The role must be producer or consumer, not %q.", role)
-		}
-		for kind, name := range names {
-			b := acl.Binding{Type: kind, Name: cmp.Or(name, user), Pattern: acl.Literal, Permission: acl.Allow}
-			if prefix, ok := strings.CutSuffix(name, "*"); ok && prefix != "" {
-				b.Name, b.Pattern = prefix, acl.Prefixed
-			}
-			b.Principal, b.Host = "User:"+user, acl.Wildcard
-			for _, b.Operation = range ops.Roles[role][kind] {
-				all[b] = true
-			}
-		}
+	flags := map[string][]string{"allow": {"User:" + user}, "role": strings.Split(roles, " and "), "topic": {topics}}
+	if group = strings.TrimSpace(group); group != "" || slices.Contains(flags["role"], "consumer") {
+		flags["group"] = []string{cmp.Or(group, user)}
 	}
-	return all.Sorted(), nil
+	rules, err := aclrules.Parse(func(flag string) []string { return flags[flag] }, aclrules.Switches{})
+	if err != nil {
+		return nil, err
+	}
+	return rules.Bindings()
 }

@@ -93,7 +93,7 @@ func statusOf(err error) int {
 func (v *visit) fail(err error) {
 	if err != nil {
 		v.Status = statusOf(err)
-		v.Note(page.Bad, page.Clip(fault.Plain(err.Error()), 1000))
+		v.Note(page.Bad, page.Clip(fault.WithoutCodes(err.Error()), 1000))
 	}
 }
 
@@ -101,7 +101,7 @@ func (v *visit) fail(err error) {
 // page is still shown.
 func (v *visit) warnIfIncomplete(err error) {
 	if err != nil {
-		v.Incomplete("This page is incomplete: " + page.Clip(fault.Plain(err.Error()), 1000))
+		v.Incomplete("This page is incomplete: " + page.Clip(fault.WithoutCodes(err.Error()), 1000))
 	}
 }
 

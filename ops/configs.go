@@ -206,3 +206,21 @@ func (r Resource) Shown(key string, value *string) *string {
 func LooksSecret(key string) bool {
 	return slices.ContainsFunc([]string{"password", "secret", ".token"}, func(end string) bool { return strings.HasSuffix(key, end) })
 }
+
+// BrokerValues returns the values of some settings of a broker, or nil if the broker does not answer
+// or the user may not read them.
+func (c Client) BrokerValues(ctx context.Context, id int32, settings ...string) map[string]string {
+	ctx, cancel := context.WithTimeout(ctx, ResponseTimeout)
+	defer cancel()
+	resp, err := BrokerResource(id).Describe(settings).RequestWith(ctx, Optional(c.Kafka.Broker(int(id))))
+	if err != nil || len(resp.Resources) == 0 || resp.Resources[0].ErrorCode != 0 {
+		return nil
+	}
+	values := map[string]string{}
+	for _, s := range resp.Resources[0].Configs {
+		if s.Value != nil {
+			values[s.Name] = *s.Value
+		}
+	}
+	return values
+}

@@ -19,6 +19,14 @@ type QuotaEntity map[string]*string
 // QuotaEntityTypes lists the entity types in the order in which they are shown.
 var QuotaEntityTypes = []string{"user", "client-id", "ip"}
 
+// Set names one part of the entity. A user can be given as NAME or as User:NAME.
+func (e QuotaEntity) Set(entityType, name string) {
+	if entityType == "user" {
+		name = strings.TrimPrefix(name, "User:")
+	}
+	e[entityType] = &name
+}
+
 func (e QuotaEntity) String() string { return strings.Join(e.Parts(), ",") }
 
 // Parts returns type=name for each type of the entity.

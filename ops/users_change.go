@@ -9,6 +9,9 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/health"
 	"github.com/karstlog/karst/protocol/private"
@@ -24,10 +27,22 @@ func UserName(given string) (string, error) {
 	return "", fault.Invalidf("missing user name")
 }
 
+// CheckNewUser rejects a name that a new user must not have.
+func CheckNewUser(name string) error {
+	switch {
+	case name == acl.Wildcard:
+		return fault.Invalidf("a user cannot be named *, because the ACLs of %s apply to all users", acl.Everyone)
+	case name != strings.TrimSpace(name):
+		return fault.Invalidf("the user name %q begins or ends with a space", name)
+	}
+	return nil
+}
+
 // MissingUser is the error for a name that has no credentials.
 func MissingUser(name string) error {
 	return &fault.Error{
-		Kind: fault.NotFound, Text: "there is no user " + name, Advice: "`kctl user list` shows the existing users",
+		Kind: fault.NotFound, Text: "there is no user " + humanize.ShellWord(name),
+		Advice: "`kctl user list` shows the existing users",
 	}
 }
 
@@ -56,7 +71,9 @@ func (have Credentials) each(change func(scram.Mechanism) error) error {
 	return nil
 }
 
-// UserCreation is PasswordChange for a user who must not have credentials yet.
+// UserCreation is PasswordChange for a user who must not have credentials yet. ACLs outlive their
+// user, so a person is first shown those that the name already has. A script is only warned, because
+// it may create ACLs before users on purpose.
 func (c Client) UserCreation(user string, have, want Credentials, password func() (string, error)) (Change, error) {
 	if len(have) > 0 {
 		return Change{}, &fault.Error{
@@ -64,7 +81,36 @@ func (c Client) UserCreation(user string, have, want Credentials, password func(
 				"the password",
 		}
 	}
-	return c.PasswordChange(user, have, want, password), nil
+	ch := c.PasswordChange(user, have, want, password)
+	ch.Word, ch.Ordered, ch.Reversible = user, true, true
+	ch.Losses = func(ctx context.Context) ([]string, error) {
+		ctx, cancel := context.WithTimeout(ctx, c.Timeout)
+		defer cancel()
+		acls, err := c.Optionally().ACLs(ctx)
+		if err != nil && !errors.Is(err, kerr.SecurityDisabled) && !fault.IsDenied(err) { // Apply reports a denial
+			c.Warn("cannot determine whether user %s will inherit ACLs: %s", user, fault.Text(err))
+		}
+		return acls.InheritedBy(user), nil
+	}
+	return ch, CheckNewUser(user)
+}
+
+// InheritedBy describes the ACLs that would apply to a new user because of its name.
+func (a ACLs) InheritedBy(user string) (lines []string) {
+	const shown = 20
+	principal := "User:" + user
+	own := a.Select(func(b acl.Binding) bool { return b.Principal == principal })
+	if len(own) == 0 {
+		return nil
+	}
+	for _, b := range own[:min(len(own), shown)] {
+		lines = append(lines, fmt.Sprintf("user %s will inherit the existing ACL %s", user, b))
+	}
+	if len(own) > shown {
+		lines = append(lines, fmt.Sprintf("user %s will inherit %s", user, humanize.Count(len(own)-shown, "more ACL")))
+	}
+	return append(lines, "if these ACLs were meant for an earlier user, delete them with `kctl acl delete --principal "+
+		humanize.ShellWord(principal)+"`")
 }
 
 // PasswordChange stores a user's credentials. A dry run does not call password. That function may

@@ -16,14 +16,12 @@ type formCase struct {
 
 // uncompared has the forms whose change no command of kctl plans, each with the reason.
 var uncompared = map[string]string{
-	"Log in":          "it changes nothing in the cluster",
-	"Run the checks":  "likewise",
-	"Produce":         "kctl produce streams records without a plan",
-	"Resend":          "kctl has no such command",
-	"Set throttle":    "kctl's throttle belongs to a move, and ends with it",
-	"Remove throttle": "likewise",
-	"Restore topic":   "its address has an id that the table cannot know; see TestConsoleRestoresADeletedTopic",
-	"Set log level":   "only kafka-configs has it, and an embedded broker has no level",
+	"Log in":         "it changes nothing in the cluster",
+	"Run the checks": "likewise",
+	"Produce":        "kctl produce streams records without a plan",
+	"Resend":         "kctl has no such command",
+	"Restore topic":  "its address has an id that the table cannot know; see TestConsoleRestoresADeletedTopic",
+	"Set log level":  "only kafka-configs has it, and an embedded broker has no level",
 }
 
 // computedTitles has the titles that the console's source does not spell out in the form.

@@ -21,6 +21,7 @@ import (
 	clitest "github.com/karstlog/karst/cmd/kctl/internal/testkit"
 	"github.com/karstlog/karst/internal/testkit"
 	"github.com/karstlog/karst/karsttest"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/ops/groupops"
 )
 
@@ -193,7 +194,7 @@ func nameless(text string) string {
 
 func TestEveryFormSaysWhatKctlSays(t *testing.T) {
 	forms, covered := consoleForms(t), slices.Collect(maps.Keys(uncompared))
-	cases := slices.Concat(formCases, awkwardCases)
+	cases := slices.Concat(formCases, awkwardCases, accessCases())
 	for _, c := range cases {
 		covered = append(covered, c.form)
 	}
@@ -215,8 +216,8 @@ func TestEveryFormSaysWhatKctlSays(t *testing.T) {
 			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
 		}
 		// kctl puts the subject and Kafka's name of the error before a broker's message.
-		alike := strings.HasSuffix(cli.refusal, web.refusal) && slices.Equal(web.losses, cli.losses) &&
-			slices.Equal(web.warnings, cli.warnings)
+		alike := strings.HasSuffix(fault.WithoutCodes(cli.refusal), web.refusal) &&
+			slices.Equal(web.losses, cli.losses) && slices.Equal(web.warnings, cli.warnings)
 		all := web.refusal + strings.Join(slices.Concat(web.losses, web.warnings), "\n")
 		if !alike || (web.refusal != "") != c.refused || (cli.refusal != "") != c.refused ||
 			(web.losses != nil) != (c.word != "") || !regexp.MustCompile(cmp.Or(c.want, "^$")).MatchString(all) {

@@ -64,7 +64,7 @@ users: [{name: renamed}, {name: app, password: '@` + s.file("secret") + `'}]
 acls: [{allow: [app, renamed], op: read, topic: orders}]
 quotas: [{user: app, set: {produce: 5}}]`)
 	both := []string{
-		"user renamed does not exist", "user renamed +create .*failed", "nothing is pruned", "!delete|unset",
+		"user renamed does not exist", "user renamed +create .*failed", "nothing is pruned", "!  (delete|unset) ",
 	}
 	s.says("apply --prune -f "+files+asCheck, exit.Usage, append(both, "user app +create .*planned", "!done")...)
 	s.as("old", "secret").says(pruneAccess+files+" -f "+s.file("acls: [{deny: old, op: alter, cluster: true}]"),

@@ -35,7 +35,7 @@ func TestCommandsSeeARunningMove(t *testing.T) {
 	w.says(plan("big", 2)+" --execute --throttle 1", 0)
 	has("big", "2,1", 1)
 
-	w.says("partition reassign --status", 0, `big +0 +1 +2 +2 +running`)
+	w.says("partition reassign --status", 0, `big +0 +1 +2 +2 +running .* up to 1 B/s +1 B/s +\d`)
 	w.says("partition reassign --status --dry-run", 0, `big +0 +1 +2 +2 +running`)
 	w.says("cluster decommission 1 --status --dry-run -o json", 0, `"status": "unchanged"`, "!dry run")
 	for _, more := range []string{"--cancel", "--cancel --yes", "--give-up --yes --no-wait"} {

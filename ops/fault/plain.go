@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // Go and franz-go describe an unreachable broker in their own terms, and export no types for most
@@ -46,4 +48,20 @@ func IsUnsupported(err error) bool {
 // IsTooLong reports whether a request was not sent because one of its strings is too long.
 func IsTooLong(err error) bool {
 	return err != nil && strings.Contains(err.Error(), clientCannotEncode)
+}
+
+var errorCode = pattern.Lazy(`\b[A-Z][A-Z_]+( \(-?\d+\))?: `)
+
+// WithoutCodes is Plain for a page. It also removes the names of Kafka's error codes, and keeps the
+// descriptions that follow them.
+func WithoutCodes(text string) string {
+	return errorCode().ReplaceAllStringFunc(Plain(text), func(match string) string {
+		name := match[:strings.IndexAny(match, " :")]
+		for code := int16(-1); code < 256; code++ {
+			if k := kerr.TypedErrorForCode(code); k != nil && k.Message == name {
+				return ""
+			}
+		}
+		return match
+	})
 }

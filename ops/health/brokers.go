@@ -179,16 +179,21 @@ func brokersSilent(s *Snapshot) (out []Finding) {
 	return out
 }
 
+const drainingID = "broker-draining"
+
 func draining(s *Snapshot) (out []Finding) {
 	for _, m := range s.Members() {
 		if m.State == "draining" {
-			effect := "its partition leadership is moved to other brokers"
+			effect := "leads no partitions"
+			if m.Leaders > 0 {
+				effect = "still leads " + humanize.Count(m.Leaders, "partition") + " that no other broker could take over"
+			}
 			if m.OutOfSync > 0 {
-				effect = fmt.Sprintf("%d of its replicas cannot rejoin the ISR", m.OutOfSync)
+				effect += fmt.Sprintf("; %d of its replicas cannot rejoin the ISR", m.OutOfSync)
 			}
 			out = append(out, Finding{
 				Severity: Warning, Subject: BrokerSubject(m.ID), unhealthy: m.OutOfSync > 0,
-				Evidence: fmt.Sprintf("broker %d is draining, so %s", m.ID, effect),
+				Evidence: fmt.Sprintf("broker %d is draining, and %s", m.ID, effect),
 				Fix: fmt.Sprintf("to return the broker to service, run `kctl broker drain %d --undo`. To abandon a "+
 					"decommission, run `kctl cluster decommission %d --cancel` instead, which also cancels the "+
 					"reassignments", m.ID, m.ID),

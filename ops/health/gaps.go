@@ -97,7 +97,7 @@ func (s *Snapshot) BlindSpots(checks []Check) (gaps []Gap) {
 	chosen := func(id string) bool { return slices.ContainsFunc(checks, func(c Check) bool { return c.ID == id }) }
 	readsMetadata := func(c Check) bool { return c.Needs&^(Logs|Disks) != 0 }
 	readsBrokers := func(c Check) bool {
-		aboutMembers := []string{noControllerID, "voters-missing", "broker-draining", "election-waits", "cluster-level"}
+		aboutMembers := []string{noControllerID, "voters-missing", drainingID, "election-waits", "cluster-level"}
 		return c.Needs&(Logs|Disks|Store) != 0 || c.Needs == 0 && !slices.Contains(aboutMembers, c.ID)
 	}
 	if len(s.Nodes) > 0 && s.Controller < 0 && !chosen(noControllerID) && slices.ContainsFunc(checks, readsMetadata) {

@@ -18,11 +18,16 @@ func BrokerList(ids []int32) string {
 	return "brokers " + strings.Join(names[:len(names)-1], ", ") + " and " + names[len(names)-1]
 }
 
-// Headline says in one sentence which brokers are away or impaired and what that does to the
-// partitions. It is empty if there is nothing to say of either. The parameter offline names a
+// Headline says in one sentence which brokers are away, impaired or draining, and what that does to
+// the partitions. It is empty if there is nothing to say of either. The parameter offline names a
 // leaderless partition, if the user may know of one.
 func Headline(c Cluster, offline string, now time.Time) string {
 	parts := append(absentBrokerClauses(c, now), impairedClauses(c)...)
+	for _, m := range c.Members() {
+		if m.State == "draining" && m.OutOfSync > 0 && c.Partitions.UnderReplicated > 0 {
+			parts = append(parts, BrokerSubject(m.ID)+" is draining")
+		}
+	}
 	count := func(n int, one, many string) {
 		if n == 1 {
 			parts = append(parts, "1 partition "+one)

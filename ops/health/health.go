@@ -92,7 +92,7 @@ func Checks() []Check {
 			Logs, gossipUnreachable, gossipPause,
 		},
 		{BrokerSilent, "live brokers that do not report the state of their partition logs", Logs, brokersSilent, nil},
-		{"broker-draining", "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
+		{drainingID, "draining brokers, which do not lead partitions or join ISRs", 0, draining, nil},
 		{"election-waits", "unavailable brokers that block leader elections", 0, electionWaits, nil},
 		{"dir-offline", "log directories that are offline after an I/O error", 0, dirProblemCheck(private.DirOffline), nil},
 		{"dir-stalled", "log directories whose disk is not responding", 0, dirProblemCheck(private.DirStalled), nil},

@@ -112,7 +112,7 @@ var faults = []example{
 		s.Brokers[2].Awaited = 1
 	}},
 	{"broker-silent", "warning broker 2", false, func(s *Snapshot) { s.Silent = map[int32]string{2: "timeout"} }},
-	{"broker-draining", "so its partition leadership is moved", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
+	{"broker-draining", "broker 2 is draining, and", false, func(s *Snapshot) { s.Brokers[1].State = "draining" }},
 	{"broker-draining", "5 of its replicas", true, func(s *Snapshot) { s.Brokers[1].State, s.Brokers[1].OutOfSync = "draining", 5 }},
 	{"election-waits", "for 4 partitions is waiting for broker 2", true, func(s *Snapshot) { s.Brokers[1].Awaited = 4 }},
 	{"dir-offline", "critical broker 2 /d: broker 2: /d is offline: the cause", true, dirFault(private.DirOffline)},

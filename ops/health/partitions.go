@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/karstlog/karst/cluster/metadata"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/protocol/private"
 )
@@ -309,16 +310,24 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		if len(behind) == 0 {
 			continue
 		}
+		// An application's topic means more to the reader than an internal one.
+		example := behind[max(0, slices.IndexFunc(behind, func(p topicPartition) bool {
+			return !metadata.IsInternal(p.topic)
+		}))].topic
 		f := Finding{
-			Severity: Warning, Subject: BrokerSubject(id), Topic: behind[0].topic, Fix: "start the broker",
+			Severity: Warning, Subject: BrokerSubject(id), Topic: example, Fix: "start the broker",
 			Evidence: fmt.Sprintf("the broker has %s out of sync; affected topics include %s",
-				humanize.Count(len(behind), "replica"), behind[0].topic),
+				humanize.Count(len(behind), "replica"), example),
 		}
 		switch {
 		case s.isImpaired(id):
 			f.Subject, f.brokers = causeText([]int32{id}), []int32{id}
 			f.Evidence = fmt.Sprintf("a problem with %s keeps %s out of sync; affected topics include %s",
-				f.Subject, humanize.Count(len(behind), "replica"), behind[0].topic)
+				f.Subject, humanize.Count(len(behind), "replica"), example)
+		case s.stateOf(id) == "draining":
+			f.Evidence = fmt.Sprintf("the broker is draining, which keeps %s out of the ISR; affected topics include %s",
+				humanize.Count(len(behind), "replica"), example)
+			f.Fix = fmt.Sprintf("restart the broker after its maintenance, or run `kctl broker drain %d --undo`", id)
 		case s.alive(id):
 			f.needsRoom = []int32{id}
 			f.Fix = "resolve the other findings about this broker. If there are none, the broker may still be " +

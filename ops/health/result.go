@@ -107,6 +107,24 @@ func (r Result) With(quick []Finding) []Finding {
 	return found
 }
 
+// WithoutRecovered returns the findings, except those that a later survey disproves: a broker that was
+// down or draining is back in service. What that broker caused is left out too, because QuickLook
+// reports what remains of it.
+func (r Result) WithoutRecovered(later Cluster) []Finding {
+	var back []int32
+	for _, f := range r.Findings {
+		if id, ok := f.Broker(); ok && (f.ID == brokerDown || f.ID == drainingID) && later.stateOf(id) == "alive" {
+			back = append(back, id)
+		}
+	}
+	return slices.DeleteFunc(slices.Clone(r.Findings), func(f Finding) bool {
+		ofState := f.ID == brokerDown || f.ID == drainingID || f.ID == "under-replicated"
+		return f.ID != NotChecked && slices.ContainsFunc(back, func(id int32) bool {
+			return slices.Contains(f.brokers, id) || ofState && f.IsAboutBroker(id)
+		})
+	})
+}
+
 var (
 	brokerInSubject = pattern.Lazy(`^(?:\S+ on )?broker (\d+)\b`)
 	countInSubject  = pattern.Lazy(` \(\d+ of \d+ partitions\)$`)

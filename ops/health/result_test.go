@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/karstlog/karst/protocol/private"
 )
 
 func TestAnAbsentFindingHasEndedOnlyIfItWasChecked(t *testing.T) {
@@ -117,5 +119,20 @@ func TestSortKeepsRefusalsBelowTheirCause(t *testing.T) {
 	Sort(found)
 	if found[1].Cause != found[0].ID {
 		t.Error(outline(found))
+	}
+}
+
+func TestFindingsAboutABrokerThatIsBackAreDropped(t *testing.T) {
+	r := Result{Findings: []Finding{
+		{ID: brokerDown, Subject: "broker 2", brokers: []int32{2}},
+		{ID: leaderlessID, Subject: "orders", brokers: []int32{2}},
+		{ID: brokerDown, Subject: "broker 3", brokers: []int32{3}},
+		{ID: dirFullID, Subject: "broker 2"},
+	}}
+	later := Cluster{
+		Brokers: []private.Broker{{ID: 2, State: "alive"}, {ID: 3, State: "fenced"}}, Nodes: map[int32]private.Node{2: {}},
+	}
+	if got := r.WithoutRecovered(later); len(got) != 2 || got[0].Subject != "broker 3" || got[1].ID != dirFullID {
+		t.Errorf("%+v", got)
 	}
 }

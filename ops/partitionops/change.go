@@ -41,6 +41,7 @@ func (p Plan) Change(c ops.Client, throttle int64, wait ops.Step) ops.Change {
 	}
 	ch := ops.Validated(func(ctx context.Context, dry bool) error {
 		defer MarkLeaderless(ctx, c, p.Moves)
+		warnOfAbsentTargets(ctx, c, p.Moves)
 		if dry {
 			return checkMinimumFactor(ctx, c, p.Moves)
 		}

@@ -23,9 +23,10 @@ var ErrNoThrottle error = &fault.Error{
 	Advice: "use `kctl kafka-reassign-partitions --execute --throttle` instead, which works on any cluster",
 }
 
-// ParseThrottle reads bytes per second, such as 50MiB/s or 50MiB. The empty text is 0: no throttle.
+// ParseThrottle reads bytes per second, such as 50MiB/s or 50MiB. It returns 0, which is no throttle,
+// for "none" and for the empty text.
 func ParseThrottle(text string) (int64, error) {
-	if text = strings.TrimSpace(text); text == "" {
+	if text = strings.TrimSpace(text); text == "" || text == "none" {
 		return 0, nil
 	}
 	rate, _, ok := humanize.ParseSize(strings.TrimSuffix(text, "/s"))

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/ops"
 )
@@ -51,8 +49,9 @@ func (all Copies) Brokers() (ids []int32) {
 }
 
 // Lists returns the config changes that put the moving replicas on their topics' lists of throttled
-// replicas. The operation Set replaces a list, as Kafka's tool does; Append keeps its entries.
-func (all Copies) Lists(op kmsg.IncrementalAlterConfigOp) (changes []ops.Alteration) {
+// replicas. They replace the lists, as Kafka's tool does. A list that would exceed the size limit of a
+// config value becomes allReplicas, which still delays only the replicas outside the ISR.
+func (all Copies) Lists() (changes []ops.Alteration) {
 	leaders, followers := map[string][]string{}, map[string][]string{}
 	pairs := func(to map[string][]string, tp ops.TopicPartition, ids []int32) {
 		for _, id := range ids {
@@ -66,25 +65,19 @@ func (all Copies) Lists(op kmsg.IncrementalAlterConfigOp) (changes []ops.Alterat
 	for _, topic := range slices.Sorted(maps.Keys(leaders)) {
 		list := func(key string, pairs []string) ops.Alteration {
 			slices.Sort(pairs)
-			return ops.Alteration{Resource: ops.TopicResource(topic), Key: key, To: new(strings.Join(pairs, ",")), Op: op}
+			value := strings.Join(pairs, ",")
+			if len(value) > config.MaxValueBytes {
+				value = allReplicas
+			}
+			return ops.TopicResource(topic).Set(value, key)[0]
 		}
 		changes = append(changes, list(LeaderReplicas, leaders[topic]), list(FollowerReplicas, followers[topic]))
 	}
 	return changes
 }
 
-// AllReplicas is the list of throttled replicas that covers a whole topic.
-const AllReplicas = "*"
-
-// WidenIfTooLong returns a change from Lists, unless the resulting list would exceed the size limit
-// of a config value. In that case it returns a change that throttles all replicas of the topic,
-// which still delays only those outside the ISR. current is the list that the change appends to.
-func WidenIfTooLong(change ops.Alteration, current string) ops.Alteration {
-	if len(config.AppendList(current, *change.To)) > config.MaxValueBytes {
-		return change.Resource.Set(AllReplicas, change.Key)[0]
-	}
-	return change
-}
+// allReplicas is the list of throttled replicas that covers a whole topic.
+const allReplicas = "*"
 
 // Rates returns the changes that limit a broker's throttled replication in both directions.
 func Rates(broker ops.Resource, bytesPerSecond int64) []ops.Alteration {

@@ -4,8 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
 func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
@@ -16,7 +14,7 @@ func TestThrottleCoversRunningAndNewMoves(t *testing.T) {
 	copies.Add(move(0, []int32{1, 2}, []int32{2, 3}), move(1, []int32{2}, []int32{4}))
 	copies.Add(move(0, []int32{1, 2, 3}, []int32{3, 5})) // replaces the first, so 3 is no source yet
 	var got []string
-	for _, a := range copies.Lists(kmsg.IncrementalAlterConfigOpSet) {
+	for _, a := range copies.Lists() {
 		got = append(got, fmt.Sprint(a.Resource, " ", a.Key, "=", *a.To))
 	}
 	want := []string{"topic t " + LeaderReplicas + "=0:1,0:2,1:2", "topic t " + FollowerReplicas + "=0:3,0:5,1:4"}

@@ -15,8 +15,12 @@ import (
 	"github.com/karstlog/karst/security/acl"
 )
 
-// countDenial records a missing permission for `kctl doctor`.
+// countDenial records a missing permission for `kctl doctor`. It skips the console's calls, as the
+// broker does: the page tells its user, and no application is waiting for the permission.
 func (u *userCall) countDenial(q acl.Request) {
+	if u.isConsole {
+		return
+	}
 	u.o.Refusals.Deny(refusal.Denial{
 		Caller: u.who.Caller(u.clientID), Groups: q.Groups, Request: "Registry",
 		Operation: int8(q.Operation), ResourceType: int8(q.Type), Resource: q.Name,

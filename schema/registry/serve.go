@@ -31,6 +31,7 @@ func (s *Service) API() protocol.API {
 		u := s.newUser(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
+		u.isConsole = c.Conn().ClientName == "kctl" && u.clientID == "karst-console"
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
 		a := u.serve(c.Ctx(), q)

@@ -131,7 +131,8 @@ func TestRevocationReachesEveryBroker(t *testing.T) {
 	// A killed broker has no connections. It does not bring the first administrator back.
 	away.Kill()
 	c.demand("broker 3 is stopped", 0, "user", "revoke", "ann")
-	if out, status := c.as("root", "user", "delete", "root", "--yes"); status != 0 && !strings.Contains(out, "was saved") {
+	out, status := c.as("root", "user", "delete", "root", "--yes", "--allow-lockout")
+	if status != 0 && !strings.Contains(out, "was saved") {
 		t.Fatal(out)
 	}
 	away.Start()

@@ -99,7 +99,7 @@ func Command(s *ui.Session) *cli.Command {
 			&cli.BoolFlag{Name: "prune-access", Usage: "like --prune, but also remove all users, ACLs and quotas " +
 				"that are not in the files"},
 			&cli.BoolFlag{Name: "detailed-exitcode", Usage: "exit with status 11 if a dry run finds changes to make"},
-			cmdline.NoWaitFlag(),
+			admin.LockoutFlag(), cmdline.NoWaitFlag(),
 		}, output.Flags(), admin.Flags()),
 		Action: output.Listing(s, stepColumns(), apply),
 	})
@@ -124,7 +124,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 		p.Warn("nothing is pruned in this run, because a user in the files cannot be created")
 	}
 	if p.prune && c.Bool("prune-access") {
-		if p.surplus, err = p.findSurplus(l.Props.Plain); err != nil {
+		if p.surplus, err = p.findSurplus(l.ConfiguredCaller); err != nil {
 			return nil, err
 		}
 	}
@@ -140,7 +140,7 @@ func apply(s *ui.Session, c *cli.Context) ([]step, error) {
 	}
 	var status string
 	if len(p.parts) > 0 {
-		status, err = l.Run(c, p.change(c.Bool("no-wait")))
+		status, err = l.RunAccessChange(c, p.change(c.Bool("no-wait")), p.accessChange)
 	}
 	err = exit.AllOf(p.missing, err)
 	for i, s := range p.steps {

@@ -12,9 +12,8 @@ import (
 
 	"go.yaml.in/yaml/v4"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/aclrules"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -233,12 +232,12 @@ func (r *reader) addQuota(q manifestQuota) error {
 		r.quotas[id] = ops.Quota{Entity: e, Values: map[string]float64{}}
 	}
 	for _, name := range slices.Sorted(maps.Keys(q.Set)) {
-		key, err := units.QuotaKey(name)
+		key, err := ops.QuotaKey(name)
 		if err != nil {
 			return err
 		}
 		value, _ := oneText(q.Set[name]) // an empty one is refused next
-		limit, err := units.ParseQuota(key, value)
+		limit, err := ops.ParseQuota(key, value)
 		if err = cmp.Or(err, r.claim(key+" of "+id, formatLimit(limit))); err != nil {
 			return err
 		}

@@ -38,6 +38,8 @@ type plan struct {
 	changes []ops.Alteration // of settings
 	parts   []*part          // in the order in which they run
 	risks   []string         // losses of the parts together
+	// accessChange sums up the parts that change users and ACLs.
+	accessChange ops.AccessChange
 }
 
 // part is the change that makes some of the steps.

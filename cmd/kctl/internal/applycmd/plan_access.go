@@ -136,6 +136,7 @@ func (p *plan) planAccess() error {
 		}
 	}
 	p.risks = r.Risks(caller)
+	p.accessChange.Add, p.accessChange.Remove = r.Add, r.Remove
 	steps := r.Steps()
 	early := len(steps)
 	if r.LocksOut(caller) {
@@ -144,7 +145,20 @@ func (p *plan) planAccess() error {
 	p.planACLs(steps[:early])
 	p.planUsers(caller)
 	p.planACLs(steps[early:])
+	p.noteInheritedACLs(r)
 	return nil
+}
+
+// noteInheritedACLs adds the ACLs that new users get although the files do not list them to the risks.
+func (p *plan) noteInheritedACLs(r ops.ACLReplacement) {
+	unlisted := maps.Clone(r.Have)
+	maps.DeleteFunc(unlisted, func(b acl.Binding, _ bool) bool { return p.want.acls[b] })
+	for _, b := range r.Remove {
+		delete(unlisted, b)
+	}
+	for _, name := range p.accessChange.NewUsers {
+		p.risks = append(p.risks, unlisted.InheritedBy(name)...)
+	}
 }
 
 func (p *plan) planACLs(steps []ops.ACLStep) {
@@ -183,6 +197,11 @@ func (p *plan) findUsers() (err error) {
 	defer cancel()
 	if p.users, err = p.Users(ctx, names...); err != nil {
 		return exit.About("users", err)
+	}
+	for _, name := range names {
+		if err := ops.CheckNewUser(name); err != nil && p.users[name] == nil {
+			return err
+		}
 	}
 	p.missing = exit.Each(names, func(name string) error {
 		if p.users[name] != nil || p.want.passwords[name] != "" {
@@ -229,6 +248,9 @@ func (p *plan) planUser(name string, have ops.Credentials, isCaller bool) {
 		s.action, s.from = "set", new("unknown")
 	case have != nil:
 		s.action, s.from = "set", s.to
+	}
+	if have == nil {
+		p.accessChange.NewUsers = append(p.accessChange.NewUsers, name)
 	}
 	if isCaller {
 		p.Warn("this changes your own password; use the new password the next time you authenticate as %s", name)

@@ -16,7 +16,6 @@ import (
 	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
-	"github.com/karstlog/karst/security/dial"
 )
 
 // Access that no file mentions was either deleted from the files, or belongs to another team's
@@ -121,8 +120,8 @@ func (p *plan) warnOfUnmentioned() {
 	}
 }
 
-// findSurplus returns what --prune-access removes. login gives the client's own settings.
-func (p *plan) findSurplus(login func() (dial.Settings, error)) (*surplus, error) {
+// findSurplus returns what --prune-access removes. self is admin.Client.ConfiguredCaller.
+func (p *plan) findSurplus(self func() *private.Asker) (*surplus, error) {
 	ctx, cancel := p.limit()
 	defer cancel()
 	have, err := listAccess(ctx, p.Client)
@@ -143,7 +142,7 @@ func (p *plan) findSurplus(login func() (dial.Settings, error)) (*surplus, error
 	}
 	caller, superUsers := p.Caller(ctx), []string(nil)
 	if have.acls == nil {
-		caller = callerOf(login)
+		caller = self()
 	}
 	if caller == nil {
 		return nil, &exit.Error{
@@ -162,16 +161,6 @@ func (p *plan) findSurplus(login func() (dial.Settings, error)) (*surplus, error
 	p.spare(s, "it is in super.users", superUsers...)
 	p.spareManagers(s, have, caller)
 	return s, nil
-}
-
-// callerOf is for brokers without an authorizer, which do not tell who the caller is. It returns nil
-// for a delegation token, whose owner is unknown.
-func callerOf(login func() (dial.Settings, error)) *private.Asker {
-	settings, err := login()
-	if err != nil || strings.EqualFold(settings[dial.TokenAuth], "true") {
-		return nil
-	}
-	return &private.Asker{Principal: userPrefix + settings[dial.Username]}
 }
 
 // spare takes the passwords and ACLs of some principals out of the surplus. Their Deny rules stay
@@ -214,6 +203,7 @@ func (p *plan) spareManagers(s *surplus, have access, caller *private.Asker) {
 func (p *plan) planUserDeletions() error {
 	return exit.Each(slices.Sorted(maps.Keys(p.surplus.users)), func(name string) error {
 		change, err := p.UserDeletion(name, p.surplus.users[name], new(ops.Revocation), p.surplus.acls...)
+		p.accessChange.DeletedUsers = append(p.accessChange.DeletedUsers, name)
 		s := step{resource: "user " + name, action: "delete", key: "password", from: new("[hidden]")}
 		s.part = &part{Change: change, access: true}
 		p.steps, p.parts = append(p.steps, s), append(p.parts, s.part)

@@ -17,6 +17,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 )
 
 func benchE2ECommand(s *ui.Session) *cli.Command {
@@ -43,7 +44,7 @@ func benchE2E(s *ui.Session, c *cli.Context) (benchResult, error) {
 		return benchResult{}, err
 	}
 	if c.String("rate") == "" {
-		q.limit = units.Rate{RecordsPerSecond: 1000}
+		q.limit = ops.Rate{RecordsPerSecond: 1000}
 	}
 	l, remove, err := benchTopic(s, c)
 	if err != nil {

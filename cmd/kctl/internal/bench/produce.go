@@ -81,10 +81,10 @@ type load struct {
 	window
 	topic           string
 	clients         int
-	size, batchSize int64      // batchSize 0: the default
-	records         int64      // 0: until the time is over
-	transaction     int64      // the records in each transaction; 0: no transactions
-	limit           units.Rate // of each client
+	size, batchSize int64    // batchSize 0: the default
+	records         int64    // 0: until the time is over
+	transaction     int64    // the records in each transaction; 0: no transactions
+	limit           ops.Rate // of each client
 	raw             bool
 	readersCount    bool // the consumers count the records; producers only measure latency
 }
@@ -101,7 +101,7 @@ func parseLoad(c *cli.Context, clients int) (load, error) {
 	if q.batchSize, err = parseSize(c, "batch-size", 0); err != nil {
 		return q, err
 	}
-	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
+	if q.limit, err = ops.ParseRate(c.String("rate")); err != nil {
 		return q, err
 	}
 	switch {

@@ -15,7 +15,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/protocol/batch"
 )
 
@@ -57,7 +57,7 @@ func rawProducers(c *cli.Context, l *admin.Client, q load, m *meter) (workers []
 	}
 	for _, to := range slices.Repeat(leaders, q.clients) {
 		perSecond := cmp.Or(q.limit.BytesPerSecond, q.limit.RecordsPerSecond*float64(q.size))
-		pace := recordio.NewPacer(units.Rate{BytesPerSecond: perSecond * float64(len(to.spans)) / float64(len(spans))})
+		pace := recordio.NewPacer(ops.Rate{BytesPerSecond: perSecond * float64(len(to.spans)) / float64(len(spans))})
 		workers = append(workers, func(ctx context.Context) error {
 			return withRawConn(c.Context, l, to.addr, func(w *rawConn) error { return r.run(ctx, w, to, pace) })
 		})

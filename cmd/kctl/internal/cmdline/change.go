@@ -48,3 +48,8 @@ func RunChange(s *ui.Session, c *cli.Context, on ops.Client, ch ops.Change) (str
 	}
 	return status, err
 }
+
+// IsUnattended reports whether RunChange would try a change without asking a person.
+func IsUnattended(s *ui.Session, c *cli.Context) bool {
+	return !c.Bool("dry-run") && (c.Bool("yes") || !s.InTTY)
+}

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/aclrules"
 	"github.com/karstlog/karst/security/acl"
 )
 

@@ -19,6 +19,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/recordio"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
+	"github.com/karstlog/karst/ops"
 )
 
 const perfAbout = "Compatible with the Apache Kafka tool of the same name. It uses the franz-go client, so compare " +
@@ -187,7 +188,7 @@ func (p *producerPerf) send(cl *kgo.Client) error {
 			fail(err)
 		}
 	}
-	pacer, inTxn := recordio.NewPacer(units.Rate{RecordsPerSecond: max(p.perSecond, 0)}), p.txnDuration > 0
+	pacer, inTxn := recordio.NewPacer(ops.Rate{RecordsPerSecond: max(p.perSecond, 0)}), p.txnDuration > 0
 	for next := int64(0); next < p.records && ctx.Err() == nil; {
 		if inTxn {
 			check(cl.BeginTransaction())

@@ -7,8 +7,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/twmb/franz-go/pkg/kmsg"
-
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/ops"
@@ -45,9 +43,7 @@ func setThrottles(ctx context.Context, a *aliasCall, l *admin.Client, moving par
 
 // throttleSettings limits replication on the brokers that take part, as Kafka's tool does.
 func throttleSettings(moving partitionops.Copies, rate int64) (changes []ops.Alteration) {
-	for _, list := range moving.Lists(kmsg.IncrementalAlterConfigOpSet) {
-		changes = append(changes, partitionops.WidenIfTooLong(list, ""))
-	}
+	changes = moving.Lists()
 	for _, id := range moving.Brokers() {
 		changes = append(changes, partitionops.Rates(ops.BrokerResource(id), rate)...)
 	}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"errors"
 	"math"
+	"slices"
 	"strconv"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -19,7 +21,7 @@ import (
 	"github.com/karstlog/karst/ops/partitionops"
 )
 
-func replicaMoveColumns() []output.Column[partitionops.ReplicaMove] {
+func (*mover) columns() []output.Column[partitionops.ReplicaMove] {
 	return []output.Column[partitionops.ReplicaMove]{
 		{Key: "topic", Doc: "the topic", Value: func(m partitionops.ReplicaMove) any { return m.Topic }},
 		{
@@ -57,11 +59,14 @@ func moveFlags() []cli.Flag {
 
 func partitionReassignCommand(s *ui.Session) *cli.Command {
 	return cmdline.Plans.Command(&cli.Command{
-		Name:      "reassign",
-		Usage:     "reassign partitions or change their replication factor (dry run unless --yes is specified)",
-		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...]",
+		Name:  "reassign",
+		Usage: "reassign partitions or change their replication factor (dry run unless --yes is specified)",
+		ArgsUsage: "TOPIC[:P,P]... | --all | --file FILE | --status [TOPIC[:P,P]...] | --cancel [TOPIC[:P,P]...] | " +
+			"--throttle RATE",
 		Description: cmdline.Describe("Moves partition replicas to other brokers, or changes the replication factor. "+
-			"Use --status to list the reassignments in progress, and --cancel to cancel them.\n\n"+
+			"Use --status to show the progress of the running reassignments, and --cancel to cancel them.\n\n"+
+			"Without partitions, --throttle changes the throttle of all running reassignments, and --throttle none "+
+			"removes it.\n\n"+
 			"With --to, each topic is spread evenly across the specified brokers. Otherwise, existing replicas stay "+
 			"in place where possible, and new replicas are placed in other racks first, then on the least loaded brokers.",
 			"kctl partition reassign orders --to 2,3 -r 2",
@@ -75,11 +80,18 @@ func partitionReassignCommand(s *ui.Session) *cli.Command {
 			&cli.StringFlag{Name: "file", Usage: "read the assignment from `FILE`, in the format used by " +
 				"kafka-reassign-partitions"},
 			&cli.BoolFlag{Name: "all", Usage: "select all partitions of all topics"},
-			&cli.BoolFlag{Name: "status", Usage: "list the reassignments in progress"},
+			&cli.BoolFlag{Name: "status", Usage: "list the running reassignments, with their bytes copied, rate and " +
+				"time left"},
 			&cli.BoolFlag{Name: "cancel", Usage: "cancel the reassignments in progress and keep the original replicas"},
 		}, moveFlags()...), output.Flags(), admin.Flags()),
-		Action: moveAction(s, partitionReassign, checkReassign),
+		Action: moveAction(s, partitionReassign, checkReassign, (*mover).columnsWithProgress),
 	})
+}
+
+// changesThrottle reports whether --throttle is all that the command asks for.
+func changesThrottle(c *cli.Context) bool {
+	return strings.TrimSpace(c.String("throttle")) != "" && c.NArg() == 0 &&
+		!slices.ContainsFunc([]string{"all", "file", "to", "replication-factor", "away-from"}, c.IsSet)
 }
 
 // checkReassign refuses conflicting flags before any request is sent.
@@ -103,8 +115,10 @@ func checkReassign(c *cli.Context) error {
 	case c.String("file") != "" && (c.Bool("all") || c.Args().Len() > 0):
 		return exit.Usagef("--file cannot be used with --all or topic names, because the file specifies the partitions")
 	case c.IsSet("throttle") && (c.Bool("status") || c.Bool("cancel")):
-		return exit.Usagef("--throttle cannot be used with --status or --cancel; to change the throttle, repeat the " +
-			"command that started the reassignment")
+		return exit.Usagef("--throttle cannot be used with --status or --cancel; to change the throttle, run " +
+			"`kctl partition reassign --throttle RATE --yes`")
+	case changesThrottle(c):
+		return nil
 	case c.Bool("status") || c.Bool("cancel") || c.String("file") != "":
 		return names
 	case c.Bool("all") == (c.Args().Len() > 0):
@@ -122,12 +136,14 @@ type mover struct {
 	throttle int64
 	rate     partitionops.Rate  // what the throttle comes to beside the running moves
 	dryRun   *partitionops.Plan // the plan that was not carried out, if it has moves
+	// progress is set only by --status.
+	progress map[ops.TopicPartition]partitionops.Progress
 }
 
 // moveAction makes the action of a command that prints the moves which run returns. In a dry run
 // the totals are printed after the moves, so that they do not scroll out of sight.
 func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops.ReplicaMove, error),
-	check func(*cli.Context) error,
+	check func(*cli.Context) error, columns func(*mover) []output.Column[partitionops.ReplicaMove],
 ) cli.ActionFunc {
 	return func(c *cli.Context) error {
 		m := &mover{c: c}
@@ -144,7 +160,7 @@ func moveAction(s *ui.Session, run func(context.Context, *mover) ([]partitionops
 			m.Client = l
 			return run(ctx, m)
 		}
-		err := output.Listing(s, replicaMoveColumns(), find)(c)
+		err := output.Listing(s, columns(m), find)(c)
 		if m.dryRun != nil {
 			err = cmp.Or(s.Flush(), err)
 			m.printPlan(*m.dryRun)
@@ -184,7 +200,10 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 		return nil, err
 	}
 	if m.c.Bool("status") || m.c.Bool("cancel") {
-		return showOrCancel(ctx, m.Client, m.c, only)
+		return m.showOrCancel(ctx, only)
+	}
+	if changesThrottle(m.c) {
+		return m.changeThrottle(ctx)
 	}
 	plan, err := planReassign(ctx, m.Client, m.c, only)
 	if err != nil {
@@ -195,9 +214,23 @@ func partitionReassign(ctx context.Context, m *mover) ([]partitionops.ReplicaMov
 	})
 }
 
-func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
-	only map[string][]int32,
-) ([]partitionops.ReplicaMove, error) {
+func (m *mover) changeThrottle(ctx context.Context) ([]partitionops.ReplicaMove, error) {
+	moves, ch, err := partitionops.ThrottleChange(ctx, m.Ops(), m.throttle)
+	if err != nil {
+		return nil, err
+	}
+	status, err := m.Run(m.c, ch)
+	if status == ops.Done {
+		m.Session.Say("%s", partitionops.ThrottleResult(moves, m.throttle))
+		if m.c.Bool("wait") {
+			err = waitForMoves(ctx, m.Client, moves, 0)
+		}
+	}
+	return moves, err
+}
+
+func (m *mover) showOrCancel(ctx context.Context, only map[string][]int32) ([]partitionops.ReplicaMove, error) {
+	l, c := m.Client, m.c
 	moves, cancel, err := partitionops.Cancellation(ctx, l.Ops(), only)
 	switch {
 	case err != nil:
@@ -208,8 +241,9 @@ func showOrCancel(ctx context.Context, l *admin.Client, c *cli.Context,
 	default:
 		partitionops.MarkLeaderless(ctx, l.Ops(), moves)
 		if c.Bool("wait") {
-			err = waitForMoves(ctx, l, moves, 0)
+			return moves, waitForMoves(ctx, l, moves, 0)
 		}
+		m.measure(ctx, moves)
 	}
 	return moves, err
 }
@@ -278,8 +312,9 @@ func partitionRebalanceCommand(s *ui.Session) *cli.Command {
 			"kctl partition rebalance --throttle 50MiB/s",
 			"kctl partition rebalance --detailed-exitcode -o json",
 			"kctl partition rebalance --yes --wait --timeout 1h"),
-		Flags:  cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
-		Action: moveAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") }),
+		Flags: cmdline.FlagSet(moveFlags(), output.Flags(), admin.Flags()),
+		Action: moveAction(s, partitionRebalance, func(c *cli.Context) error { return cmdline.NeedArgs(c, 0, 0, "") },
+			(*mover).columns),
 	})
 }
 

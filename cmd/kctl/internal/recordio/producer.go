@@ -12,7 +12,6 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/pace"
 	"github.com/karstlog/karst/ops"
 )
@@ -90,7 +89,7 @@ type Pacer struct {
 }
 
 // NewPacer returns a pacer that starts with the first record. The zero rate is no limit.
-func NewPacer(limit units.Rate) *Pacer {
+func NewPacer(limit ops.Rate) *Pacer {
 	p := &Pacer{pacer: pace.Pacer{Burst: pace.CatchUp}, inBytes: limit.BytesPerSecond > 0}
 	p.pacer.SetRate(cmp.Or(limit.BytesPerSecond, limit.RecordsPerSecond, pace.Unlimited))
 	return p

@@ -27,6 +27,7 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/textfile"
+	"github.com/karstlog/karst/ops"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -150,7 +151,7 @@ type produceOptions struct {
 	schemas    recordops.Choice
 	encoder    *recordops.Encoder
 	keyCodec   *recordops.Codec // for the search, which can run while the encoder is in use
-	limit      units.Rate
+	limit      ops.Rate
 	opts       []kgo.Opt
 	print      bool
 	keep       bool
@@ -232,7 +233,7 @@ func (p produceResult) String() string {
 
 func parseProduction(s *ui.Session, c *cli.Context) (q produceOptions, err error) {
 	q = produceOptions{topic: c.Args().First(), print: c.Bool("print"), keep: c.Bool("keep-partitions"), closeInput: func() error { return nil }}
-	if q.limit, err = units.ParseRate(c.String("rate")); err != nil {
+	if q.limit, err = ops.ParseRate(c.String("rate")); err != nil {
 		return q, err
 	}
 	if c.Int("repeat") < 0 {

@@ -9,13 +9,13 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/aclrules"
 	"github.com/karstlog/karst/protocol/private"
 	"github.com/karstlog/karst/security/acl"
 )
@@ -34,7 +34,8 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					"kctl acl create --allow app --op write --topic 'a*'",
 					"kctl acl create --allow app --role consumer --topic orders --group billing",
 					"kctl acl create --deny app --op all --topic '*' --host 192.0.2.0/24"),
-				Flags: changeFlags(ruleFlags()...), Action: output.Listing(s, changed, aclCreate),
+				Flags:  changeFlags(append(ruleFlags(), admin.LockoutFlag())...),
+				Action: output.Listing(s, changed, aclCreate),
 			}),
 			cmdline.Reports.Command(&cli.Command{
 				Name: "list", Usage: "list ACLs",
@@ -65,7 +66,7 @@ func ACLCommand(s *ui.Session) *cli.Command {
 					"must match exactly: --topic orders does not select the prefixed or wildcard ACLs that also "+
 					"apply to that topic.",
 					"kctl acl delete --allow app --op write --topic 'a*' --dry-run", "kctl acl delete --principal app --yes"),
-				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag())...),
+				Flags:  changeFlags(append(ruleFlags(), ifExistsFlag(), admin.LockoutFlag())...),
 				Action: output.Listing(s, changed, aclDelete),
 			}),
 		},
@@ -204,7 +205,11 @@ func aclDelete(s *ui.Session, c *cli.Context) ([]aclRow, error) {
 // changeACLs creates or deletes bindings.
 func changeACLs(l *admin.Client, c *cli.Context, bindings []acl.Binding, create bool) ([]aclRow, error) {
 	outcomes := make([]error, len(bindings))
-	status, err := l.Run(c, l.ACLChange(bindings, create, outcomes))
+	change := ops.AccessChange{Remove: bindings}
+	if create {
+		change = ops.AccessChange{Add: bindings}
+	}
+	status, err := l.RunAccessChange(c, l.ACLChange(bindings, create, outcomes), change)
 	rows := aclRows(bindings, status)
 	for i := range rows {
 		rows[i].status = exit.Outcome(outcomes[i], status)

@@ -3,7 +3,7 @@ package securitycmd
 import (
 	"github.com/urfave/cli/v2"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/aclrules"
+	"github.com/karstlog/karst/ops/aclrules"
 )
 
 func ruleFlags() []cli.Flag {

@@ -57,7 +57,7 @@ func TestRulesThatWouldNeverMatchAreRefused(t *testing.T) {
 		"acl create --allow app --role reader --topic t":         "unknown role",
 		"acl create --allow app --op write --group g":            "none of the specified operations applies",
 		"acl create --allow app --op read --topic a*b":           "only allowed at the end",
-		"acl create --deny Group:a,Group:b --op read --topic t":  "repeat the flag",
+		"acl create --deny Group:a,Group:b --op read --topic t":  "specify each principal",
 		"acl create --allow app* --op read --topic t":            "specify a complete user name",
 		"acl create --allow app --op read --topic t --host web1": "web1",
 	})

@@ -13,7 +13,6 @@ import (
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 	"github.com/karstlog/karst/cmd/kctl/internal/ui"
-	"github.com/karstlog/karst/cmd/kctl/internal/units"
 	"github.com/karstlog/karst/ops"
 )
 
@@ -70,10 +69,8 @@ func parseEntity(c *cli.Context, required bool) (ops.QuotaEntity, error) {
 			return nil, exit.Usagef("specify either a single --%s or --default-%[1]s", t)
 		case isDefault:
 			e[t] = nil
-		case len(names) == 1 && t == "user":
-			e[t] = new(strings.TrimPrefix(names[0], "User:"))
 		case len(names) == 1:
-			e[t] = &names[0]
+			e.Set(t, names[0])
 		}
 	}
 	if required && len(e) == 0 {
@@ -99,7 +96,8 @@ func quotaColumns() []output.Column[quotaRow] {
 		{
 			Key: "limit", Right: true, Doc: "the limit in bytes, partitions or connections per second; for a request " +
 				"quota, in percent of one CPU core",
-			Value: func(r quotaRow) any { return r.limit }, Text: func(r quotaRow) string { return units.FormatQuota(r.key, r.limit) },
+			Value: func(r quotaRow) any { return r.limit },
+			Text:  func(r quotaRow) string { return ops.FormatQuota(r.key, r.limit) },
 		},
 	}
 }
@@ -136,9 +134,9 @@ func quotaSet(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	limits := map[string]float64{}
 	for _, arg := range c.Args().Slice() {
 		name, text, _ := strings.Cut(arg, "=")
-		key, err := units.QuotaKey(name)
+		key, err := ops.QuotaKey(name)
 		if err == nil {
-			limits[key], err = units.ParseQuota(key, text)
+			limits[key], err = ops.ParseQuota(key, text)
 		}
 		if err != nil {
 			return nil, err
@@ -161,7 +159,7 @@ func quotaDelete(s *ui.Session, c *cli.Context) ([]quotaRow, error) {
 	}
 	keys := c.Args().Slice()
 	for i, name := range keys {
-		if keys[i], err = units.QuotaKey(name); err != nil {
+		if keys[i], err = ops.QuotaKey(name); err != nil {
 			return nil, err
 		}
 	}

@@ -1,6 +1,7 @@
 package securitycmd
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"fmt"
@@ -37,6 +38,8 @@ func UserCommand(s *ui.Session) *cli.Command {
 				Description: cmdline.Describe("Creates a user whose password works with SCRAM-SHA-256, SCRAM-SHA-512 "+
 					"and, on Karst, PLAIN. Without --password-file or --generate, the command prompts for the "+
 					"password.\n\n"+
+					"If ACLs already exist for the name, the command lists them. On a terminal, it then asks for "+
+					"confirmation.\n\n"+
 					"With --data, no running broker is required. The user is created the next time the broker "+
 					"starts, unless a user with that name already exists.",
 					"kctl user create app --generate",
@@ -74,7 +77,7 @@ func UserCommand(s *ui.Session) *cli.Command {
 					"or a new OAuth token.\n\n"+
 					"The exit status is 6 if a broker is unreachable.",
 					"kctl user delete app", "kctl user delete app --if-exists --yes"),
-				Flags: changeFlags(ifExistsFlag()), Action: output.Listing(s, changed, userDelete),
+				Flags: changeFlags(ifExistsFlag(), admin.LockoutFlag()), Action: output.Listing(s, changed, userDelete),
 			}),
 			revokeCommand(s),
 		},
@@ -166,7 +169,7 @@ func userCreate(s *ui.Session, c *cli.Context) ([]userRow, error) {
 
 func createOffline(s *ui.Session, c *cli.Context) ([]userRow, error) {
 	name, err := userName(c)
-	if err != nil {
+	if err = cmp.Or(err, ops.CheckNewUser(name)); err != nil {
 		return nil, err
 	}
 	files := ops.Client{Where: c.String("data")}
@@ -248,7 +251,7 @@ func userDelete(s *ui.Session, c *cli.Context) ([]userRow, error) {
 		if err != nil {
 			return nil, unlessAbsent(c, err)
 		}
-		u.status, err = l.Run(c, ch)
+		u.status, err = l.RunAccessChange(c, ch, ops.AccessChange{DeletedUsers: []string{u.name}})
 		return revokedRows(u, answer), err
 	})
 }

@@ -1,9 +1,8 @@
-// Package units parses and formats sizes, durations, times and rates.
+// Package units parses and formats sizes, durations and times.
 package units
 
 import (
 	"math"
-	"strconv"
 	"strings"
 	"time"
 
@@ -19,15 +18,6 @@ func ParseSize(s string) (int64, error) {
 		return 0, exit.Usagef("invalid size %q: expected a value such as 100, 64KiB or 1.5GiB", s)
 	}
 	return n, nil
-}
-
-// splitNumber cuts off the digits and the point at the beginning.
-func splitNumber(s string) (number, rest string) {
-	i := 0
-	for i < len(s) && (s[i] >= '0' && s[i] <= '9' || s[i] == '.') {
-		i++
-	}
-	return s[:i], s[i:]
 }
 
 // ParseDuration is timetext.Duration with a usage error.
@@ -62,31 +52,6 @@ func ParseTime(s string, now time.Time) (time.Time, error) {
 func Millis(n int) time.Duration {
 	const most = math.MaxInt64 / int64(time.Millisecond)
 	return time.Duration(max(-most, min(int64(n), most))) * time.Millisecond
-}
-
-// Rate is a limit in records or in bytes; zero is none.
-type Rate struct{ RecordsPerSecond, BytesPerSecond float64 }
-
-// ParseRate reads "100/s", "600/m", "10MiB/s" or "max".
-func ParseRate(s string) (Rate, error) {
-	if s == "" || s == "max" {
-		return Rate{}, nil
-	}
-	amount, per, ok := strings.Cut(s, "/")
-	seconds := map[string]float64{"s": 1, "m": 60, "h": 3600}[per]
-	number, unit := splitNumber(amount)
-	n, err := strconv.ParseFloat(number, 64)
-	if !ok || seconds == 0 || err != nil || n <= 0 {
-		return Rate{}, exit.Usagef("invalid rate %q: expected a value such as 100/s, 10MiB/s or max", s)
-	}
-	if unit == "" {
-		return Rate{RecordsPerSecond: n / seconds}, nil
-	}
-	size, err := ParseSize(amount)
-	if err != nil {
-		return Rate{}, exit.Usagef("invalid rate %q: expected a value such as 100/s, 10MiB/s or max", s)
-	}
-	return Rate{BytesPerSecond: float64(size) / seconds}, nil
 }
 
 // FormatSize writes bytes for people: "18 B", "1.2 GiB".

@@ -55,21 +55,6 @@ func TestTimesAreAbsoluteOrAgo(t *testing.T) {
 	}
 }
 
-func TestRates(t *testing.T) {
-	for in, want := range map[string]Rate{
-		"": {}, "max": {}, "100/s": {RecordsPerSecond: 100}, "600/m": {RecordsPerSecond: 10}, "10MiB/s": {BytesPerSecond: 10 << 20},
-	} {
-		if got, err := ParseRate(in); err != nil || got != want {
-			t.Errorf("parseRate(%q) = %+v, %v", in, got, err)
-		}
-	}
-	for _, in := range []string{"100", "x/s", "0/s", "100/y"} {
-		if got, err := ParseRate(in); err == nil {
-			t.Errorf("parseRate(%q) = %+v", in, got)
-		}
-	}
-}
-
 func TestNumbersForPeople(t *testing.T) {
 	var got []string
 	for _, n := range []int64{0, 1023, 1024, 1536, 1 << 20, 110 << 20, math.MaxInt64} {

@@ -1,4 +1,4 @@
-package units
+package ops
 
 import (
 	"cmp"
@@ -8,7 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops/fault"
 )
 
 // quotaKeys maps the short names to Kafka's.
@@ -24,7 +25,7 @@ func QuotaKey(name string) (string, error) {
 			return key, nil
 		}
 	}
-	return "", exit.Usagef("unknown quota %q; expected one of %s",
+	return "", fault.Invalidf("unknown quota %q; expected one of %s",
 		name, strings.Join(slices.Sorted(maps.Keys(quotaKeys)), ", "))
 }
 
@@ -42,7 +43,7 @@ func ParseQuota(key, text string) (float64, error) {
 		limit = math.Round(cmp.Or(rate.BytesPerSecond, limit))
 	}
 	if err != nil || limit <= 0 {
-		return 0, exit.Usagef("%s=%s: expected a limit greater than 0, such as %s", key, text, FormatQuota(key, 100))
+		return 0, fault.Invalidf("%s=%s: expected a limit greater than 0, such as %s", key, text, FormatQuota(key, 100))
 	}
 	return limit, nil
 }
@@ -51,7 +52,7 @@ func ParseQuota(key, text string) (float64, error) {
 func FormatQuota(key string, limit float64) string {
 	switch {
 	case isByteRate(key) && limit < math.MaxInt64:
-		return FormatSize(int64(limit)) + "/s"
+		return humanize.Size(int64(limit)) + "/s"
 	case key == quotaKeys["request"]:
 		return fmt.Sprint(limit, "%")
 	}

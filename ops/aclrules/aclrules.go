@@ -1,5 +1,5 @@
-// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl`, `kctl apply`
-// and kafka-acls.
+// Package aclrules reads the principals, operations and roles of ACLs, for `kctl acl`, `kctl apply`,
+// kafka-acls and the console.
 package aclrules
 
 import (
@@ -8,8 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -66,7 +66,7 @@ func ParseEnum[T interface {
 		}
 		names = append(names, v.String())
 	}
-	return 0, exit.Usagef("unknown %s %q; expected one of %s", what, text, strings.Join(names, ", "))
+	return 0, fault.Invalidf("unknown %s %q; expected one of %s", what, text, strings.Join(names, ", "))
 }
 
 // ParseOperations reads the names of operations.

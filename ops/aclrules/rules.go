@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/internal/pattern"
 	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
 	"github.com/karstlog/karst/security/acl"
 )
 
@@ -21,7 +21,7 @@ var ResourceFlags = map[string]acl.ResourceType{
 	"topic": acl.Topic, "group": acl.Group, "txn-id": acl.TransactionalID, "token": acl.DelegationToken, "token-owner": acl.User,
 }
 
-// Rules holds the flags of `kctl acl`, or the fields of a manifest that have their names. They
+// Rules holds the flags of `kctl acl`, or the corresponding fields of a manifest or a form. They
 // describe the bindings to create, or select existing ones.
 type Rules struct {
 	allow, deny, either []string // principals
@@ -60,7 +60,7 @@ func Parse(given func(flag string) []string, is Switches) (r Rules, err error) {
 	}
 	for _, role := range r.roles {
 		if ops.Roles[role] == nil {
-			return r, exit.Usagef("unknown role %q; expected producer, consumer or admin", role)
+			return r, fault.Invalidf("unknown role %q; expected producer, consumer or admin", role)
 		}
 	}
 	for flag, t := range ResourceFlags {
@@ -137,11 +137,11 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	}
 	switch {
 	case !r.NamesPrincipal():
-		return nil, exit.Usagef("missing --allow or --deny")
+		return nil, fault.Invalidf("missing --allow or --deny")
 	case len(r.operations)+len(r.roles) == 0:
-		return nil, exit.Usagef("missing --op or --role")
+		return nil, fault.Invalidf("missing --op or --role")
 	case len(r.Resources) == 0:
-		return nil, exit.Usagef("missing a resource: --topic, --group, --txn-id, --cluster, --token or --token-owner")
+		return nil, fault.Invalidf("missing a resource: --topic, --group, --txn-id, --cluster, --token or --token-owner")
 	}
 	set := ops.ACLs{}
 	for _, x := range r.Resources {
@@ -149,7 +149,7 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 			return !r.exact && !slices.Contains(Operations[x.Type], op)
 		})
 		if len(fitting) == 0 {
-			return nil, exit.Usagef("none of the specified operations applies to %s %s; valid operations are %v",
+			return nil, fault.Invalidf("none of the specified operations applies to %s %s; valid operations are %v",
 				x.Type, x.Name, Operations[x.Type])
 		}
 		x.Bind(set, acl.Allow, slices.Concat(r.allow, r.either), r.hosts, fitting)
@@ -158,12 +158,12 @@ func (r Rules) Bindings() ([]acl.Binding, error) {
 	all := set.Sorted()
 	for _, op := range r.operations {
 		if !slices.ContainsFunc(all, func(b acl.Binding) bool { return b.Operation == op }) {
-			return nil, exit.Usagef("operation %s does not apply to any of the specified resources", op)
+			return nil, fault.Invalidf("operation %s does not apply to any of the specified resources", op)
 		}
 	}
 	for _, b := range all {
 		if err := cmp.Or(b.Check(), r.checkEffective(b)); err != nil {
-			return nil, exit.Usagef("%s", err)
+			return nil, fault.Invalidf("%s", err)
 		}
 	}
 	return all, nil
@@ -181,8 +181,8 @@ func (r Rules) checkEffective(b acl.Binding) error {
 		b.Principal != acl.Everyone && b.Principal != acl.AnyGroup && strings.HasSuffix(b.Principal, acl.Wildcard):
 		return fmt.Errorf("invalid principal %q: specify a complete user name, or * for all users", b.Principal)
 	case listOfPrincipals().MatchString(b.Principal):
-		return fmt.Errorf("principal %q looks like a list and would not match any user; repeat the flag for each "+
-			"principal", b.Principal)
+		return fmt.Errorf("principal %q looks like a list and would not match any user; specify each principal "+
+			"separately", b.Principal)
 	}
 	return nil
 }

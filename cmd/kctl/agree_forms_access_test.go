@@ -1,0 +1,114 @@
+package main
+
+// accessCases give awkward input to the forms for users, ACLs, quotas, drains, reassignments and
+// backups. They continue formCases.
+func accessCases() []formCase {
+	const (
+		acls   = "acl list --principal @ --principal @-app -o csv"
+		quotas = "quota list --user @ -o json"
+		moves  = "partition reassign --status @-moved -o go={{.to}},{{.throttle}},{{.stalled}}"
+		read   = "operation=READ&type=TOPIC&principal="
+	)
+	return []formCase{
+		{
+			form: "Add ACL", page: "/acls", fields: read + "@&resource=shop-*",
+			line:  "acl create --allow @ --op read --topic shop-*",
+			shows: acls, stored: "User:@,Allow,Read,Topic,shop-,PREFIXED",
+		},
+		{
+			form: "Add ACL", page: "/acls", fields: read + "user:@&resource=pay-*&pattern=PREFIXED",
+			line: "acl create --allow user:@ --op read --topic pay-* --prefix", shows: acls, stored: ",pay-,PREFIXED",
+		},
+		{
+			form: "Add ACL", page: "/acls", fields: read + "+@+&resource=a,+b&host=10.0.0.0/8",
+			line: "acl create --allow @ --op read --topic a,b --host 10.0.0.0/8", shows: acls, stored: ",b,LITERAL,10",
+		},
+		{
+			form: "Add ACL", page: "/acls", fields: read + "@&resource=*-orders",
+			line: "acl create --allow @ --op read --topic *-orders", want: "only allowed at the end", refused: true,
+		},
+		{
+			form: "Add ACL", page: "/acls", fields: read + "@&resource=t&host=laptop",
+			line: "acl create --allow @ --op read --topic t --host laptop", want: "host names", refused: true,
+		},
+		{
+			form: "Add ACL", page: "/acls", fields: "principal=@&operation=WRITE&type=GROUP&resource=g",
+			line: "acl create --allow @ --op write --group g", want: "none of the specified operations", refused: true,
+		},
+		{
+			form: "Remove ACL", page: "/acls", fields: read + "@&resource=a,b,pay-*&host=&pattern=LITERAL&exact=",
+			line: "acl delete --allow @ --op read --topic a,b,pay-*", want: "pay-", word: "delete",
+			shows: acls, stored: `^.*\n.*,shop-,.*\n$`,
+		},
+		{
+			form: "Add user", page: "/users", fields: "user=User:*", line: "user create User:* --generate",
+			want: `cannot be named \*`, refused: true,
+		},
+		{
+			form: "Set password", page: "/users", fields: "user=@&password=p", line: "user set-password @ --generate",
+			want: "no user @", refused: true,
+		},
+		{
+			form: "Add user", page: "/users", fields: "user=@&role=none yet", line: "user create @ --generate",
+			want: "will inherit the existing ACL .*shop-", word: "@",
+			shows: "user set-password @ --generate --dry-run -o csv", stored: "SCRAM-SHA-512",
+		},
+		{
+			form: "Add user", page: "/users", fields: "user=@-app&role=producer and consumer&topic=x,+y-*&group=g*",
+			line:  "acl create --allow @-app --role producer,consumer --topic x,y-* --group g*",
+			shows: acls, stored: ",Group,g,PREFIXED",
+		},
+		{
+			form: "Set quota", page: "/quotas", fields: "type=user&entity=User:@&quota=producer_byte_rate&value=0.5MiB/s",
+			line: "quota set --user User:@ produce=0.5MiB/s", shows: quotas, stored: "524288",
+		},
+		{
+			form: "Set quota", page: "/quotas", fields: "type=user&entity=+@&quota=request_percentage&value=50%25",
+			line: "quota set --user @ request=50%", shows: quotas, stored: "request_percentage",
+		},
+		{
+			form: "Set quota", page: "/quotas", fields: "type=user&entity=@&quota=request_percentage&value=NaN",
+			line: "quota set --user @ request=NaN", want: "greater than 0", refused: true,
+		},
+		{
+			form: "Start restore", page: "/backups/restore?topic=+@&partial=1", line: "backup restore --topic @ --partial",
+			shows: "consume @ --start start --exit -f %o,", stored: "4,",
+		},
+		{
+			form: "Drain", page: "/broker?id=3", before: "partition reassign @-moved --to 3 -r 1 --yes --wait",
+			line: "broker drain 3 --no-wait", want: "has the only replica of @",
+			shows: "broker list 3 -o go={{.state}}", stored: "draining",
+		},
+		{
+			form: "Undrain", page: "/broker?id=3", line: "broker drain 3 --undo",
+			shows: "broker list 3 -o go={{.state}}", stored: "alive",
+		},
+		{
+			form: "Set throttle", page: "/moves", fields: "rate=1MiB/s", line: "partition reassign --throttle 1MiB/s --yes",
+			want: "no reassignment is copying data", refused: true,
+		},
+		{ // A move to a draining broker keeps running.
+			form: "Move partition", page: "/moves", fields: "topic=@-moved&partition=0&brokers=3,+2&throttle=0.5MiB",
+			before: "broker drain 2 --no-wait", line: "partition reassign --throttle 0.5MiB --yes --file <3,2",
+			shows: moves, stored: `\[3 2\],524288,broker 2 is draining`,
+		},
+		{
+			form: "Set throttle", page: "/moves", fields: "rate=0.5", before: "partition reassign --throttle 8KiB --yes",
+			line: "partition reassign --throttle 0.5 --yes", want: "invalid throttle", refused: true,
+			shows: moves, stored: ",8192,",
+		},
+		{
+			form: "Set throttle", page: "/moves", fields: "rate=+0.75MiB/s",
+			line: "partition reassign --throttle 0.75MiB/s --yes", shows: moves, stored: ",786432,",
+		},
+		{
+			form: "Remove throttle", page: "/moves", line: "partition reassign --throttle none --yes",
+			shows: moves, stored: ",0,",
+		},
+		{
+			form: "Cancel move", page: "/moves", fields: "topic=+@-moved&partition=0",
+			line:  "partition reassign --cancel @-moved:0 --yes",
+			shows: "partition list @-moved -o go={{.replicas}}", stored: `^\[3\]`,
+		},
+	}
+}

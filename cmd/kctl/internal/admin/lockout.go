@@ -1,0 +1,45 @@
+package admin
+
+import (
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/exit"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/protocol/private"
+	"github.com/karstlog/karst/security/dial"
+)
+
+// LockoutFlag is for a command that calls RunAccessChange.
+func LockoutFlag() cli.Flag {
+	return &cli.BoolFlag{Name: "allow-lockout", Usage: "with --yes, proceed even if no administrator would remain"}
+}
+
+// RunAccessChange is Run for a change of users or ACLs. If the change removes the last administrator,
+// --yes is not enough, because it does not show that the user knows of the lockout.
+func (l *Client) RunAccessChange(c *cli.Context, ch ops.Change, change ops.AccessChange) (string, error) {
+	ctx, cancel := l.WithTimeout(c)
+	defer cancel()
+	lockout := l.ConfirmLockout(ctx, &ch, change, l.ConfiguredCaller)
+	if lockout != "" && cmdline.IsUnattended(l.Session, c) && !c.Bool("allow-lockout") {
+		return ops.Failed, &exit.Error{
+			Status: exit.Precondition, Text: lockout, Err: ops.ErrNotAgreed,
+			Advice: "first add another administrator with `kctl acl create --allow NAME --role admin`, or add " +
+				"--allow-lockout --yes",
+		}
+	}
+	return l.Run(c, ch)
+}
+
+// ConfiguredCaller returns the SASL user of the client's own settings. It is for brokers without an
+// authorizer, which do not report who the caller is. It returns nil for a delegation token, whose
+// owner is unknown.
+func (l *Client) ConfiguredCaller() *private.Asker {
+	settings, err := l.Props.Plain()
+	if err != nil || strings.EqualFold(settings[dial.TokenAuth], "true") {
+		return nil
+	}
+	return &private.Asker{Principal: "User:" + settings[dial.Username]}
+}

@@ -1,0 +1,294 @@
+package partitionops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/health"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// Progress is the state of a running move. A negative number is unknown.
+type Progress struct {
+	Bytes, Copied int64 // over all new replicas
+	Rate          int64 // measured, in bytes per second
+	Throttle      int64 // see ThrottleText
+	LeftMs        int64
+	Stalled       string // why the move cannot finish, or empty
+}
+
+// UnknownProgress is the progress of a move that was not measured.
+var UnknownProgress = Progress{Bytes: -1, Copied: -1, Rate: -1, Throttle: -1, LeftMs: -1}
+
+// RateText describes the rate. Until it is measured, the throttle is the best that can be said.
+func (p Progress) RateText() string {
+	switch {
+	case p.Rate >= 0:
+		return humanize.Size(p.Rate) + "/s"
+	case p.Throttle > 0 && p.Stalled == "":
+		return "up to " + ThrottleText(p.Throttle)
+	}
+	return "unknown"
+}
+
+// conditions has what decides whether moves can proceed, and how fast.
+type conditions struct {
+	rows              map[ops.TopicPartition]PartitionRow
+	live              []int32 // nil if unknown
+	away              []int32 // fenced or draining
+	ownThrottlesKnown bool
+	throttles         map[ops.TopicPartition]int64
+}
+
+// readConditions leaves out what the brokers do not report.
+func readConditions(ctx context.Context, c ops.Client, moves []ReplicaMove) (now conditions) {
+	topics, _ := c.Topics(ctx, nil, true)
+	now.rows = RowsByPlace(PartitionsIn(topics))
+	now.live, _ = c.Brokers(ctx)
+	inputs, err := ops.DescribeBalance(ctx, c, private.BalanceRequest{Inputs: true})
+	for _, b := range inputs.Away {
+		now.away = append(now.away, b.ID)
+	}
+	now.ownThrottlesKnown = err == nil || errors.Is(err, ops.ErrNoBalancer)
+	now.throttles = throttlesInEffect(ctx, c, moves, inputs.Throttles, now)
+	return now
+}
+
+// obstacle says why a move cannot finish, or is empty.
+func (now conditions) obstacle(m ReplicaMove) string {
+	if r, listed := now.rows[m.TopicPartition]; listed && r.Leader < 0 {
+		return "the partition has no leader to copy from"
+	}
+	for _, id := range m.Moved() {
+		if now.live != nil && !slices.Contains(now.live, id) {
+			return health.BrokerSubject(id) + " is down"
+		} else if slices.Contains(now.away, id) {
+			return health.BrokerSubject(id) + " is draining, so it cannot join the ISR"
+		}
+	}
+	return ""
+}
+
+// warnOfAbsentTargets warns of the moves to brokers that are down. The controller accepts such a move,
+// as Kafka's does.
+func warnOfAbsentTargets(ctx context.Context, c ops.Client, moves []ReplicaMove) {
+	live, err := c.Brokers(ctx)
+	if err != nil {
+		return // the move itself reports a cluster that does not answer
+	}
+	blocked := map[int32]int{}
+	for _, m := range moves {
+		for _, id := range Without(m.Moved(), live) {
+			blocked[id]++
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(blocked)) {
+		c.Warn("broker %d is down, so the reassignment of %s to it cannot finish until it is back", id,
+			humanize.Count(blocked[id], "partition"))
+	}
+}
+
+const (
+	// MinWindow is the shortest time over which a rate is measured.
+	MinWindow = time.Second
+	// rateWindow is the time over which a rate is averaged, once a move has been observed for so long.
+	rateWindow = 15 * time.Second
+	// stalledAfter is how long a move may copy nothing before it counts as stalled.
+	stalledAfter = 30 * time.Second
+	// forgetAfter is how long a Meter keeps the samples of a move that nobody has asked about.
+	forgetAfter = 2 * time.Minute
+	// fetchBytes is the default of replica.fetch.max.bytes.
+	fetchBytes = 1 << 20
+)
+
+// Meter measures running moves. Brokers report only sizes, so a rate takes two calls of Measure. The
+// zero value is ready, and is safe for concurrent use.
+type Meter struct {
+	mu     sync.Mutex
+	tracks map[ops.TopicPartition]*track
+}
+
+// track has the samples of one move at one throttle, the oldest first.
+type track struct {
+	to       []int32
+	throttle int64
+	samples  []sample
+	grown    time.Time // when the new replicas were last seen to grow, or were first seen
+}
+
+type sample struct {
+	at           time.Time
+	copied, left int64
+}
+
+// Measure returns the progress of running moves.
+func (m *Meter) Measure(ctx context.Context, c ops.Client, moves []ReplicaMove) map[ops.TopicPartition]Progress {
+	if len(moves) == 0 {
+		return nil
+	}
+	now, set := readConditions(ctx, c, moves), kadm.TopicsSet{}
+	for _, move := range moves {
+		set.Add(move.Topic, move.Partition)
+	}
+	at := time.Now() // a broker that does not answer delays only the result
+	return m.record(moves, now, replicaSizes(ctx, c, set), at)
+}
+
+func (m *Meter) record(moves []ReplicaMove, now conditions, sizes map[ReplicaPlace]int64, at time.Time,
+) map[ops.TopicPartition]Progress {
+	all := map[ops.TopicPartition]Progress{}
+	// The throttled moves of a broker share its throttle, in each direction.
+	type direction struct {
+		broker   int32
+		incoming bool
+	}
+	type load struct{ left, burst int64 }
+	loads := map[direction]load{}
+	directions := func(move ReplicaMove) []direction {
+		used := []direction{{now.rows[move.TopicPartition].Leader, false}}
+		for _, id := range move.Moved() {
+			used = append(used, direction{id, true})
+		}
+		return used
+	}
+	for _, move := range moves {
+		p := UnknownProgress
+		p.Bytes, p.Copied = copiedBytes(move, sizes)
+		p.Throttle, p.Stalled = now.throttles[move.TopicPartition], now.obstacle(move)
+		all[move.TopicPartition] = p
+		if p.Throttle <= 0 || p.Copied < 0 {
+			continue
+		}
+		for _, d := range directions(move) {
+			replicas := int64(1)
+			if d.incoming {
+				replicas = int64(len(move.Moved()))
+			}
+			loads[d] = load{loads[d].left + (p.Bytes-p.Copied)/replicas, loads[d].burst + min(p.Bytes/replicas, fetchBytes)}
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	maps.DeleteFunc(m.tracks, func(_ ops.TopicPartition, t *track) bool { return at.Sub(t.last().at) > forgetAfter })
+	for _, move := range moves {
+		p := all[move.TopicPartition]
+		if p.Copied < 0 {
+			continue
+		}
+		// A throttled replica fetches a burst, and then pauses until the throttle has covered it. A
+		// measurement that is shorter than that cycle would show only the burst or only the pause.
+		var cycle time.Duration
+		for _, d := range directions(move) {
+			if p.Throttle > 0 {
+				cycle = max(cycle, time.Duration(millisAt(loads[d].burst, float64(p.Throttle)))*time.Millisecond)
+				p.LeftMs = max(p.LeftMs, millisAt(loads[d].left, float64(p.Throttle)))
+			}
+		}
+		all[move.TopicPartition] = m.trackOf(move, p, at).measure(p, cycle, at)
+	}
+	return all
+}
+
+// copiedBytes returns the size of a move's new replicas when they are complete, and their current
+// size.
+func copiedBytes(m ReplicaMove, sizes map[ReplicaPlace]int64) (bytes, copied int64) {
+	whole := int64(-1)
+	for _, id := range m.From {
+		if size, known := sizes[ReplicaPlace{m.TopicPartition, id}]; known {
+			whole = max(whole, size)
+		}
+	}
+	if whole < 0 {
+		return -1, -1
+	}
+	bytes = whole * int64(len(m.Moved()))
+	for _, id := range m.Moved() {
+		size, known := sizes[ReplicaPlace{m.TopicPartition, id}]
+		if !known {
+			return bytes, -1
+		}
+		copied += min(size, whole)
+	}
+	return bytes, copied
+}
+
+// trackOf returns the track of a move. It starts a new one if the old samples no longer apply.
+func (m *Meter) trackOf(move ReplicaMove, p Progress, at time.Time) *track {
+	t := m.tracks[move.TopicPartition]
+	if t != nil && slices.Equal(t.to, move.To) && max(0, t.throttle) == max(0, p.Throttle) &&
+		t.last().copied <= p.Copied {
+		return t
+	}
+	if m.tracks == nil {
+		m.tracks = map[ops.TopicPartition]*track{}
+	}
+	t = &track{move.To, p.Throttle, []sample{{at, p.Copied, p.Bytes - p.Copied}}, at}
+	m.tracks[move.TopicPartition] = t
+	return t
+}
+
+func (t *track) last() sample { return t.samples[len(t.samples)-1] }
+
+// measure adds a sample, and completes p with what the samples show.
+func (t *track) measure(p Progress, cycle time.Duration, at time.Time) Progress {
+	current := sample{at, p.Copied, p.Bytes - p.Copied}
+	if current.copied > t.last().copied {
+		t.grown = at
+	}
+	if at.Sub(t.last().at) >= MinWindow {
+		t.samples = append(t.samples, current)
+	}
+	for len(t.samples) > 1 && at.Sub(t.samples[1].at) >= max(rateWindow, 4*cycle) {
+		t.samples = t.samples[1:]
+	}
+	if first, window := t.samples[0], at.Sub(t.samples[0].at); window >= max(MinWindow, 2*cycle) {
+		p.Rate = int64(float64(current.copied-first.copied) / window.Seconds())
+		// Producers extend the log meanwhile, so the time left depends on how fast the rest shrinks.
+		p.LeftMs = millisAt(current.left, float64(first.left-current.left)/window.Seconds())
+	}
+	if idle := at.Sub(t.grown); p.Stalled == "" && idle >= max(stalledAfter, 3*cycle) {
+		p.Stalled = fmt.Sprintf("nothing was copied for %s", humanize.Duration(idle.Truncate(time.Second)))
+	}
+	if p.Stalled != "" {
+		p.LeftMs = -1
+	}
+	return p
+}
+
+// millisAt returns how long some bytes take at a rate, or -1 if they never finish.
+func millisAt(bytes int64, bytesPerSecond float64) int64 {
+	const year = 365 * 24 * 3600e3
+	if bytesPerSecond <= 0 {
+		return -1
+	}
+	return int64(min(year, 1000*float64(bytes)/bytesPerSecond))
+}
+
+// Total sums up the progress of moves. Its Throttle is the lowest of theirs.
+func Total(moves map[ops.TopicPartition]Progress) (sum Progress) {
+	combine := func(a, b, known int64) int64 {
+		if a < 0 || b < 0 {
+			return -1
+		}
+		return known
+	}
+	for _, p := range moves {
+		sum.Bytes = combine(sum.Bytes, p.Bytes, sum.Bytes+p.Bytes)
+		sum.Copied = combine(sum.Copied, p.Copied, sum.Copied+p.Copied)
+		sum.Rate = combine(sum.Rate, p.Rate, sum.Rate+p.Rate)
+		sum.LeftMs = combine(sum.LeftMs, p.LeftMs, max(sum.LeftMs, p.LeftMs))
+		if p.Throttle > 0 && (sum.Throttle <= 0 || p.Throttle < sum.Throttle) || sum.Throttle == 0 {
+			sum.Throttle = p.Throttle
+		}
+	}
+	return sum
+}

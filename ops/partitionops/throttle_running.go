@@ -1,0 +1,131 @@
+package partitionops
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/ops"
+	"github.com/karstlog/karst/ops/fault"
+	"github.com/karstlog/karst/protocol/private"
+)
+
+// unlimited is the rate that does not throttle, as in Kafka's settings. It also lifts the throttle of
+// a running move, because a move that is repeated without a throttle keeps the one that it has.
+const unlimited = math.MaxInt64
+
+// ThrottleText describes a throttle in bytes per second. 0 is none, and a negative one is unknown.
+func ThrottleText(throttle int64) string {
+	switch {
+	case throttle < 0:
+		return "unknown"
+	case throttle == 0:
+		return "none"
+	}
+	return humanize.Size(throttle) + "/s"
+}
+
+// ThrottleChange returns the running moves that copy data, and the change that gives them another
+// throttle. The throttle 0 removes theirs. The change warns if another rate is in effect afterwards.
+func ThrottleChange(ctx context.Context, c ops.Client, throttle int64) ([]ReplicaMove, ops.Change, error) {
+	moves, err := RunningMoves(ctx, c, nil)
+	moves = slices.DeleteFunc(moves, func(m ReplicaMove) bool { return len(m.Moved()) == 0 })
+	if err == nil && len(moves) == 0 {
+		err = &fault.Error{
+			Kind: fault.Precondition, Text: "no reassignment is copying data; a throttle applies only to " +
+				"reassignments in progress, and ends with them",
+			Advice: "to start a reassignment, also specify the partitions and their target",
+		}
+	}
+	warnOfLower := func(ctx context.Context) error {
+		var lowest int64 = unlimited
+		for _, t := range readConditions(ctx, c, moves).throttles {
+			if t > 0 {
+				lowest = min(lowest, t)
+			}
+		}
+		if lowest < cmp.Or(throttle, unlimited) {
+			c.Warn("the rate is still limited to %s, by the settings %s and %s, or by the reassignment of a topic that "+
+				"you may not describe", ThrottleText(lowest), LeaderRate, FollowerRate)
+		}
+		return nil
+	}
+	return moves, ops.Change{Apply: ops.Step(func(ctx context.Context) error {
+		return StartThrottled(ctx, c, moves, cmp.Or(throttle, unlimited))
+	}).Then(c.WaitForMetadata).Then(warnOfLower)}, err
+}
+
+// ThrottleResult describes a ThrottleChange that has succeeded.
+func ThrottleResult(moves []ReplicaMove, throttle int64) string {
+	whose := "the throttle of " + humanize.Count(len(moves), "reassignment")
+	if throttle == 0 {
+		return whose + " was removed"
+	}
+	return whose + " was set to " + ThrottleText(throttle)
+}
+
+// throttlesInEffect returns the lowest throttle that applies to each move, as for ThrottleText. own
+// are the throttles that belong to running moves.
+func throttlesInEffect(ctx context.Context, c ops.Client, moves []ReplicaMove, own []private.Throttle,
+	now conditions,
+) map[ops.TopicPartition]int64 {
+	var shared int64 = unlimited
+	paced := map[ops.TopicPartition]bool{}
+	for _, t := range own {
+		shared, paced[ops.TopicPartition{Topic: t.Topic, Partition: t.Partition}] = min(shared, t.BytesPerSecond), true
+	}
+	var topics []string
+	for _, m := range moves {
+		topics = append(topics, m.Topic)
+	}
+	topics = slices.Compact(slices.Sorted(slices.Values(topics)))
+	leaders, _ := c.TopicValues(ctx, LeaderReplicas, topics...) // a missing list is unknown
+	followers, _ := c.TopicValues(ctx, FollowerReplicas, topics...)
+	settings, all := map[int32]map[string]string{}, map[ops.TopicPartition]int64{}
+	for _, m := range moves {
+		rate, unknown := int64(unlimited), !now.ownThrottlesKnown
+		if paced[m.TopicPartition] {
+			rate = shared
+		}
+		applySetting := func(lists map[string]string, broker int32, key string) {
+			list, known := lists[m.Topic]
+			unknown = unknown || !known
+			if !listsReplica(list, m.Partition, broker) || !slices.Contains(now.live, broker) {
+				return
+			}
+			if _, asked := settings[broker]; !asked {
+				settings[broker] = c.BrokerValues(ctx, broker, LeaderRate, FollowerRate)
+			}
+			unknown = unknown || settings[broker] == nil
+			if n, err := strconv.ParseInt(settings[broker][key], 10, 64); err == nil {
+				rate = min(rate, max(1, n))
+			}
+		}
+		applySetting(leaders, now.rows[m.TopicPartition].Leader, LeaderRate)
+		for _, id := range m.Moved() {
+			applySetting(followers, id, FollowerRate)
+		}
+		if rate < unlimited {
+			all[m.TopicPartition] = rate
+		} else if unknown {
+			all[m.TopicPartition] = -1
+		}
+	}
+	return all
+}
+
+// listsReplica reports whether a list of throttled replicas covers a replica.
+func listsReplica(list string, partition, broker int32) bool {
+	entry := fmt.Sprintf("%d:%d", partition, broker)
+	for item := range strings.SplitSeq(list, ",") {
+		if item = strings.TrimSpace(item); item == entry || item == allReplicas {
+			return true
+		}
+	}
+	return false
+}
