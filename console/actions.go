@@ -144,7 +144,7 @@ func (v *visit) ask(f *page.Form, losses []string, ch ops.Change) error {
 	case mistyped:
 		return invalid("Nothing was changed. Type %s to confirm.", word)
 	}
-	return refuse(http.StatusPreconditionRequired, "Nothing was changed yet. Review what will be lost, then confirm.")
+	return refuse(http.StatusPreconditionRequired, "Nothing was changed yet. Review the consequences, then confirm.")
 }
 
 // review is the button of a form that always leads to a question.
