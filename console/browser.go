@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
-	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/internal/pattern"
@@ -72,6 +71,7 @@ func newBrowser(v *visit, t *metadata.Topic) (b browser, err error) {
 		v: v, codec: newCodec(v), style: recordview.Style{As: v.param("as")},
 		Topic: records.Topic{Topic: t, Client: v.client, Only: -1, Committed: v.param("isolation") == "committed"},
 	}
+	b.Failover = &records.Failover{Lookup: func() (*metadata.Topic, bool) { return v.Image().TopicByID(t.ID) }}
 	if b.filter, err = parseFilter(v); err != nil {
 		return b, err
 	}
@@ -143,30 +143,40 @@ func (b *browser) reserveScan(bytes int) (granted int, release func(), _ error) 
 	return bytes, func() { claim.Release(); <-scans }, nil
 }
 
-func (b browser) scan(c records.Cursor, backward bool, bytes int) ([]*records.Record, records.Cursor, error) {
-	return b.scanAfter(0, c, backward, bytes)
-}
-
-// scanAfter is scan for a page that has some records already.
-func (b browser) scanAfter(have int, c records.Cursor, backward bool, bytes int,
-) ([]*records.Record, records.Cursor, error) {
-	bytes, release, err := b.reserveScan(bytes)
+// scan reads records with the browser's filter.
+func (b browser) scan(c records.Cursor, s scanLimits) ([]*records.Record, records.Cursor, error) {
+	bytes, release, err := b.reserveScan(scanBytes)
 	if err != nil {
 		return nil, c, err
 	}
 	defer release()
-	s := records.Scan{Backward: backward, Limit: page.Size - have, Bytes: bytes, Until: time.Now().Add(scanTime)}
-	if have > 0 {
-		s.Until = time.Now().Add(enoughTime)
-	}
+	return b.newScan(s, bytes).Run(b.v.ctx, c)
+}
+
+// scanLimits says in which direction a scan reads, and when it ends.
+type scanLimits struct {
+	backward bool
+	records  int
+	time     time.Duration
+	eager    bool // a search ends after enoughTime if it has found a record
+}
+
+// newScan prepares a scan with the browser's filter. The caller must have called reserveScan.
+func (b browser) newScan(l scanLimits, bytes int) records.Scan {
+	s := records.Scan{Backward: l.backward, Limit: l.records, Bytes: bytes, Until: time.Now().Add(l.time)}
 	if b.filter.IsSet() {
-		b.Wants, s.Enough = b.filter.Wants(b.v.ctx, b.codec), time.Now().Add(enoughTime)
+		if b.Wants == nil {
+			b.Wants = b.filter.Wants(b.v.ctx, b.codec)
+		}
+		if l.eager {
+			s.Enough = time.Now().Add(enoughTime)
+		}
 	}
 	if b.filter.Key != nil && !b.filter.Invert && b.codec.UnframedKey == nil {
 		b.Excludes = b.filter.Key.Excludes
 	}
 	s.Fetch = b.Fetch
-	return s.Run(b.v.ctx, c)
+	return s
 }
 
 // keyPartitions finds the partitions to which producers would have written the key that the user

@@ -145,7 +145,7 @@ func (r skipReader) next(from int64, level groupops.Isolation) (int64, error) {
 		return -1, refuse(http.StatusConflict, "The group's committed offset %d is out of range: the log start "+
 			"offset is %d. Use Reset offsets instead.", from, log.From)
 	}
-	found, rest, err := r.scan(records.Cursor{r.Only: {From: from, To: log.To}}, false, scanBytes)
+	found, rest, err := r.scan(records.Cursor{r.Only: {From: from, To: log.To}}, scanLimits{records: 1, time: scanTime})
 	switch {
 	case len(found) > 0:
 		r.found[found[0].Offset] = found[0]

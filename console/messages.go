@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
@@ -60,12 +59,17 @@ func messagesPage(v *visit, t *metadata.Topic) error {
 // search is the state and the result of reading one page of records.
 type search struct {
 	browser
-	backward bool
-	start    string          // as kctl's flags
-	cursor   records.Cursor  // what is to be read
-	place    recordops.Place // of the key that is searched for
-	found    []*records.Record
-	rest     records.Cursor
+	newestFirst bool
+	mode        string          // the parameter read
+	start       string          // the parameter at, with a relative time resolved
+	bounds      records.Cursor  // the logs as they are now
+	list        records.Cursor  // the offsets of all pages
+	cursor      records.Cursor  // what is to be read
+	place       recordops.Place // of the key that is searched for
+
+	found      []*records.Record
+	page       records.Cursor // the offsets that this page covers, in every partition of the list
+	next, prev records.Cursor
 }
 
 func (b browser) planSearch() (s *search, err error) {
@@ -76,58 +80,26 @@ func (b browser) planSearch() (s *search, err error) {
 	}
 	bounds, missing := b.Bounds(v.ctx)
 	s = &search{
-		browser: b, backward: from == "newest", start: fmt.Sprint("--tail ", page.Size), cursor: maps.Clone(bounds),
+		browser: b, newestFirst: from == "newest", mode: v.param("read"), start: v.param("at"),
+		bounds: bounds, list: maps.Clone(bounds),
 	}
-	if !s.backward {
-		if s.start, err = seek(v, b.Topic, s.cursor, from, v.param("at")); errors.As(err, new(refusal)) {
+	if !s.newestFirst && v.param("range") == "" {
+		if err = s.seek(from, v.param("at")); errors.As(err, new(refusal)) {
 			return nil, err
 		}
-		s.start, missing = "--start "+s.start, cmp.Or(missing, err)
+		missing = cmp.Or(missing, err)
 	}
 	v.warnIfIncomplete(missing)
-	if text := v.param("cursor"); text != "" {
-		if err := s.resume(text, bounds); err != nil {
+	s.cursor = maps.Clone(s.list)
+	if v.param("cursor") != "" {
+		if err := s.resume(); err != nil {
 			return nil, err
 		}
 	}
-	if b.filter.Key != nil && !b.filter.Invert && v.param("partition") == "" {
+	if b.filter.Key != nil && !b.filter.Invert && v.param("partition") == "" && s.mode != readPage {
 		s.place = b.keyPartitions(bounds)
 	}
 	return s, nil
-}
-
-// cursorTopic stands between the ranges of a cursor and its topic's id. Links that users saved from
-// earlier releases have only the ranges.
-const cursorTopic = "~"
-
-// resume continues where an earlier page has ended. bounds are the logs as they are now.
-func (s *search) resume(text string, bounds records.Cursor) error {
-	ranges, id, named := strings.Cut(text, cursorTopic)
-	if named && id != s.ID.String() {
-		return invalid("The topic was recreated after the previous page was loaded. Start again from the first page.")
-	}
-	rest, err := records.ParseCursor(ranges, len(s.Partitions))
-	if err != nil {
-		return invalid("%v", err)
-	}
-	var deleted []error
-	for _, p := range slices.Sorted(maps.Keys(rest)) {
-		r := rest[p]
-		now, known := bounds[p]
-		if known && r.To > now.To {
-			return invalid("Partition %d no longer contains offset %d. The topic may have been recreated. Start "+
-				"again from the first page.", p, r.To-1)
-		}
-		if end := min(now.From, r.To); r.From < end {
-			deleted = append(deleted,
-				fmt.Errorf("offsets %d to %d of partition %d were deleted after the previous page was loaded",
-					r.From, end-1, p))
-		}
-		rest[p] = records.Range{From: max(r.From, s.cursor[p].From), To: r.To}
-	}
-	s.v.warnIfIncomplete(errors.Join(deleted...))
-	s.cursor = rest
-	return nil
 }
 
 // run reads the page of records. A search for a key begins where producers put that key, and then
@@ -137,33 +109,32 @@ func (s *search) run() (err error) {
 		s.Direct = &records.Direct{ClientID: relay.ClientID, Dial: s.dial}
 		defer s.Direct.Close()
 	}
+	limits := scanLimits{backward: s.readsBackward(), records: page.Size, time: scanTime, eager: true}
+	if s.mode == readPage { // the limits must not end the scan sooner than they did the first time
+		limits.records, limits.time, limits.eager = 2*page.Size, 3*scanTime, false
+	}
 	first, others := maps.Clone(s.cursor), records.Cursor{}
-	for p, r := range s.cursor {
+	for p, r := range s.cursor.NonEmpty() {
 		if s.place.Partitions != nil && !slices.Contains(s.place.Partitions, p) {
 			delete(first, p)
-			if r.From < r.To {
-				others[p] = r
-			}
+			others[p] = r
 		}
 	}
-	s.found, s.rest, err = s.scan(first, s.backward, scanBytes)
-	if len(others) > 0 && len(s.found) < page.Size && (len(s.rest) == 0 || err != nil) {
-		more, rest, failure := s.scanAfter(len(s.found), others, s.backward, scanBytes)
-		s.found, others, err = s.mergeByTime(s.found, more), rest, cmp.Or(err, failure)
+	found, rest, err := s.scan(first, limits)
+	if len(others) > 0 && len(found) < page.Size && (len(rest) == 0 || err != nil) {
+		if len(found) > 0 {
+			limits.records, limits.time = page.Size-len(found), enoughTime
+		}
+		more, unread, failure := s.scan(others, limits)
+		found, others, err = append(found, more...), unread, cmp.Or(err, failure)
 	}
-	maps.Copy(s.rest, others)
+	maps.Copy(others, rest)
+	s.found = records.Merge(found, s.newestFirst)
+	s.locatePage(others)
+	if s.mode == readPage && len(others) > 0 && err == nil {
+		s.v.warnIfIncomplete(errors.New("some of its offsets were not read, and are now part of the next page"))
+	}
 	return err
-}
-
-// mergeByTime keeps the order within a and within b.
-func (s *search) mergeByTime(a, b []*records.Record) (merged []*records.Record) {
-	for len(a) > 0 && len(b) > 0 {
-		if b[0].Timestamp.Before(a[0].Timestamp) != s.backward {
-			a, b = b, a
-		}
-		merged, a = append(merged, a[0]), a[1:]
-	}
-	return slices.Concat(merged, a, b)
 }
 
 func (s *search) dial(ctx context.Context, to metadata.BrokerID) (net.Conn, error) {
@@ -174,12 +145,12 @@ func (s *search) summary() string {
 	if !s.filter.IsSet() {
 		return ""
 	}
-	all := s.cursor.Offsets()
+	all := s.list.Offsets()
 	count := page.Count
 	if s.v.Format() != "" {
 		count = func(n int64) string { return fmt.Sprint(n) }
 	}
-	text := fmt.Sprintf("Searched %s of %s offsets. Matching records: %d.", count(all-s.rest.Offsets()), count(all),
+	text := fmt.Sprintf("Searched %s of %s offsets. Matching records: %d.", count(all-s.next.Offsets()), count(all),
 		len(s.found))
 	if s.place.Why != "" {
 		text += " The search reads " + s.place.Why + "."
@@ -189,10 +160,12 @@ func (s *search) summary() string {
 
 func (s *search) show(failed bool) error {
 	v := s.v
-	v.Command = s.kctlCommand(s.start, s.wantsUncommitted())
-	if len(s.rest) > 0 {
-		v.More = v.With("cursor", s.rest.String()+cursorTopic+s.ID.String())
+	if shown := s.page.NonEmpty(); len(shown) > 0 {
+		v.Command = s.kctlCommand(rangeFlags(shown), s.wantsUncommitted())
 	}
+	latest := v.With("range", "", "cursor", "", "read", "")
+	defer s.pinAddress()()
+	v.More = s.address("", s.next)
 	if v.Format() != "" {
 		if s.filter.IsSet() {
 			v.Note(page.Info, s.summary())
@@ -201,8 +174,15 @@ func (s *search) show(failed bool) error {
 		return nil
 	}
 	l := recordview.List{
-		Records: s.lines(s.found), Summary: s.summary(), Tail: "/topic/tail?" + v.Without("cursor").Encode(),
-		JSON: v.With("format", "json"), CSV: v.With("format", "csv"), Empty: s.whyEmpty(failed),
+		Records: s.lines(s.found), Summary: s.summary(), Empty: s.whyEmpty(failed),
+		Address: v.With(), JSON: v.With("format", "json"), CSV: v.With("format", "csv"),
+		Pager: recordview.Pager{Older: s.address(readBack, s.prev), Newer: v.More},
+	}
+	if s.newestFirst {
+		l.Pager.Older, l.Pager.Newer = l.Pager.Newer, l.Pager.Older
+	}
+	if len(s.bounds.Beyond(s.list, false)) > 0 {
+		l.Latest = latest
 	}
 	l.Subjects = s.suggestSubjects(l.Records)
 	var newest []byte
@@ -219,31 +199,34 @@ func (s *search) whyEmpty(failed bool) string {
 	switch {
 	case failed:
 		return "The records could not be read."
-	case len(s.rest) > 0:
+	case s.mode == readBack && len(s.prev) > 0:
+		return "No records found yet. Continue in the same direction to search the remaining offsets."
+	case len(s.next) > 0:
 		return "No records found yet. Click Continue to search the remaining offsets."
+	case !s.newestFirst && s.list.Offsets() == 0 && len(s.prev) > 0:
+		return "The start position is after the last record. Click Older to see the records before it."
 	case s.filter.IsSet():
 		return "No matching records in the searched range."
 	}
 	return "No records."
 }
 
-// seek moves the start of each range to a position, and returns the position as kctl writes it. It removes the
-// partitions that it cannot search by time, and returns the reason along with the position.
-func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (position string, err error) {
+// seek moves the start of the list to a position. It removes the partitions that it cannot search
+// by time, and returns the reason.
+func (s *search) seek(kind, at string) (err error) {
+	v, c := s.v, s.list
 	var offset int64
 	var byTime map[int32]int64
 	switch kind {
 	case "oldest":
-		position = "start"
 	case "offset":
 		offset, err = requiredNumber[int64]("Offset", at)
-		position = fmt.Sprint(offset)
 	case "time":
 		var when time.Time
 		if when, err = v.timeParam("at"); err == nil {
-			byTime, err = t.Offsets(v.ctx, when.UnixMilli())
+			byTime, err = s.Offsets(v.ctx, when.UnixMilli())
 		}
-		position = "@" + when.UTC().Truncate(time.Millisecond).Format(time.RFC3339Nano)
+		s.start = when.Format("2006-01-02 15:04:05.999 -07:00")
 	default:
 		err = invalid("%q is not a valid position.", kind)
 	}
@@ -258,7 +241,7 @@ func seek(v *visit, t records.Topic, c records.Cursor, kind, at string) (positio
 		}
 		c[p] = records.Range{From: min(max(from, r.From), r.To), To: r.To}
 	}
-	return position, err
+	return err
 }
 
 func recordPage(v *visit, t *metadata.Topic) error {
@@ -278,9 +261,22 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if err := cmp.Or(err, badPartition, badOffset); err != nil {
 		return err
 	}
-	found, _, err := b.scan(records.Cursor{b.Only: {From: offset, To: offset + 1}}, false, scanBytes)
-	if len(found) == 0 {
-		return cmp.Or(err, refuse(http.StatusNotFound, "There is no record at offset %d.", offset))
+	bounds, err := b.Bounds(v.ctx)
+	if err != nil {
+		return err
+	}
+	log := bounds[b.Only]
+	var found []*records.Record
+	if log.From <= offset && offset < log.To {
+		found, _, err = b.scan(records.Cursor{b.Only: {From: offset, To: offset + 1}},
+			scanLimits{records: 1, time: scanTime})
+	}
+	if err == nil && v.Format() == "" {
+		pager := recordview.Pager{Older: b.neighbour(bounds, offset, true), Newer: b.neighbour(bounds, offset, false)}
+		err = pager.Add(v.Page)
+	}
+	if len(found) == 0 || err != nil {
+		return cmp.Or(err, noRecordError(b.Only, offset, log))
 	}
 	r := found[0]
 	resendForm(v, t, &r.Record)
@@ -292,7 +288,7 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	if r.State != "" {
 		v.Tile("State", badge(page.Warn, string(r.State)))
 	}
-	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1", offset), r.State != "")
+	v.Command = b.kctlCommand(fmt.Sprintf("--start %d --num 1 --partitions %d", offset, b.Only), r.State != "")
 	view := b.codec.View(v.ctx, &r.Record)
 	if v.Format() != "" {
 		b.exportRecord(view)
@@ -300,4 +296,36 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	}
 	b.style.Whole = true
 	return b.style.Record(r, view).Add(v.Page)
+}
+
+// neighbour returns the address of the record before or after an offset, or "" if there is none. If
+// the scan does not finish, it returns the address of the first offset that it has not read.
+func (b browser) neighbour(log records.Cursor, offset int64, backward bool) string {
+	passed := records.Cursor{b.Only: {From: offset, To: min(offset, log[b.Only].To) + 1}}
+	limits := scanLimits{backward: backward, records: 1, time: enoughTime}
+	found, rest, _ := b.scan(log.Beyond(passed, backward), limits) // the linked page reports a failure
+	switch {
+	case len(found) > 0:
+		offset = found[0].Offset
+	case len(rest) == 0:
+		return ""
+	case backward:
+		offset = rest[b.Only].To - 1
+	default:
+		offset = rest[b.Only].From
+	}
+	return b.v.With("offset", fmt.Sprint(offset), "resend", "")
+}
+
+func noRecordError(partition int32, offset int64, log records.Range) error {
+	reason := "The offset belongs to a transaction marker, or compaction has removed its record."
+	switch {
+	case log.From == log.To:
+		reason = fmt.Sprintf("Partition %d is empty, and its next record will have offset %d.", partition, log.To)
+	case offset >= log.To:
+		reason = fmt.Sprintf("The last offset in partition %d is %d.", partition, log.To-1)
+	case offset < log.From:
+		reason = fmt.Sprintf("The records before offset %d in partition %d have been deleted.", log.From, partition)
+	}
+	return refuse(http.StatusNotFound, "There is no record at offset %d. %s", offset, reason)
 }

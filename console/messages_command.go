@@ -2,24 +2,21 @@ package console
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"unicode"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/internal/humanize"
 )
 
 // kctlCommand returns the kctl command line that reads the records which the page shows.
-func (b browser) kctlCommand(start string, uncommitted bool) string {
-	words := []string{"kctl consume", start}
+func (b browser) kctlCommand(position string, uncommitted bool) string {
+	words := []string{"kctl consume", position}
 	if self, ok := b.v.Image().Broker(metadata.BrokerID(b.v.ID)); ok && len(self.Endpoints) > 0 {
 		words = append(words, "-b", humanize.ShellWord(address(self.Endpoints[0])))
-	}
-	if b.Only >= 0 {
-		words = append(words, fmt.Sprint("--partitions ", b.Only))
-	}
-	if b.Only < 0 && b.filter.Key != nil && b.v.param("partition") == allPartitions {
-		words = append(words, "--partitions all")
 	}
 	for _, name := range []string{"key", "text", "where"} {
 		if text := b.v.param(name); text != "" && b.filter.IsSet() {
@@ -47,6 +44,17 @@ func (b browser) kctlCommand(start string, uncommitted bool) string {
 		words = append(words, "--")
 	}
 	return strings.Join(append(words, humanize.ShellWord(b.Name)), " ")
+}
+
+// rangeFlags returns the flags with which kctl consume reads exactly the offsets of a cursor.
+func rangeFlags(c records.Cursor) string {
+	var partitions, starts, ends []string
+	for _, p := range slices.Sorted(maps.Keys(c)) {
+		partitions = append(partitions, fmt.Sprint(p))
+		starts, ends = append(starts, fmt.Sprintf("%d:%d", p, c[p].From)), append(ends, fmt.Sprintf("%d:%d", p, c[p].To))
+	}
+	return fmt.Sprintf("--partitions %s --start %s --end %s --exit",
+		strings.Join(partitions, ","), strings.Join(starts, ","), strings.Join(ends, ","))
 }
 
 // printablePattern escapes the characters of a regular expression that a terminal would act on.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
+	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/ops/recordops"
 )
 
@@ -24,15 +25,27 @@ func (b browser) exportMessages(found []*records.Record) {
 		}
 		found = slices.DeleteFunc(slices.Clone(found), func(r *records.Record) bool { return r.State != "" })
 	}
+	asHex := b.style.As == "hex"
 	var rows [][]any
 	for _, r := range found {
 		view := b.codec.View(b.v.ctx, &r.Record)
-		rows = append(rows, slices.Concat(
-			[]any{page.ID(r.Partition), page.ID(r.Offset), r.Timestamp}, exportFields(&r.Record, b.style.As == "hex"),
-			[]any{absentIfEmpty(string(r.State))}, exportDecoded(view.Key()), exportDecoded(view.Value())))
+		hexKey, hexValue := asHex || !utf8.Valid(r.Key), asHex || !utf8.Valid(r.Value)
+		row := slices.Concat([]any{
+			page.ID(r.Partition), page.ID(r.Offset), r.Timestamp, encode(r.Key, hexKey), encode(r.Value, hexValue),
+			page.Code{Export: exportedHeaders{r.Headers, asHex}},
+			encodingName(hexValue), absentIfEmpty(string(r.State)),
+		}, exportDecoded(view.Key()), exportDecoded(view.Value()), []any{encodingName(hexKey)})
+		for _, path := range b.style.Columns {
+			row = append(row, encode(recordview.ColumnText(path.In(view)), false))
+		}
+		rows = append(rows, row)
 	}
-	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, "+
-		"Key schema id, Key decoded, Key error, Value schema id, Value decoded, Value error", rows)
+	var chosen []string
+	for _, path := range b.style.Columns {
+		chosen = append(chosen, "column."+path.String())
+	}
+	b.v.Table("Messages", "Partition, Offset, Time, Key, Value, Headers, Encoding, State, Key schema id, "+
+		"Key decoded, Key error, Value schema id, Value decoded, Value error, Key encoding", rows).ExportAlso(chosen)
 }
 
 func (b browser) wantsUncommitted() bool { return b.v.param("isolation") == "uncommitted" }
@@ -70,30 +83,25 @@ func absentIfEmpty(text string) any {
 	return text
 }
 
-// exportFields returns a record's whole key, value and headers, and their encoding: hex if any of
-// them is not UTF-8.
-func exportFields(r *kgo.Record, binary bool) []any {
-	binary = binary || !utf8.Valid(r.Key) || !utf8.Valid(r.Value)
-	for _, h := range r.Headers {
-		binary = binary || !utf8.Valid(h.Value)
-	}
-	headers := exportedHeaders{pairs: [][2]any{}, raw: r.Headers}
-	for _, h := range r.Headers {
-		headers.pairs = append(headers.pairs, [2]any{h.Key, encode(h.Value, binary)})
-	}
-	return []any{encode(r.Key, binary), encode(r.Value, binary), page.Code{Export: headers}, encodingName(binary)}
-}
-
-// exportedHeaders are a record's headers. JSON has them in the row's encoding, and CSV in the form
-// that kctl produce --input csv reads.
+// exportedHeaders are a record's headers, in the form that kctl produce reads. If the user asks for
+// hex, JSON has their values in hex instead.
 type exportedHeaders struct {
-	pairs [][2]any
-	raw   []kgo.RecordHeader
+	headers []kgo.RecordHeader
+	asHex   bool
 }
 
-func (h exportedHeaders) MarshalJSON() ([]byte, error) { return json.Marshal(h.pairs) }
+func (h exportedHeaders) MarshalJSON() ([]byte, error) {
+	if !h.asHex {
+		return []byte(h.String()), nil
+	}
+	pairs := [][2]any{}
+	for _, header := range h.headers {
+		pairs = append(pairs, [2]any{header.Key, encode(header.Value, true)})
+	}
+	return json.Marshal(pairs)
+}
 
-func (h exportedHeaders) String() string { return string(recordops.AppendHeaders(nil, h.raw)) }
+func (h exportedHeaders) String() string { return string(recordops.AppendHeaders(nil, h.headers)) }
 
 func encodingName(binary bool) string {
 	if binary {

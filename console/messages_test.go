@@ -102,7 +102,7 @@ func TestRecordsAreFoundByKeyTextAndField(t *testing.T) {
 	u.post(404, record, "do=Resend&topic=none")
 	u.post(200, record, "do=Resend&topic=t")
 	u.post(200, record, "do=Resend&topic=copy")
-	const exact = `,6c6f7374,ff00,"[[""h"",{""b64"":""/g==""}],[""h"",null]]",hex`
+	const exact = `,lost,ff00,"[[""h"",{""b64"":""/g==""}],[""h"",null]]",hex`
 	u.showsRecords("/topic/messages?name=copy&format=csv", exact)
 	body := u.await(200, fmt.Sprint(messages, "&format=csv&partition=", lost.Partition, "&key=lost"), "")
 	if strings.Count(body, exact) != 2 {

@@ -89,6 +89,9 @@ func produce(v *visit, t *metadata.Topic) error {
 			return invalid("Value: %v", err)
 		}
 	case "null (tombstone)":
+		if strings.TrimSpace(v.input("value")) != "" {
+			return invalid("A tombstone has no value. Clear the Value field, or select another value format.")
+		}
 		r.Value = nil
 	}
 	if key := v.input("key"); key != "" {

@@ -28,7 +28,8 @@ type Table struct {
 	Half   bool   // beside its neighbour, if there is room
 	Unseen bool   // in exports only
 
-	export bool
+	export   bool
+	moreKeys []string // of the values that follow the last heading
 }
 
 // Head is the heading of a column.
@@ -128,6 +129,10 @@ func (t *Table) Add(title string, value func(row []any) any) {
 	t.Heads = append(t.Heads, Head{Title: title, Kind: kindOf(t.Rows, len(t.Heads))})
 }
 
+// ExportAlso names the values that each row has after its last column. Only exports contain them,
+// under exactly these keys.
+func (t *Table) ExportAlso(keys []string) { t.moreKeys = keys }
+
 // Text formats a cell's value as it appears in the JSON and CSV exports.
 func Text(value any) string { return textOf(exportValue(value)) }
 
@@ -169,7 +174,7 @@ func (t *Table) keys() (keys []string) {
 	for _, h := range t.Heads {
 		keys = append(keys, keyOf(h.Title))
 	}
-	return keys
+	return append(keys, t.moreKeys...)
 }
 
 func (t *Table) objects() []map[string]any {
@@ -186,7 +191,7 @@ func (t *Table) objects() []map[string]any {
 func (t *Table) writeCSV(w io.Writer) error {
 	lines := [][]string{t.keys()}
 	for _, row := range t.Rows {
-		line := make([]string, len(t.Heads))
+		line := make([]string, len(lines[0]))
 		for i := range line {
 			line[i] = textfile.WithoutFormula(textOf(exportValue(row[i])))
 		}

@@ -91,7 +91,7 @@ func (s Scan) Run(ctx context.Context, c Cursor) (found []*Record, rest Cursor, 
 				}
 				loaded, overBudget = true, s.overBudget()
 			}
-			if len(p.found) > 0 && (next == nil || p.found[0].Timestamp.Before(next.found[0].Timestamp) != s.Backward) {
+			if len(p.found) > 0 && (next == nil || p.found[0].precedes(next.found[0], s.Backward)) {
 				next = p
 			}
 		}

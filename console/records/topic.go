@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -24,13 +25,16 @@ const (
 	archiveWait   = 4 * time.Second
 )
 
+var errLoading = errors.New("the records are still being loaded from the object store; try again later")
+
 // Topic reads from the leaders of a topic's partitions.
 type Topic struct {
 	*metadata.Topic
 	Client    *kgo.Client
-	Direct    *Direct // if set, fetches use it instead of Client
-	Only      int32   // a partition, or -1 for all
-	Committed bool    // read_committed
+	Direct    *Direct   // if set, fetches use it instead of Client
+	Failover  *Failover // if set, requests are repeated during a leader change
+	Only      int32     // a partition, or -1 for all
+	Committed bool      // read_committed
 	// MaxBatchBytes bounds the memory of one decompressed batch; 0 and larger values mean 128 MiB.
 	MaxBatchBytes int
 	// Wants chooses records by key, value and headers. It must not keep the record. If Wants is
@@ -52,14 +56,18 @@ func (t Topic) send(ctx context.Context, leader int32, req kmsg.Request) (kmsg.R
 
 // Offsets returns each partition's first offset at or after a timestamp, or -1. With an error, some
 // partitions are missing.
-func (t Topic) Offsets(ctx context.Context, timestamp int64) (map[int32]int64, error) {
-	var logs []ops.PartitionLog
-	for p := range int32(len(t.Partitions)) {
-		if t.Only < 0 || t.Only == p {
-			logs = append(logs, logread.FromImage(t.Topic, p))
+func (t Topic) Offsets(ctx context.Context, timestamp int64) (offsets map[int32]int64, err error) {
+	err = t.withLeaders(ctx, func(now Topic) (err error) {
+		var logs []ops.PartitionLog
+		for p := range int32(len(t.Partitions)) {
+			if t.Only < 0 || t.Only == p {
+				logs = append(logs, logread.FromImage(now.Topic, p))
+			}
 		}
-	}
-	return logread.Reader{Send: t.send, Committed: t.Committed}.Offsets(ctx, logs, timestamp)
+		offsets, err = logread.Reader{Send: t.send, Committed: t.Committed}.Offsets(ctx, logs, timestamp)
+		return err
+	})
+	return offsets, err
 }
 
 // Bounds returns the offsets that each partition holds. With an error, some partitions are missing.
@@ -78,8 +86,29 @@ func (t Topic) Bounds(ctx context.Context) (Cursor, error) {
 	return c, failure
 }
 
-// Fetch reads from the start of a range. It waits only for archived records.
+// DecodeError means that a broker returned records which cannot be decoded, so a retry is useless.
+type DecodeError struct{ error }
+
+func (e DecodeError) Unwrap() error { return e.error }
+
+// Fetch reads from the start of a range. It waits only for archived records and for a new leader.
 func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, error) {
+	var f *logread.Fetched
+	err := t.withLeaders(ctx, func(now Topic) (err error) {
+		f, err = now.fetchBatches(ctx, partition, r)
+		return err
+	})
+	if err != nil {
+		return Chunk{Next: r.From}, err
+	}
+	chunk, err := t.chunkOf(f, r)
+	if err != nil {
+		return chunk, DecodeError{err}
+	}
+	return chunk, nil
+}
+
+func (t Topic) fetchBatches(ctx context.Context, partition int32, r Range) (*logread.Fetched, error) {
 	log := logread.FromImage(t.Topic, partition)
 	// Only the response to a read_committed fetch lists the aborted transactions.
 	reader := logread.Reader{Send: t.send, Committed: true, MaxBytes: fetchBytes}
@@ -91,13 +120,13 @@ func (t Topic) Fetch(ctx context.Context, partition int32, r Range) (Chunk, erro
 			f.LastStableOffset = stable // a transaction that ended meanwhile may have been aborted
 		}
 	}
-	if err == nil && len(f.RecordBatches) == 0 && r.From < f.HighWatermark {
-		f, err = fetchArchived(ctx, reader, logread.At(log, r.From), f)
+	if err != nil || len(f.RecordBatches) > 0 {
+		return f, err
 	}
-	if err != nil {
-		return Chunk{Next: r.From}, err
+	if r.From >= f.HighWatermark || t.Committed && r.From >= f.LastStableOffset {
+		return nil, kerr.OffsetNotAvailable // a new leader's end can lag behind that of the previous one
 	}
-	return t.chunkOf(f, r)
+	return fetchArchived(ctx, reader, logread.At(log, r.From), f)
 }
 
 // fetchArchived is called after a fetch has returned no records. If the offset is in the object
@@ -111,7 +140,7 @@ func fetchArchived(ctx context.Context, reader logread.Reader, at logread.Positi
 	reader.Wait = archiveWait
 	f, err := reader.Fetch(ctx, at.PartitionLog, at.Offset)
 	if err == nil && len(f.RecordBatches) == 0 {
-		err = errors.New("the records are still being loaded from the object store; try again later")
+		err = errLoading
 	}
 	return f, err
 }

@@ -94,12 +94,20 @@ type List struct {
 	Choices []Choice
 	Summary string // what was read
 	Empty   string
-	Tail    string // the address of a stream of Lines
+	Address string // always shows the same records
 	JSON    string
 	CSV     string
+	Pager   Pager
+	Latest  string // the address that opens the list again, if records were written after it was opened
 
 	Subjects []string // suggestions for ProtoSubject
 }
+
+// Pager has the addresses of the neighbouring pages or records. Each is empty if there is none.
+type Pager struct{ Older, Newer string }
+
+// Add puts the links on a record's page.
+func (links Pager) Add(p *page.Page) error { return include(p, "pager", links) }
 
 // Choice is a link that adds or removes a column.
 type Choice struct {
@@ -113,8 +121,14 @@ func (l List) Add(p *page.Page) error { return include(p, "list", l) }
 // Add puts the opened record on a page.
 func (r Record) Add(p *page.Page) error { return include(p, "alone", r) }
 
-// Lines renders records for a list that the browser already shows.
-func Lines(records []Record) (string, error) { return render("lines", records) }
+// Lines renders records for a list that the browser already shows, and below them a line for each
+// gap between these records and the earlier ones.
+func Lines(records []Record, gaps []string) (string, error) {
+	return render("update", struct {
+		Records []Record
+		Gaps    []string
+	}{records, gaps})
+}
 
 // maxChoices bounds the fields that are offered as columns. Others can be typed.
 const maxChoices = 12

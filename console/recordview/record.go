@@ -116,10 +116,19 @@ func (s Style) cell(values [][]byte) []textRun {
 	if len(values) == 1 && values[0][0] != '"' {
 		return excerpt(values[0], true, s.Mark)
 	}
+	return excerpt(ColumnText(values), false, s.Mark)
+}
+
+// ColumnText joins the values of a chosen field, without the quotes of strings. It returns nil if
+// there are none.
+func ColumnText(values [][]byte) []byte {
+	if len(values) == 0 {
+		return nil
+	}
 	for i, v := range values {
 		values[i] = recordops.Unquoted(v)
 	}
-	return excerpt(bytes.Join(values, []byte(", ")), false, s.Mark)
+	return append([]byte{}, bytes.Join(values, []byte(", "))...)
 }
 
 func (s Style) isText(data []byte) bool {

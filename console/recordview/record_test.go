@@ -18,7 +18,7 @@ import (
 func draw(t *testing.T, s Style, r kgo.Record) string {
 	t.Helper()
 	stored := &records.Record{Record: r}
-	text, err := Lines([]Record{s.Record(stored, (*recordops.Codec)(nil).View(t.Context(), &stored.Record))})
+	text, err := Lines([]Record{s.Record(stored, (*recordops.Codec)(nil).View(t.Context(), &stored.Record))}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-// Copy, "Open all" and the live tail of the records' pages. They can be read without this file.
+// Copy, "Open all", the fixed address and the live tail of the records' pages. They can be read without this file.
 import { copy } from "./console.js";
 import { $, on } from "./dom.js";
 
@@ -12,31 +12,105 @@ on("click", "#open-all", (button) => {
   for (const record of $("#lines").children) record.open = isPressed(button);
 });
 
-const maxLines = 200;
-let source;
+// The address bar gets the link to these offsets, so that a copied address shows the same records.
+// With hundreds of partitions it can be too long for a proxy, and a reload would fail.
+if ($("#pinned")?.href.length < 8000) history.replaceState(null, "", $("#pinned").href);
 
-function stop(reason) {
-  source.close();
-  press($("#tail"), false);
-  $("#tail-status").textContent = reason;
+const maxLines = 500;
+const quietMillis = 3000; // the broker sends several updates per second
+const deadMillis = 20000;
+const retryMillis = 1000;
+
+let tail; // what the list shows: its search, its position, and the counts of what it omits
+let running; // the AbortController that pauses the tail
+
+function setStatus(text) {
+  if ($("#tail-status").textContent !== text) $("#tail-status").textContent = text;
 }
 
-on("click", "#tail", (button) => {
-  if (isPressed(button)) return stop("Paused");
+function stop(reason) {
+  running.abort();
+  press($("#tail"), false);
+  setStatus(reason);
+}
+
+// typedSearch returns the search form as a query. The columns stay those of the list's headings.
+function typedSearch() {
+  const fields = new FormData($("#search"));
+  fields.set("columns", $("#search [name=columns]").defaultValue);
+  for (const name of ["from", "at", "zone"]) fields.delete(name);
+  return String(new URLSearchParams([...fields].filter(([, value]) => value)));
+}
+
+function show(update) {
   const lines = $("#lines");
-  const status = $("#tail-status");
-  press(button, true);
-  source = new EventSource(button.dataset.url);
-  source.onerror = () => stop("Connection closed");
-  source.onopen = () => {
+  if (!tail.resume) { // the links, exports and command describe the records that are replaced here
     lines.replaceChildren();
-    document.querySelectorAll("#more, #searched, .empty").forEach((e) => e.remove());
+    const stale = "#more, #searched, #written, #shell, #messages :is(.empty, .export, .neighbours, .choices)";
+    document.querySelectorAll(stale).forEach((e) => e.remove());
+    history.replaceState(null, "", `?${tail.search}`);
+  }
+  tail.resume = update.resume ?? tail.resume;
+  tail.omitted += update.omitted;
+  lines.insertAdjacentHTML("afterbegin", update.rows); // escaped by the template that renders the page
+  for (const line of [...lines.children].slice(maxLines)) {
+    if (line.open) continue; // somebody is reading it
+    tail.removed += line.matches(".record");
+    line.remove();
+  }
+  const totals = [];
+  if (tail.omitted) totals.push(`Not displayed because of gaps: ${tail.omitted.toLocaleString("en")}.`);
+  if (tail.removed) totals.push(`Older records removed from this list: ${tail.removed.toLocaleString("en")}.`);
+  Object.assign($("#tail-gaps"), { textContent: totals.join(" "), hidden: !totals.length });
+  setStatus(update.status);
+}
+
+// stream shows updates until the connection ends. It stops the tail if a retry cannot succeed.
+async function stream(paused) {
+  const dead = new AbortController();
+  let timers = [];
+  const watch = () => {
+    timers.forEach(clearTimeout);
+    timers = [
+      setTimeout(() => paused.aborted || setStatus("Not live: the broker is not responding"), quietMillis),
+      setTimeout(() => dead.abort(), deadMillis),
+    ];
   };
-  source.onmessage = (event) => {
-    const update = JSON.parse(event.data);
-    if (status.textContent !== update.status) status.textContent = update.status;
-    lines.insertAdjacentHTML("afterbegin", update.rows); // escaped by the template that renders the page
-    // A record that somebody has opened stays.
-    [...lines.children].slice(maxLines).forEach((record) => record.open || record.remove());
-  };
-});
+  try {
+    watch();
+    const response = await fetch(`/topic/tail?${tail.search}&${tail.resume}`,
+      { headers: { Accept: "text/html" }, signal: AbortSignal.any([paused, dead.signal]) });
+    if (response.status >= 500) return;
+    if (response.headers.get("Content-Type") !== "text/event-stream") {
+      const page = new DOMParser().parseFromString(await response.text(), "text/html");
+      if ($(".bare form, #sign-on", page)) return stop("Stopped: log in again in another tab, and then resume.");
+      if (response.status === 400) tail.search = null; // the position is not valid either
+      return stop(`Stopped: ${$(".note.bad", page)?.textContent ?? response.statusText}`);
+    }
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let pending = "", chunk; !(chunk = await reader.read()).done && !paused.aborted; watch()) {
+      const events = (pending + chunk.value).split("\n\n");
+      pending = events.pop();
+      for (const event of events) show(JSON.parse(event.slice("data: ".length)));
+    }
+  } finally {
+    timers.forEach(clearTimeout);
+  }
+}
+
+async function start() {
+  running?.abort();
+  running = new AbortController();
+  const paused = running.signal;
+  if (tail?.search !== typedSearch()) tail = { search: typedSearch(), resume: "", omitted: 0, removed: 0 };
+  press($("#tail"), true);
+  setStatus("Connecting");
+  while (!paused.aborted) {
+    await stream(paused).catch(() => {}); // the connection has failed
+    if (!paused.aborted) setStatus("Not live: reconnecting");
+    await new Promise((resolve) => setTimeout(resolve, retryMillis));
+  }
+}
+
+on("click", "#tail", (button) => (isPressed(button) ? stop("Paused") : start()));
+on("change", "#search", () => $("#tail[aria-pressed=true]") && tail.search !== typedSearch() && start());

@@ -42,7 +42,8 @@ async function zones(tokyo, kit) {
   assert.match(await tokyo.innerText("#command"), /--since 2024-01-08T00:30:00Z/);
   await tokyo.goto(`${records}&from=time&at=-1h`);
   await submit(tokyo, "Show", { at: "2024-01-08t9:30" });
-  assert.match(await tokyo.innerText("#command"), /--start @2024-01-08T00:30:00Z/);
+  assert.match(await tokyo.innerText("main"), /Asia\/Tokyo \(2024-01-08 00:30:00 UTC\)/);
+  assert.match(await tokyo.innerText("#command"), /--start 0:1 /);
   await shot(tokyo, "records-by-time");
 }
 
