@@ -39,7 +39,8 @@ func MakeUndelete(in Input, t Deleted) (Plan, error) {
 	if _, exists := in.View.Image.Topic(name); exists {
 		return Plan{}, fmt.Errorf("%w If a client has created it again, stop its producers, let its groups catch up "+
 			"(`kctl group wait GROUP`), stop their consumers, delete the new topic, and run `kctl topic undelete %s`. "+
-			"Or use --as to restore the deleted topic under another name", &metadata.TopicExistsError{Name: name}, t.ID)
+			"Or use --as to restore the deleted topic under another name",
+			&metadata.TopicExistsError{Name: name}, humanize.ShellWord(t.ID.String()))
 	}
 	settings := maps.Clone(t.Settings)
 	maps.DeleteFunc(settings, func(setting, _ string) bool {
