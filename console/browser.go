@@ -2,10 +2,12 @@ package console
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
 	"github.com/karstlog/karst/cluster/metadata"
+	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/console/records"
 	"github.com/karstlog/karst/console/recordview"
 	"github.com/karstlog/karst/internal/pattern"
@@ -110,6 +112,11 @@ func parseFilter(v *visit) (f *recordops.Filter, err error) {
 	}
 	if f.Where, err = recordops.ParseConditions(v.param("where"), time.Now()); err != nil {
 		return nil, invalid("Fields: %v", err)
+	}
+	for _, c := range f.Where { // unlike the page's times, the fields of records are shown as they are stored
+		if text, ok := c.TimeWithoutZone(); ok && v.Format() == "" {
+			v.Note(page.Info, fmt.Sprintf("In Fields, %.60q is interpreted as UTC, because it has no time zone.", text))
+		}
 	}
 	if f.Invert && !f.IsSet() {
 		return nil, invalid("There is no search to invert. Enter a text, a key, fields or a regular expression.")

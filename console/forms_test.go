@@ -174,6 +174,7 @@ func TestTimesAreReadInTheBrowsersZone(t *testing.T) {
 		g.gets(200, path+"-2h&zone=Mars/Gale", "", "is interpreted as")
 		g.gets(400, path+"-100", "", "not a valid time")
 	}
+	g.gets(200, messages+"&zone=Asia/Tokyo&where="+url.QueryEscape("at > 2024-01-08T09:30"), "", "is interpreted as UTC")
 }
 
 func TestResetPreviewShowsWhatKctlShows(t *testing.T) {

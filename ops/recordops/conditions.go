@@ -77,6 +77,13 @@ func cutCondition(text string, now time.Time) (c Condition, rest string, err err
 	return c, rest, nil
 }
 
+// TimeWithoutZone returns the constant if it is a time of day on a date, and has no time zone. Like
+// such a value in a record, it is read as UTC.
+func (c *Condition) TimeWithoutZone() (text string, ok bool) {
+	text = string(c.constant)
+	return text, c.isTime && timetext.IsLocal(text) && strings.Contains(text, ":")
+}
+
 // isRange reports whether the operator is one of <, <=, > and >=.
 func (c *Condition) isRange() bool { return c.operator[0] == '<' || c.operator[0] == '>' }
 
