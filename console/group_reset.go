@@ -215,10 +215,10 @@ func (v *visit) wantsLive(g readmodel.Group, title string) bool {
 	return g.Members > 0 || v.input("do") == title
 }
 
-// offerLive turns f into the form of a live change, or says why the coordinator would refuse that.
+// offerLive turns f into the form of a live change, or says why the coordinator would reject that.
 func (v *visit) offerLive(f *page.Form, title string, ch ops.Change) bool {
 	f.Title, f.Help = title, f.Help+" "+groupops.LiveEffect
-	if v.input("do") == title { // the change itself reports a refusal
+	if v.input("do") == title { // the change itself reports a rejection
 		return true
 	}
 	err := ch.Rehearse(v.ctx)

@@ -59,19 +59,19 @@ func (c Client) findLockout(ctx context.Context, change AccessChange, self func(
 	}
 	maps.DeleteFunc(a.acls, func(b acl.Binding, _ bool) bool { return !ofCluster(b) })
 	a.Add = slices.DeleteFunc(slices.Clone(a.Add), func(b acl.Binding) bool { return !ofCluster(b) })
-	a.superUsers, a.logins = c.configuredSuperUsers(ctx), map[string][]string{}
+	a.superUsers, a.methods = c.configuredSuperUsers(ctx), map[string][]string{}
 	asked := slices.Concat(a.superUsers, principalsOf(append(a.acls.Sorted(), a.Add...), acl.Allow))
 	for _, name := range change.DeletedUsers {
 		asked = append(asked, "User:"+name)
 	}
 	users, _ := c.Users(ctx) // an unknown user does not count as a remaining administrator
 	for name := range users {
-		a.logins["User:"+name] = []string{private.ByPassword}
+		a.methods["User:"+name] = []string{private.ByPassword}
 	}
 	ctx, cancel := c.briefly(ctx)
 	defer cancel()
 	for _, s := range c.standings(ctx, asked...) {
-		a.logins[s.principal] = append(a.logins[s.principal], s.logins...)
+		a.methods[s.principal] = append(a.methods[s.principal], s.logins...)
 		if s.superUser {
 			a.superUsers = append(a.superUsers, s.principal)
 		}
@@ -99,7 +99,7 @@ type administration struct {
 	acls       ACLs // of the cluster resource
 	caller     *private.Asker
 	superUsers []string
-	logins     map[string][]string // the kinds of login of each principal
+	methods    map[string][]string // how each principal can authenticate
 }
 
 // lockout describes the loss of the last administrator, or is empty. Brokers do not know for which
@@ -107,7 +107,7 @@ type administration struct {
 // prevent the question.
 func (a administration) lockout() string {
 	before, after := ACLReplacement{Have: a.acls, Add: a.Add, Remove: a.Remove}.sets()
-	candidates := slices.AppendSeq([]string{a.caller.Principal}, maps.Keys(a.logins))
+	candidates := slices.AppendSeq([]string{a.caller.Principal}, maps.Keys(a.methods))
 	for b := range after.All() {
 		if b.ForGroup() {
 			candidates = append(candidates, b.Principal)
@@ -118,20 +118,20 @@ func (a administration) lockout() string {
 	}
 	var lost, possible []string
 	for _, p := range slices.Compact(slices.Sorted(slices.Values(candidates))) {
-		name, logins := strings.TrimPrefix(p, "User:"), slices.Clone(a.logins[p])
-		exists := p == a.caller.Principal || slices.ContainsFunc(logins, private.ProvesUser)
+		name, methods := strings.TrimPrefix(p, "User:"), slices.Clone(a.methods[p])
+		exists := p == a.caller.Principal || slices.ContainsFunc(methods, private.ProvesUser)
 		if exists && a.administers(before, p) {
 			lost = append(lost, p)
 		}
 		if slices.Contains(a.DeletedUsers, name) {
-			logins = slices.DeleteFunc(logins, func(kind string) bool { return kind == private.ByPassword })
-			exists = slices.ContainsFunc(logins, private.ProvesUser)
+			methods = slices.DeleteFunc(methods, func(kind string) bool { return kind == private.ByPassword })
+			exists = slices.ContainsFunc(methods, private.ProvesUser)
 		}
 		switch {
 		case !a.administers(after, p):
 		case exists || slices.Contains(a.NewUsers, name):
 			return ""
-		case len(logins) > 0 || strings.HasPrefix(p, acl.GroupPrefix):
+		case len(methods) > 0 || strings.HasPrefix(p, acl.GroupPrefix):
 			possible = append(possible, p)
 		}
 	}

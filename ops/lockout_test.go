@@ -42,7 +42,9 @@ func TestLockoutIsTheLossOfTheLastAdministrator(t *testing.T) {
 		got := administration{
 			AccessChange: c.change, acls: ACLs{own: true, c.other: true}, superUsers: c.superUsers,
 			caller: &private.Asker{Principal: "User:root"},
-			logins: map[string][]string{"User:root": {private.ByPassword}, "User:bob": {private.ByPassword}, "User:gone": {}},
+			methods: map[string][]string{
+				"User:root": {private.ByPassword}, "User:bob": {private.ByPassword}, "User:gone": {},
+			},
 		}.lockout()
 		if (got == "") != (c.want == open) || !strings.HasSuffix(got, c.want) {
 			t.Errorf("%s: %q", name, got)

@@ -49,7 +49,7 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 		op = acl.DescribeConfigs
 	}
 	if Forbidden(ctx, o.to, op, acl.Cluster, acl.ClusterName)[acl.ClusterName] && o.needsCluster(ctx, req.Key()) {
-		return nil, LacksPermission(op, acl.Cluster)
+		return nil, MissingPermission(op, acl.Cluster)
 	}
 	return o.to.Request(ctx, req)
 }
@@ -146,8 +146,8 @@ func Forbidden(ctx context.Context, to kmsg.Requestor, op acl.Operation, t acl.R
 	return forbidden
 }
 
-// LacksPermission is the error for a resource that Forbidden has returned.
-func LacksPermission(op acl.Operation, t acl.ResourceType) error {
+// MissingPermission is the error for a resource that Forbidden has returned.
+func MissingPermission(op acl.Operation, t acl.ResourceType) error {
 	code, resource := kerr.ClusterAuthorizationFailed, "cluster"
 	switch t {
 	case acl.Topic:

@@ -24,7 +24,7 @@ func WithoutInternal(ctx context.Context, c Client, topics []kmsg.MetadataRespon
 	}), err
 }
 
-// Undeletable returns the outcomes of the topics that brokers refuse to delete. It stands in
+// Undeletable returns the outcomes of the topics that brokers will not delete. It stands in
 // for a dry run, which DeleteTopics lacks. Settings that the user may not see count as harmless.
 func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTopic) ([]TopicOutcome, error) {
 	owned, err := c.TopicValues(ctx, config.RegistryOwner, namesOf(topics)...)
@@ -67,7 +67,7 @@ func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataRespons
 	// Apache Kafka also accepts Delete on the cluster, which it does not report.
 	if len(forbidden) > 0 && c.isKarst(ctx) {
 		for name := range forbidden {
-			rejections[name] = fault.About("topic "+name, LacksPermission(acl.Delete, acl.Topic))
+			rejections[name] = fault.About("topic "+name, MissingPermission(acl.Delete, acl.Topic))
 		}
 	}
 	var sorted []error

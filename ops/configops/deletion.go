@@ -35,7 +35,7 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, deed: deed, whole: true})
 	}
 	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
-		if refused, _ := ops.Undeletable(ctx, c, topics); len(refused) < len(topics) { // or the deletion fails
+		if rejected, _ := ops.Undeletable(ctx, c, topics); len(rejected) < len(topics) { // or the deletion fails
 			for _, note := range notes {
 				c.Warn("%s", note)
 			}

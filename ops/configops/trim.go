@@ -59,7 +59,7 @@ func Trim(ctx context.Context, c ops.Client, topic string, where ops.Position) (
 		Counted: true, Word: topic,
 		Check: func(ctx context.Context) error {
 			if ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Topic, topic)[topic] {
-				return fault.About("topic "+topic, ops.LacksPermission(acl.Delete, acl.Topic))
+				return fault.About("topic "+topic, ops.MissingPermission(acl.Delete, acl.Topic))
 			}
 			return nil
 		},

@@ -85,7 +85,7 @@ func Deletion(c ops.Client, names []string, ifExists bool, accepted func(name st
 			forbidden := ops.Forbidden(ctx, c.Kafka, acl.Delete, acl.Group, names...)
 			for _, name := range names {
 				if forbidden[name] {
-					rejections = append(rejections, fault.About("group "+name, ops.LacksPermission(acl.Delete, acl.Group)))
+					rejections = append(rejections, fault.About("group "+name, ops.MissingPermission(acl.Delete, acl.Group)))
 				} else if err := foresee(ctx, name); errors.Is(err, kerr.NonEmptyGroup) {
 					rejections = append(rejections, err)
 				}

@@ -83,7 +83,7 @@ func Dismissal(c ops.Client, group string, losses []Loss) ops.Change {
 		Word: group, Losses: ops.Loses(humanize.Count(all.Records, "lost record") + " will no longer be reported"),
 		Rehearse: func(ctx context.Context) error {
 			if ops.Forbidden(ctx, c.Kafka, acl.Describe, acl.Cluster, acl.ClusterName)[acl.ClusterName] {
-				return ops.LacksPermission(acl.Describe, acl.Cluster)
+				return ops.MissingPermission(acl.Describe, acl.Cluster)
 			}
 			return nil
 		},

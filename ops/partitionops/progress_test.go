@@ -7,7 +7,7 @@ import (
 	"github.com/karstlog/karst/ops"
 )
 
-func TestMeterTellsAStalledMoveFromAThrottledOne(t *testing.T) {
+func TestMeterDistinguishesStalledAndThrottledMoves(t *testing.T) {
 	const mib, whole = 1 << 20, 100 << 20
 	move := ReplicaMove{Topic: "t", From: []int32{1}, To: []int32{1, 2}}
 	tp := move.TopicPartition

@@ -105,10 +105,10 @@ type fieldHistory struct {
 	mismatch []byte // the first value that could not
 }
 
-// doubt explains a value that could not be compared, or returns "". A value of another type is
-// simply unequal to a constant that is not a time, so = and != report it only if the field never had
-// the constant's type.
-func (c *Condition) doubt(seen fieldHistory) string {
+// mismatchWarning explains a value that could not be compared, or returns "". A value of another
+// type is simply unequal to a constant that is not a time, so = and != report it only if the field
+// never had the constant's type.
+func (c *Condition) mismatchWarning(seen fieldHistory) string {
 	if seen.mismatch == nil || seen.compared && !c.isRange() && !c.isTime {
 		return ""
 	}

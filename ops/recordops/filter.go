@@ -42,8 +42,8 @@ func (f *Filter) IsSet() bool {
 
 // Match reports whether a record passes the filter. It decodes no more of the record than it needs.
 func (f *Filter) Match(r *View) bool {
-	ok, doubt := f.match(r)
-	if err := cmp.Or(r.err(), doubt); !ok && err != nil {
+	ok, uncertain := f.match(r)
+	if err := cmp.Or(r.err(), uncertain); !ok && err != nil {
 		f.undecoded++
 		f.cause = cmp.Or(f.cause, err)
 	}
@@ -63,7 +63,7 @@ func (f *Filter) Wants(ctx context.Context, c *Codec) func(*kgo.Record) bool {
 func (f *Filter) Doubt() string {
 	var reasons []string
 	for i, seen := range f.seen {
-		if reason := f.Where[i].doubt(seen); reason != "" {
+		if reason := f.Where[i].mismatchWarning(seen); reason != "" {
 			reasons = append(reasons, reason)
 		}
 	}
@@ -101,9 +101,9 @@ func (f *Filter) MissingFields() string {
 	return "none of the searched records has the field " + strings.Join(names, " or ") + hint
 }
 
-// match ignores Invert. If the record does not match, doubt is set if the reason may be data that
-// the filter could not read.
-func (f *Filter) match(r *View) (ok bool, doubt error) {
+// match ignores Invert. If the record does not match, uncertain is set if the reason may be data
+// that the filter could not read.
+func (f *Filter) match(r *View) (ok bool, uncertain error) {
 	if f.Key != nil && !f.Key.matches(r) {
 		return false, nil
 	}
@@ -124,11 +124,11 @@ func (f *Filter) match(r *View) (ok bool, doubt error) {
 		if ok && !c.holds(values, seen) {
 			ok = false
 			if field := c.path.field(r); field != nil {
-				doubt = field.obscures(c.path.steps, values)
+				uncertain = field.obscures(c.path.steps, values)
 			}
 		}
 	}
-	return ok, doubt
+	return ok, uncertain
 }
 
 func (f *Filter) regexMatches(r *View) bool {
