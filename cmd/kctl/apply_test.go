@@ -15,7 +15,7 @@ import (
 // kctl takes a row's status from the broker's answer; a missing answer is a failure.
 func TestApplyReportsTheBrokersAnswers(t *testing.T) {
 	w := witnessOfOne(t, karsttest.Topic("old", 1))
-	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 days}}]\n---\ntopics: [{name: old, partitions: 2, " +
+	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 ages}}]\n---\ntopics: [{name: old, partitions: 2, " +
 		"configs: {segment.ms: soon}}]")
 	for _, c := range []struct{ flag, status, topics string }{{"--dry-run", "planned", "[old]"}, {"", "done", "[good old]"}} {
 		w.says("apply -f "+file+" "+c.flag, exit.Usage, "good +create .*"+c.status, "bad +create .*failed", "bad +set .*failed",
