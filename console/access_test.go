@@ -122,3 +122,13 @@ func TestAccessFormsDoNotSurprise(t *testing.T) {
 	ops.post(404, "/acls", remove+"&confirm=delete")
 	ops.post(200, "/acls", remove+"&confirm=delete&exact=1&host=*&pattern=LITERAL")
 }
+
+func TestAUserWhoRemovesTheirOwnAccessSeesTheResult(t *testing.T) {
+	testkit.SlowParallel(t)
+	b, ops, _ := startSecured(t)
+	admin := ops.addUser(b, "admin", "&role=none yet")
+	ops.post(200, "/acls", "do=Add ACL&principal=admin&permission=ALLOW&operation=ALL&type=CLUSTER")
+	admin.await(200, "/acls", "User:admin")
+	const deny = "do=Add ACL&principal=admin&permission=DENY&operation=ALL&type=CLUSTER"
+	admin.answers(403, "/acls", deny, "Added: Deny User:admin")
+}

@@ -3,14 +3,13 @@ package console
 import (
 	"cmp"
 	"context"
-	"crypto/hmac"
 	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/karstlog/karst/console/page"
 	"github.com/karstlog/karst/ops"
@@ -38,7 +37,7 @@ func (v *visit) action(f page.Form, plan planner) {
 			for _, n := range v.Notes[notes:] { // a redirect would drop them
 				v.setNeutralMessage("%s Note: %s.", v.said, n.Text)
 			}
-			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()))
+			v.redirect = v.withSuccessMessage(cmp.Or(v.redirect, v.With()), time.Now())
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
 		}
@@ -189,50 +188,4 @@ func (v *visit) rowFormCell(label string, f page.Form) any {
 		return ""
 	}
 	return v.InRow(label, f)
-}
-
-// setSuccessMessage sets the message that the next page shows if the current action succeeds.
-func (v *visit) setSuccessMessage(format string, args ...any) {
-	v.said = page.Clip(strings.TrimSpace(fmt.Sprintf(format, args...)), 1000)
-}
-
-// setNeutralMessage is setSuccessMessage for an action that has only begun, or has notes. The
-// message does not get the colour of a success.
-func (v *visit) setNeutralMessage(format string, args ...any) {
-	v.setSuccessMessage(format, args...)
-	v.saidNeutrally = true
-}
-
-// withSuccessMessage adds the action's success message to a redirect address. The message is
-// signed, so that a forged link cannot make the console show a text of the forger's choice.
-func (v *visit) withSuccessMessage(address string) string {
-	path, query, _ := strings.Cut(address, "?")
-	q, _ := url.ParseQuery(query) // the console wrote it
-	if !v.saidNeutrally {
-		q.Set("done", "1")
-	}
-	if v.said != "" {
-		q.Set("said", v.said)
-		q.Set("seal", v.signMessage(v.said))
-	}
-	return path + "?" + q.Encode()
-}
-
-func (v *visit) signMessage(text string) string {
-	return v.site.sessions.sign("said", v.cookie, text)[:24]
-}
-
-func (v *visit) showSuccessMessage() {
-	said, done := v.param("said"), v.param("done") != ""
-	switch signed := said != "" && hmac.Equal([]byte(v.param("seal")), []byte(v.signMessage(said))); {
-	case signed && done:
-		v.Note(page.Good, said)
-	case signed:
-		v.Note(page.Info, said)
-	case done:
-		v.Note(page.Good, "Done.")
-	}
-	if v.param("again") != "" {
-		v.Note(page.Info, "The form was submitted more than once, but was applied only once.")
-	}
 }

@@ -178,7 +178,8 @@ func drainForms(v *visit, b readmodel.Broker) {
 	if !draining || b.Leaders > 0 {
 		v.action(page.Form{
 			Title: "Drain", Danger: true,
-			Help: "Moves partition leadership to other brokers until this broker is restarted or undrained.",
+			Help: "Moves partition leadership to other brokers until this broker is restarted or undrained. Meanwhile " +
+				"its replicas are not in sync, so their partitions are under-replicated, and reassignments to it wait.",
 		}, func() (ops.Change, error) {
 			d := &brokerops.Drain{Broker: b.ID}
 			ch := d.Change(v.ops(), v.controller())

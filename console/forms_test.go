@@ -164,7 +164,7 @@ func TestTimesAreReadInTheBrowsersZone(t *testing.T) {
 	} {
 		at := url.QueryEscape(text) + "&zone=Asia/Tokyo"
 		g.gets(200, reset+at, "", understood, `value="t 0 1`)
-		g.gets(200, messages+"&from=time&at="+at, "", understood, "@2024-01-08T01:30:00Z")
+		g.gets(200, messages+"&from=time&at="+at, "", understood, "--start 0:1 ")
 		g.gets(200, events+at, "", understood, "--since 2024-01-08T01:30:00Z")
 	}
 	for _, path := range []string{reset, events, messages + "&from=time&at="} {

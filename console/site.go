@@ -251,6 +251,7 @@ func (v *visit) requireAlterCluster() error {
 
 func servePage(v *visit, rt route) (err error) {
 	v.Menu, v.Cluster = menu(v), v.Name
+	v.showSuccessMessage(time.Now()) // the action may have removed the user's access to this page
 	if rt.cluster && !v.mayDescribeCluster() {
 		if v.URL.Path == "/" {
 			v.redirect = "/topics"
@@ -276,7 +277,6 @@ func servePage(v *visit, rt route) (err error) {
 	if old := time.Since(v.view.At); old > staleView {
 		v.Note(page.Info, fmt.Sprintf("Health, sizes and lag were measured %v ago. Reload for newer values.", old.Round(time.Second)))
 	}
-	v.showSuccessMessage()
 	defer warnOfAbsentBrokers(v)
 	if v.client, err = v.connect(); err != nil {
 		return err
