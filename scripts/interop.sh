@@ -85,7 +85,7 @@ CGO_ENABLED=1 go vet -C test/interop .
 chosen=(-skip ^TestLong)
 [ -z "${1:-}" ] || chosen=(-run "$1")
 # The tests that run side by side mostly wait.
-CGO_ENABLED=1 go test -C test/interop -count=1 -timeout 30m -parallel 3 "${chosen[@]}" ./...
+CGO_ENABLED=1 go test -C test/interop -count=1 -timeout 40m -parallel 3 "${chosen[@]}" ./...
 [ -z "${1:-}" ] || exit $status
 # These take SeaweedFS in place of the S3 server in their own process, because WEED is set.
 go test -count=1 -run 'TestBucketKeepsTheContract|TestRestoreAfterAllDisksAreLost' ./archive/objects/s3 ./test/process

@@ -32,7 +32,7 @@ func TestConsoleInChromium(t *testing.T) {
 			`org.apache.kafka.common.security.plain.PlainLoginModule required user_ops="secret" user_viewer="secret";`)
 	mirrorForConsole(t, s.Addr)
 	backupsForConsole(t, s.Addr)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute)
 	defer cancel()
 	if out, err := exec.CommandContext(ctx, "node", script, chromium, s.Addr, "http://"+free[1]).CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

@@ -136,7 +136,7 @@ async function plainProtobuf(page) {
   await page.getByText("Decode Protobuf without a schema id").click();
   assert((await suggestions("proto_subject")).includes("invoices-value"));
   await submit("proto_subject", "invoices-value");
-  assert.deepEqual(await suggestions("proto_message"), ["shop.Reminder", "shop.Invoice", "shop.Invoice.Line"]);
+  assert.deepEqual(await suggestions("proto_message"), ["shop.Reminder", "shop.Invoice", "shop.Invoice.Line", "shop.Money"]);
   await inspect(page, "protobuf-choice");
   await submit("proto_message", "shop.Invoice");
   assert.equal(await lines(page).count(), 3);
