@@ -152,7 +152,8 @@ func withSymbol(term string) string {
 }
 
 // CheckUnits rejects a duration or a size whose unit ConfigText has not understood. The brokers
-// would reject it too, but would not say what they accept.
+// would reject it too, but would not say what they accept. It is only for a change of one resource,
+// because the brokers still apply the valid changes of other resources.
 func CheckUnits(changes []Alteration) error {
 	return fault.Each(changes, func(a Alteration) error {
 		o, _ := config.Lookup(a.Resource.Scope(), a.Key)

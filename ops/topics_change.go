@@ -19,7 +19,7 @@ import (
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
 		settings := settingsOf(topics...)
-		if err := CheckUnits(settings); err != nil {
+		if err := CheckUnits(settings); err != nil && len(topics) == 1 {
 			return nil, err
 		}
 		outcomes, err := c.CreateTopics(ctx, dry, topics...)

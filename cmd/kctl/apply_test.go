@@ -14,12 +14,14 @@ import (
 
 // kctl takes a row's status from the broker's answer; a missing answer is a failure.
 func TestApplyReportsTheBrokersAnswers(t *testing.T) {
-	w := witnessOfOne(t, karsttest.Topic("old", 1))
+	w := witnessOfOne(t, karsttest.Topic("old", 1), karsttest.Topic("fine", 1))
 	file := w.file("topics: [{name: good}, {name: bad, configs: {retention.ms: 7 ages}}]\n---\ntopics: [{name: old, partitions: 2, " +
-		"configs: {segment.ms: soon}}]")
-	for _, c := range []struct{ flag, status, topics string }{{"--dry-run", "planned", "[old]"}, {"", "done", "[good old]"}} {
+		"configs: {segment.ms: soon}}, {name: fine, configs: {segment.ms: 2 days}}]")
+	for _, c := range []struct{ flag, status, topics string }{
+		{"--dry-run", "planned", "[fine old]"}, {"", "done", "[fine good old]"},
+	} {
 		w.says("apply -f "+file+" "+c.flag, exit.Usage, "good +create .*"+c.status, "bad +create .*failed", "bad +set .*failed",
-			"old +add-partitions .*"+c.status, "old +set .*failed")
+			"old +add-partitions .*"+c.status, "old +set .*failed", "fine +set .*"+c.status)
 		topics, err := kadm.NewClient(w.client()).ListTopics(t.Context())
 		if got := fmt.Sprint(topics.Names()); err != nil || got != c.topics {
 			t.Errorf("after apply %s: %s, %v", c.flag, got, err)
