@@ -2,6 +2,7 @@ package console_test
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -22,10 +23,15 @@ import (
 func changesIn(t *testing.T, seeds []string) (texts []string) {
 	t.Helper()
 	cl := connect(t, seeds, kgo.SoftwareNameAndVersion("kctl", "1"), kgo.MaxVersions(nil))
-	history, err := ops.Client{Kafka: cl, Timeout: time.Minute}.Events(t.Context(), time.Time{}, time.Time{})
-	if err != nil {
-		t.Fatal(err)
-	}
+	var history private.Events
+	retry(t, func() (err error) { // on a busy machine, a broker can miss the timeout for its part
+		history, err = ops.Client{Kafka: cl, Timeout: time.Minute}.Events(t.Context(), time.Time{}, time.Time{})
+		if slices.ContainsFunc(history.Gaps, func(g private.EventGap) bool { return g.Reason == private.GapUnreachable }) {
+			t.Logf("the history is incomplete: %v", history.Gaps)
+			return errors.New("a broker did not respond")
+		}
+		return err
+	})
 	for _, e := range slices.Backward(history.Events) {
 		if e.Kind == private.EventChange {
 			texts = append(texts, e.Text)
