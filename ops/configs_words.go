@@ -7,14 +7,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"unicode"
-
-	"github.com/twmb/franz-go/pkg/kerr"
 
 	"github.com/karstlog/karst/config"
 	"github.com/karstlog/karst/internal/humanize"
 	"github.com/karstlog/karst/internal/pattern"
-	"github.com/karstlog/karst/ops/fault"
 )
 
 // Explained is a setting's value for people.
@@ -149,26 +145,4 @@ func withSymbol(term string) string {
 		return m[1] + "ms"
 	}
 	return m[1] + m[2][:1]
-}
-
-// CheckUnits rejects a duration or a size whose unit ConfigText has not understood. The brokers
-// would reject it too, but would not say what they accept. It is only for a change of one resource,
-// because the brokers still apply the valid changes of other resources.
-func CheckUnits(changes []Alteration) error {
-	return fault.Each(changes, func(a Alteration) error {
-		o, _ := config.Lookup(a.Resource.Scope(), a.Key)
-		if a.To == nil || o.Unit == config.NoUnit || !strings.ContainsFunc(*a.To, unicode.IsLetter) ||
-			strings.Contains(*a.To, "${") { // the broker resolves a config provider
-			return nil
-		}
-		_, err := o.Text(*a.To)
-		if err == nil {
-			return nil
-		}
-		example := "a duration such as 90 seconds, 12 hours, 30 days, 2 weeks or 1 year"
-		if o.Unit == config.Bytes {
-			example = "a size such as 512 KiB or 2 GiB"
-		}
-		return fault.About(a.Resource.String(), fault.WithMessage(kerr.InvalidConfig, fmt.Sprint(err, "; expected ", example)))
-	})
 }

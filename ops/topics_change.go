@@ -18,12 +18,8 @@ import (
 // TopicCreation creates topics, and waits for them with WaitForNewTopics.
 func (c Client) TopicCreation(topics []kmsg.CreateTopicsRequestTopic, judge func(TopicOutcome) error) Change {
 	return topicChange(judge, func(ctx context.Context, dry bool) ([]TopicOutcome, error) {
-		settings := settingsOf(topics...)
-		if err := CheckUnits(settings); err != nil && len(topics) == 1 {
-			return nil, err
-		}
 		outcomes, err := c.CreateTopics(ctx, dry, topics...)
-		c.warnOfIneffective(settings, createdTraits(outcomes))
+		c.warnOfIneffective(settingsOf(topics...), createdTraits(outcomes))
 		return outcomes, err
 	}, c.WaitForNewTopics)
 }

@@ -30,7 +30,7 @@ var awkwardCases = []formCase{
 	},
 	{
 		form: "Change retention", page: "/topic?name=@-odd", fields: "retention=2 months",
-		line: "topic alter @-odd -c retention.ms=2~months", want: "expected a duration such as", refused: true,
+		line: "topic alter @-odd -c retention.ms=2~months", want: "or a duration with the unit", refused: true,
 	},
 	{
 		form: "Change setting", page: "/topic/settings?name=@-odd", fields: "setting=retention.ms&value=forever",

@@ -31,12 +31,7 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 	created ...kmsg.CreateTopicsRequestTopic,
 ) ops.Change {
 	var sent []ops.Alteration
-	first := changes[0].Resource
-	single := !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first })
 	ch := ops.Validated(func(ctx context.Context, dry bool) (err error) {
-		if err := ops.CheckUnits(changes); err != nil && single {
-			return err
-		}
 		if err := refuseHalf(ctx, c, changes); err != nil {
 			return err
 		}
@@ -61,7 +56,8 @@ func Change(c ops.Client, changes []ops.Alteration, accepted func([]ops.Alterati
 		return nil
 	}
 	ch.Word, ch.Ordered = "delete", true
-	if isTopic(first) && single {
+	first := changes[0].Resource
+	if isTopic(first) && !slices.ContainsFunc(changes, func(a ops.Alteration) bool { return a.Resource != first }) {
 		ch.Word = first.Name
 	}
 	return ch
