@@ -42,8 +42,11 @@ func (c Client) TopicGrowth(topics []kmsg.CreatePartitionsRequestTopic, judge fu
 	})
 }
 
-// TopicDeletion has the steps of configops.Deletion, which also knows what is lost.
-func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(TopicOutcome) error) Change {
+// TopicDeletion has the steps of configops.Deletion, which also knows what is lost. undeletable
+// returns the result of Undeletable for the topics.
+func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, undeletable func() ([]TopicOutcome, error),
+	judge func(TopicOutcome) error,
+) Change {
 	ids := map[string][16]byte{}
 	for _, t := range topics {
 		ids[*t.Topic] = t.TopicID
@@ -53,7 +56,7 @@ func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(To
 		if !dry {
 			return c.deleteIdentified(ctx, names, ids)
 		}
-		refused, err := Undeletable(ctx, c, topics)
+		refused, err := undeletable()
 		var outcomes []TopicOutcome
 		for _, name := range names {
 			if !slices.ContainsFunc(refused, func(o TopicOutcome) bool { return o.Topic == name }) {
@@ -65,7 +68,10 @@ func (c Client) TopicDeletion(topics []kmsg.MetadataResponseTopic, judge func(To
 		maps.DeleteFunc(ids, func(name string, _ [16]byte) bool { return !slices.Contains(names, name) })
 		return c.WaitForAbsence(ctx, ids)
 	})
-	ch.Check = func(ctx context.Context) error { return c.checkDeletion(ctx, topics) }
+	ch.Check = func(ctx context.Context) error {
+		refused, _ := undeletable() // after an error, the brokers decide
+		return c.checkDeletion(ctx, topics, refused)
+	}
 	return ch
 }
 

@@ -56,9 +56,9 @@ func Undeletable(ctx context.Context, c Client, topics []kmsg.MetadataResponseTo
 
 // checkDeletion is Change.Check for topics. Unlike a dry run, which a reviewer with read-only access
 // may use, it also requires the permission.
-func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataResponseTopic) error {
+func (c Client) checkDeletion(ctx context.Context, topics []kmsg.MetadataResponseTopic, undeletable []TopicOutcome,
+) error {
 	rejections := map[string]error{}
-	undeletable, _ := Undeletable(ctx, c, topics) // after an error, the brokers decide
 	for _, o := range undeletable {
 		rejections[o.Topic] = o.Failure()
 	}

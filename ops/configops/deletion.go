@@ -3,6 +3,7 @@ package configops
 import (
 	"context"
 	"fmt"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -34,15 +35,16 @@ func deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 		deed := "will be deleted with all records in its " + humanize.Count(len(t.Partitions), "partition")
 		names, losses = append(names, *t.Topic), append(losses, &loss{topic: *t.Topic, deed: deed, whole: true})
 	}
+	undeletable := sync.OnceValues(func() ([]ops.TopicOutcome, error) { return ops.Undeletable(ctx, c, topics) })
 	if notes := archiveops.KeptAfterDeletion(ctx, c, names...); len(notes) > 0 {
-		if rejected, _ := ops.Undeletable(ctx, c, topics); len(rejected) < len(topics) { // or the deletion fails
+		if rejected, _ := undeletable(); len(rejected) < len(topics) { // or the deletion fails
 			for _, note := range notes {
 				c.Warn("%s", note)
 			}
 		}
 	}
 	mirrorops.WarnOfNewCopies(ctx, c, names)
-	ch := c.TopicDeletion(topics, judge)
+	ch := c.TopicDeletion(topics, undeletable, judge)
 	ch.Losses, ch.Counted, ch.Word = (&planner{Client: c, topics: topics}).lines(losses...), true, names[0]
 	if len(names) > 1 {
 		ch.Word = fmt.Sprintf("%d topics", len(names))
