@@ -81,6 +81,12 @@ func partitionList(ids []int32) string {
 	return "partitions " + firstTenIDs(ids)
 }
 
+// Example returns the item that a message should mention, out of one or more. It prefers an
+// application's topic, which means more to the reader than an internal one.
+func Example[T any](items []T, topic func(T) string) T {
+	return items[max(0, slices.IndexFunc(items, func(item T) bool { return !metadata.IsInternal(topic(item)) }))]
+}
+
 const leaderlessID = "leaderless"
 
 func leaderless(s *Snapshot) []Finding {
@@ -310,10 +316,7 @@ func underReplicated(s *Snapshot) (out []Finding) {
 		if len(behind) == 0 {
 			continue
 		}
-		// An application's topic means more to the reader than an internal one.
-		example := behind[max(0, slices.IndexFunc(behind, func(p topicPartition) bool {
-			return !metadata.IsInternal(p.topic)
-		}))].topic
+		example := Example(behind, func(p topicPartition) string { return p.topic }).topic
 		f := Finding{
 			Severity: Warning, Subject: BrokerSubject(id), Topic: example, Fix: "start the broker",
 			Evidence: fmt.Sprintf("the broker has %s out of sync; affected topics include %s",
