@@ -28,12 +28,11 @@ func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.
 	answers := make(chan answer, len(cluster.Brokers))
 	for _, listed := range cluster.Brokers {
 		asking.Go(func() {
-			b := c.Kafka.Broker(int(listed.NodeID))
-			keys, err := apiKeys(ctx, b)
+			keys, err := apiKeys(ctx, c.Broker(listed.NodeID))
 			if err == nil && !slices.Contains(keys, key) {
 				err = missing
 			}
-			answers <- answer{b, err}
+			answers <- answer{c.Kafka.Broker(int(listed.NodeID)), err}
 		})
 	}
 	var errs []error
@@ -50,11 +49,29 @@ func (c Client) BrokerWith(ctx context.Context, key int16, missing error) (*kgo.
 	return nil, errs[0]
 }
 
-// apiKeys returns the keys of the requests that a broker supports, including Karst's own.
+// Broker returns the receiver for requests to one broker. Like Client.Kafka, and unlike a kgo.Broker,
+// it adds the client's software name and version to an ApiVersions request.
+func (c Client) Broker(id int32) kmsg.Requestor { return oneBroker{c.Kafka, id} }
+
+type oneBroker struct {
+	client *kgo.Client
+	id     int32
+}
+
+// Request implements kmsg.Requestor.
+func (b oneBroker) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	if versions, ok := req.(*kmsg.ApiVersionsRequest); ok {
+		software := b.client.OptValues(kgo.SoftwareNameAndVersion)
+		versions.ClientSoftwareName, versions.ClientSoftwareVersion = software[0].(string), software[1].(string)
+	}
+	return b.client.Broker(int(b.id)).Request(ctx, req)
+}
+
+// apiKeys returns the keys of the requests that a broker offers to this client. The receiver is
+// Client.Kafka or a Client.Broker, which adds the client's own software name and version: a broker
+// identifies a connection by the last ones that it has received.
 func apiKeys(ctx context.Context, broker kmsg.Requestor) (keys []int16, _ error) {
-	req := kmsg.NewPtrApiVersionsRequest()
-	req.ClientSoftwareName, req.ClientSoftwareVersion = "kctl", "1"
-	versions, err := req.RequestWith(ctx, broker)
+	versions, err := kmsg.NewPtrApiVersionsRequest().RequestWith(ctx, broker)
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,8 @@ func (o optional) Request(ctx context.Context, req kmsg.Request) (kmsg.Response,
 }
 
 // needsCluster reports whether the broker requires a permission on the cluster for a request. Some
-// requests require one only in 0.8.0, which does not support DescribeTopics.
+// requests require one only in 0.8.0, which does not support DescribeTopics. Their receiver must suit
+// apiKeys.
 func (o optional) needsCluster(ctx context.Context, key int16) bool {
 	switch key {
 	case private.DescribeGroups.Key(), private.GroupLags.Key(), private.DescribeWriters.Key():

@@ -25,7 +25,7 @@ type Writers struct {
 func (c Client) Writers(ctx context.Context, brokers []int32, topics ...string) (out Writers) {
 	brokers = slices.Compact(slices.Sorted(slices.Values(brokers)))
 	answers, errs := askEach(ctx, brokers, func(ctx context.Context, id int32) (private.Writers, error) {
-		b := Optional(c.Kafka.Broker(int(id)))
+		b := Optional(c.Broker(id))
 		var sum private.Writers
 		for _, some := range Pieces(topics, NameSize) {
 			a, err := private.DescribeWriters.Call(ctx, b, private.WritersRequest{Topics: some})

@@ -29,7 +29,7 @@ func storedProgress(ctx context.Context, c ops.Client, group string) (none priva
 		return none, err
 	}
 	q := private.LagsRequest{Progress: true, Groups: []string{group}}
-	lags, err := private.GroupLags.Call(ctx, c.Via(c.Kafka.Broker(int(groups[0].Coordinator))), q)
+	lags, err := private.GroupLags.Call(ctx, c.Via(c.Broker(groups[0].Coordinator)), q)
 	if err != nil || len(lags.Progress) == 0 {
 		return none, fault.About("group "+group, cmp.Or[error](err, kerr.CoordinatorNotAvailable))
 	}

@@ -64,7 +64,7 @@ func askCoordinators(ctx context.Context, c ops.Client, groups []ConsumerGroup) 
 	for id, names := range byCoordinator {
 		wg.Go(func() { // so that a slow coordinator does not use up the time of the others
 			for _, some := range ops.Pieces(names, ops.NameSize) {
-				coordinator := ops.Optional(c.Kafka.Broker(int(id)))
+				coordinator := ops.Optional(c.Broker(id))
 				a, err := private.DescribeGroups.Call(ctx, coordinator, private.GroupsRequest{Groups: some})
 				if err == nil && len(a.Groups) == 1 { // a busy broker returns one failure for all groups
 					err = a.Groups[0].Err()

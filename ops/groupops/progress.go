@@ -31,7 +31,7 @@ func Explain(ctx context.Context, c ops.Client, groups []ConsumerGroup) {
 	missing, broker := "the group's coordinator is loading, busy or unreachable", groups[0].Coordinator
 	for _, some := range ops.Pieces(names, ops.NameSize) {
 		q := private.LagsRequest{Progress: true, Groups: some}
-		lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Kafka.Broker(int(broker))), q)
+		lags, err := private.GroupLags.Call(ctx, ops.Optional(c.Broker(broker)), q)
 		if err != nil {
 			missing = ops.WhyUnavailable(broker, err)
 			break

@@ -23,7 +23,7 @@ const manyGroups = 100
 func FillTotals(ctx context.Context, c ops.Client, groups []ConsumerGroup) error {
 	var lags private.Lags
 	if len(groups) > manyGroups {
-		coordinator := ops.Optional(c.Kafka.Broker(int(groups[0].Coordinator)))
+		coordinator := ops.Optional(c.Broker(groups[0].Coordinator))
 		lags, _ = private.GroupLags.Call(ctx, coordinator, private.LagsRequest{Progress: true})
 		if lags.LeftOut > 0 {
 			addLeftOut(ctx, c, &lags, groups)

@@ -31,7 +31,7 @@ func (s *Service) API() protocol.API {
 		u := s.newUser(*c.Identity(), q.Method, q.URI)
 		defer u.reservation.Release()
 		u.clientID = c.ClientID()
-		u.isConsole = c.Conn().ClientName == "kctl" && u.clientID == "karst-console"
+		u.isConsole = c.Conn().ClientName == "kctl" && c.Conn().ClientVersion == "console"
 		c.ReleaseBody()
 		c.Hold(len(q.Body))
 		a := u.serve(c.Ctx(), q)
