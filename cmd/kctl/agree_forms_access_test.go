@@ -1,5 +1,68 @@
 package main
 
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// The user's name has the characters that SCRAM must escape.
+const awkwardUser, awkwardPassword = "@,a=b", " pä+ss=%20& "
+
+// logIn returns the likely readings of awkwardPassword that a user can log in with, and the browser of
+// the last such login.
+func (s surfaces) logIn(user string) (browser *http.Client, accepted []string) {
+	browser = newBrowser()
+	for _, password := range []string{awkwardPassword, strings.TrimSpace(awkwardPassword)} {
+		s.browser = newBrowser()
+		fields := url.Values{"user": {user}, "password": {password}}
+		if status, _ := s.submit("/topics", "Log in", fields.Encode()); status == http.StatusOK {
+			browser, accepted = s.browser, append(accepted, password)
+		}
+	}
+	return browser, accepted
+}
+
+// watchLogins reports the HTTP status of a session of awkwardUser before and after a change, and which
+// passwords work after it.
+func watchLogins(s surfaces, name string) func() string {
+	user := strings.ReplaceAll(awkwardUser, "@", name)
+	earlier, _ := s.logIn(user)
+	before, _ := s.read(earlier.Get(s.url + "/topics"))
+	return func() string {
+		after, _ := s.read(earlier.Get(s.url + "/topics"))
+		_, accepted := s.logIn(user)
+		return fmt.Sprintf("session %d then %d, passwords %q", before, after, accepted)
+	}
+}
+
+// passwordCases change the credentials and the sessions of awkwardUser.
+func passwordCases() []formCase {
+	const user, ended = "user=User:" + awkwardUser, "session 200 then 401, passwords "
+	const spaced, trimmed = `\[" pä\S+ "\]`, `\["pä\S+"\]`
+	setPassword := func(before, password, stored string) formCase {
+		return formCase{
+			form: "Set password", page: "/users", fields: user + "&password=" + url.QueryEscape(password), before: before,
+			line: "user set-password User:" + awkwardUser + " --password-file <" + password + "\r\n",
+			want: "does not close open connections", watch: watchLogins, stored: stored,
+		}
+	}
+	return []formCase{
+		setPassword("user create "+awkwardUser+" --generate", awkwardPassword, "passwords "+spaced),
+		setPassword("", strings.TrimSpace(awkwardPassword), ended+trimmed),
+		{
+			form: "Revoke user", page: "/users", fields: user, line: "user revoke User:" + awkwardUser,
+			want: "will lose its connections", word: awkwardUser,
+			watch: watchLogins, stored: ended + trimmed,
+		},
+		{
+			form: "Delete user", page: "/users", fields: user, line: "user delete User:" + awkwardUser,
+			want: "no longer", word: awkwardUser, watch: watchLogins, stored: ended + `\[\]`,
+		},
+	}
+}
+
 // accessCases give awkward input to the forms for users, ACLs, quotas, drains, reassignments and
 // backups. They continue formCases.
 func accessCases() []formCase {
@@ -7,6 +70,7 @@ func accessCases() []formCase {
 		acls   = "acl list --principal @ --principal @-app -o csv"
 		quotas = "quota list --user @ -o json"
 		moves  = "partition reassign --status @-moved -o go={{.to}},{{.throttle}},{{.stalled}}"
+		slowly = "partition reassign --throttle 8KiB --yes"
 		read   = "operation=READ&type=TOPIC&principal="
 	)
 	return []formCase{
@@ -76,11 +140,11 @@ func accessCases() []formCase {
 		},
 		{
 			form: "Drain", page: "/broker?id=3", before: "partition reassign @-moved --to 3 -r 1 --yes --wait",
-			line: "broker drain 3 --no-wait", want: "has the only replica of @",
+			reset: "broker drain 3 --undo", line: "broker drain 3 --no-wait", want: "has the only replica of @",
 			shows: "broker list 3 -o go={{.state}}", stored: "draining",
 		},
 		{
-			form: "Undrain", page: "/broker?id=3", line: "broker drain 3 --undo",
+			form: "Undrain", page: "/broker?id=3", reset: "broker drain 3 --no-wait", line: "broker drain 3 --undo",
 			shows: "broker list 3 -o go={{.state}}", stored: "alive",
 		},
 		{
@@ -93,16 +157,16 @@ func accessCases() []formCase {
 			shows: moves, stored: `\[3 2\],524288,broker 2 is draining`,
 		},
 		{
-			form: "Set throttle", page: "/moves", fields: "rate=0.5", before: "partition reassign --throttle 8KiB --yes",
+			form: "Set throttle", page: "/moves", fields: "rate=0.5", before: slowly,
 			line: "partition reassign --throttle 0.5 --yes", want: "invalid throttle", refused: true,
 			shows: moves, stored: ",8192,",
 		},
 		{
-			form: "Set throttle", page: "/moves", fields: "rate=+0.75MiB/s",
+			form: "Set throttle", page: "/moves", fields: "rate=+0.75MiB/s", reset: slowly,
 			line: "partition reassign --throttle 0.75MiB/s --yes", shows: moves, stored: ",786432,",
 		},
 		{
-			form: "Remove throttle", page: "/moves", line: "partition reassign --throttle none --yes",
+			form: "Remove throttle", page: "/moves", reset: slowly, line: "partition reassign --throttle none --yes",
 			shows: moves, stored: ",0,",
 		},
 		{

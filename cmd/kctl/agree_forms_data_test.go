@@ -1,11 +1,5 @@
 package main
 
-import (
-	"slices"
-	"strings"
-	"testing"
-)
-
 // These commands print what the forms of topics, groups and schemas store.
 const (
 	keyValues = " -o go={{.key}}={{.value}}"
@@ -87,15 +81,60 @@ var awkwardCases = []formCase{
 	},
 }
 
-// The test covers the forms of topics, groups, schemas, transactions and mirrors.
-func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
-	cases := slices.Concat(formCases, awkwardCases)
-	for _, c := range cases {
-		section := func(prefix string) bool { return strings.HasPrefix(c.page, prefix) }
-		compares := func(other formCase) bool { return other.form == c.form && other.shows != "" && !other.refused }
-		if slices.ContainsFunc([]string{"/topic", "/group", "/schemas", "/transaction", "/mirrors"}, section) &&
-			!slices.ContainsFunc(cases, compares) {
-			t.Errorf("no case compares what the form %q stores", c.form)
-		}
+// recordCases produce records, delete their topic and restore it.
+func recordCases() []formCase {
+	const (
+		messages = "/topic/messages?name=@-log"
+		records  = " --start start --exit -f %p:%o|%k{json}|%v{json}|%v{hex}|%h{%k=%v;}\\n"
+		log      = "consume @-log" + records
+	)
+	return []formCase{
+		{ // A browser sends a line break as CRLF.
+			form: "Produce", page: messages, fields: "key=+ü+1&value=+a%0D%0Ab+&headers=h=x=y%0D%0Ah=",
+			before: "topic create @-log -p 7",
+			line:   "produce @-log -k ~ü~1 -H h=x=y -H h= --input raw --file < a\nb ",
+			shows:  log, stored: `^\d:0\|" ü 1"\|.*\|20610a6220\|h=x=y;h=;\n$`,
+		},
+		{
+			form: "Produce", page: messages, fields: "partition=6&kind=hex&value=00FF0d0a",
+			line:  "produce @-log -p 6 --value-enc hex --file <00FF0d0a",
+			shows: log + " -p 6", stored: `\|null\|.*\|00ff0d0a\|\n$`,
+		},
+		{
+			form: "Register a schema", page: "/schemas", fields: `subject=@-log-value&schema=["null","long"]`,
+			line: `schema register @-log-value <["null","long"]`,
+		},
+		{
+			form: "Produce", page: messages, fields: `partition=6&value_schema=latest&value={"long":+9007199254740993}`,
+			line:  `produce @-log -p 6 --value-schema latest --file <{"long": 9007199254740993}`,
+			shows: log + " -p 6", stored: `028280808080808020\|\n$`,
+		},
+		{
+			form: "Produce", page: "/topic/messages?name=@-table", fields: "key=k&value=",
+			line:  "produce @-table -k k --input jsonl --file <" + `{"value":""}`,
+			shows: "consume @-table" + records, stored: `^0:0\|"k"\|""\|\|\n$`,
+		},
+		{
+			form: "Produce", page: "/topic/messages?name=@-table", fields: "key=k&kind=null (tombstone)",
+			line:  "produce @-table -k k --tombstone",
+			shows: "consume @-table" + records, stored: `0:1\|"k"\|null\|\|\n$`,
+		},
+		{
+			form: "Delete topic", page: "/topic?name=@-twin", before: "config set broker default karst.delete.grace=1d",
+			line: "topic delete @-twin", want: "can restore the records", word: "@-twin",
+		},
+		{
+			form: "Restore topic", page: "/topics/deleted", link: "@-log", fields: "as=@/log",
+			before: "topic delete @-log --yes", line: "topic undelete @-log --as @/log --yes", want: "@/log", refused: true,
+		},
+		{
+			form: "Restore topic", page: "/topics/deleted", link: "@-log", before: "topic create @-log -p 1",
+			line: "topic undelete @-log --yes", want: "already exists", refused: true,
+		},
+		{
+			form: "Restore topic", page: "/topics/deleted", link: "@-log", fields: "as=@-Log.2&partial=on",
+			line:  "topic undelete @-log --as @-Log.2 --partial --yes",
+			shows: "consume @-Log.2 -p 6" + records, stored: `00ff0d0a\|\n.*028280808080808020\|\n$`,
+		},
 	}
 }

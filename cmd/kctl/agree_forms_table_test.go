@@ -1,27 +1,33 @@
 package main
 
+import "testing"
+
 // formCase is one wish, as a form and as a command. Each surface has a topic, a group, a user, a
 // mirror and more of its own, and @ stands for their name. The cases build on each other.
 type formCase struct {
 	form, page, fields string
+	link               string // the text of the link on the page that leads to the form, if any
 	before             string // a command that prepares the case
-	line               string // after < comes what a file holds: a schema, or the replicas of partition 0
+	reset              string // a command that runs before each surface, to undo a change that both would see
+	line               string // after < comes the content of a file, or the replicas of partition 0
 	want               string // a pattern for the refusal, or for the losses and warnings; "" if there are none
 	word               string // what kctl wants typed; "" if nothing is lost
 	refused            bool
 	// shows is a command that prints what was stored. Its output must match the pattern stored, and
 	// must be the same for both surfaces.
 	shows, stored string
+	// watch replaces shows if no command prints what was stored. It is called before the change, and
+	// its result after it.
+	watch func(s surfaces, name string) func() string
+	// cluster starts a cluster for each surface, for a change that affects a whole cluster.
+	cluster func(*testing.T) surfaces
 }
 
-// uncompared has the forms whose change no command of kctl plans, each with the reason.
+// uncompared has the forms that store nothing or have no equivalent in kctl, each with the reason.
 var uncompared = map[string]string{
 	"Log in":         "it changes nothing in the cluster",
 	"Run the checks": "likewise",
-	"Produce":        "kctl produce streams records without a plan",
 	"Resend":         "kctl has no such command",
-	"Restore topic":  "its address has an id that the table cannot know; see TestConsoleRestoresADeletedTopic",
-	"Set log level":  "only kafka-configs has it, and an embedded broker has no level",
 }
 
 // computedTitles has the titles that the console's source does not spell out in the form.

@@ -56,7 +56,7 @@ type told struct {
 	losses, warnings []string
 }
 
-// surfaces is a cluster of three brokers, with a browser that is logged in.
+// surfaces is a cluster with a browser for its console.
 type surfaces struct {
 	witness
 	url     string
@@ -66,12 +66,21 @@ type surfaces struct {
 // The two names are equally long, so that sizes are equal too.
 const ofKctl, ofConsole = "by-cli", "by-web"
 
+func newBrowser() *http.Client {
+	jar, _ := cookiejar.New(nil) // it does not fail
+	return &http.Client{Jar: jar}
+}
+
+func newSurfaces(t *testing.T, bootstrap, console string) surfaces {
+	return surfaces{newWitness(t, bootstrap), "http://" + console, newBrowser()}
+}
+
+// startSurfaces starts a cluster of three brokers, and logs the browser in.
 func startSurfaces(t *testing.T) surfaces {
 	settings := inDirectory(t.TempDir())
 	settings["authorizer.class.name"], settings["super.users"] = "karst", "User:ANONYMOUS;User:ops"
 	c := karsttest.StartCluster(t, 3, withConsole(withStore(settings)...)...)
-	jar, _ := cookiejar.New(nil) // it does not fail
-	s := surfaces{newWitness(t, c.Bootstrap()[0]), "http://" + c.Broker(1).Broker().HTTPAddr(), &http.Client{Jar: jar}}
+	s := newSurfaces(t, c.Bootstrap()[0], c.Broker(1).Broker().HTTPAddr())
 	source := witnessOfOne(t, karsttest.Topic(ofKctl+"-copy", 1), karsttest.Topic(ofConsole+"-copy", 1))
 	s.says("user create ops --password-file "+s.file("secret"), 0)
 	s.submit("/topics", "Log in", "user=ops&password=secret")
@@ -121,6 +130,16 @@ func (s surfaces) submit(path, title, fields string) (status int, _ string) {
 
 func (s surfaces) inConsole(c formCase) (got told) {
 	own := strings.NewReplacer("@", ofConsole).Replace
+	if c.link != "" {
+		s.until(c.page+" links to "+c.link, func() bool {
+			_, page := s.read(s.browser.Get(s.url + own(c.page)))
+			links := captures(`href="([^"]+)">`+regexp.QuoteMeta(own(c.link))+"<", page)
+			if links != nil {
+				c.page = html.UnescapeString(links[0])
+			}
+			return links != nil
+		})
+	}
 	s.until(c.page+" offers "+c.form, func() bool {
 		_, page := s.read(s.browser.Get(s.url + own(c.page)))
 		// A live form has its warning before it is sent.
@@ -145,6 +164,15 @@ func (s surfaces) inConsole(c formCase) (got told) {
 	return got
 }
 
+// argvWithSpaces is argv for a command in which ~ stands for a space within an argument.
+func (s surfaces) argvWithSpaces(line string) []string {
+	argv := s.argv(line)
+	for i := range argv {
+		argv[i] = strings.ReplaceAll(argv[i], "~", " ")
+	}
+	return argv
+}
+
 func (s surfaces) inKctl(c formCase) (got told) {
 	own := strings.NewReplacer("@", ofKctl).Replace
 	line, text, hasFile := strings.Cut(own(c.line), "<")
@@ -156,11 +184,7 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	}
 	session, _, errOut := clitest.Session(own(c.word)+"\n", nil)
 	session.InTTY = true
-	argv := s.argv(line)
-	for i := range argv {
-		argv[i] = strings.ReplaceAll(argv[i], "~", " ")
-	}
-	if err := run(s.Context(), session, argv); err != nil {
+	if err := run(s.Context(), session, s.argvWithSpaces(line)); err != nil {
 		got.refusal = nameless(err.Error())
 	}
 	said := nameless(errOut.String())
@@ -175,43 +199,68 @@ func (s surfaces) inKctl(c formCase) (got told) {
 	return got
 }
 
-// storedBy waits until the command c.shows prints what the case expects, and returns its output.
-func (s surfaces) storedBy(name string, c formCase) (out string) {
-	if c.shows != "" {
-		s.until(fmt.Sprintf("%s shows %s after %+v", name, c.stored, c), func() bool {
-			out, _, _ = execute(s.T, "", s.argv(strings.ReplaceAll(c.shows, "@", name))...)
-			out = nameless(out)
-			return regexp.MustCompile(c.stored).MatchString(out)
-		})
+// try makes the change through one surface. It then waits until what is stored matches c.stored.
+func (s surfaces) try(c formCase, name string, surface func(surfaces, formCase) told) (got told, stored string) {
+	if c.cluster != nil {
+		s = c.cluster(s.T)
 	}
-	return out
+	if c.reset != "" {
+		s.says(c.reset, 0)
+	}
+	read := func() string {
+		out, _, _ := execute(s.T, "", s.argvWithSpaces(strings.ReplaceAll(c.shows, "@", name))...)
+		return out
+	}
+	if c.watch != nil {
+		read = c.watch(s, name)
+	}
+	got = surface(s, c)
+	for deadline := time.Now().Add(time.Minute); c.stored != ""; time.Sleep(10 * time.Millisecond) {
+		if stored = nameless(read()); regexp.MustCompile(c.stored).MatchString(stored) {
+			break
+		}
+		if time.Now().After(deadline) {
+			s.Fatalf("%+v:\n%s said %q and stored %q", c, name, got, stored)
+		}
+	}
+	return got, stored
 }
 
 // nameless takes out what differs between the things of the two surfaces.
 func nameless(text string) string {
-	return regexp.MustCompile(ofKctl+"|"+ofConsole+`|producer \d+|\d+m?s? ago`).ReplaceAllString(text, "@")
+	const own = ofKctl + "|" + ofConsole + `|producer \d+|\d+m?s? ago|undelete [\w-]{22}`
+	return regexp.MustCompile(own).ReplaceAllString(text, "@")
+}
+
+func allFormCases() []formCase {
+	return slices.Concat(formCases, awkwardCases, recordCases(), passwordCases(), accessCases(), clusterCases())
+}
+
+func TestEveryFormIsComparedByWhatItStores(t *testing.T) {
+	titles, forms, compared := slices.Collect(maps.Keys(uncompared)), consoleForms(t), map[string]bool{}
+	for _, c := range allFormCases() {
+		titles = append(titles, c.form)
+		compared[c.form] = compared[c.form] || c.stored != "" && (c.shows != "" || c.watch != nil) && !c.refused
+	}
+	for _, title := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(titles, forms)))) {
+		if !slices.Contains(forms, title) {
+			t.Errorf("the console has no form %q", title)
+		} else if compared[title] == (uncompared[title] != "") {
+			t.Errorf("the form %q needs either a case that compares what it stores, or a reason in uncompared", title)
+		}
+	}
 }
 
 func TestEveryFormSaysWhatKctlSays(t *testing.T) {
-	forms, covered := consoleForms(t), slices.Collect(maps.Keys(uncompared))
-	cases := slices.Concat(formCases, awkwardCases, accessCases())
-	for _, c := range cases {
-		covered = append(covered, c.form)
-	}
-	for _, title := range slices.Concat(forms, covered) {
-		if !slices.Contains(forms, title) || !slices.Contains(covered, title) {
-			t.Errorf("the form %q must be both in the console and in formCases", title)
-		}
-	}
 	testkit.SlowParallel(t)
 	s := startSurfaces(t)
-	for _, c := range cases {
+	for _, c := range allFormCases() {
 		if c.before != "" {
 			s.says(strings.ReplaceAll(c.before, "@", ofKctl), 0)
 			s.says(strings.ReplaceAll(c.before, "@", ofConsole), 0)
 		}
-		web, byWeb := s.inConsole(c), s.storedBy(ofConsole, c)
-		cli, byCLI := s.inKctl(c), s.storedBy(ofKctl, c)
+		web, byWeb := s.try(c, ofConsole, surfaces.inConsole)
+		cli, byCLI := s.try(c, ofKctl, surfaces.inKctl)
 		if byWeb != byCLI {
 			t.Errorf("%+v:\nconsole stored %s\nkctl stored    %s", c, byWeb, byCLI)
 		}

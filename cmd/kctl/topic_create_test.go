@@ -36,16 +36,15 @@ func TestMinISRFollowsTheReplicationFactor(t *testing.T) {
 	has("three", "1", "dynamic-default")
 }
 
-func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
-	disk := vfs.NewMem(1)
-	disk.IgnoreCase()
-	loaded, err := settings.Load(settings.Options{
-		Flags: map[string]string{"listeners": "127.0.0.1:0", "karst.http.addr": ""}, Embedded: true,
-	})
+// startNode runs a broker with options that karsttest does not offer.
+func startNode(t *testing.T, o node.Options, flags map[string]string) *node.Node {
+	flags["listeners"] = "127.0.0.1:0"
+	loaded, err := settings.Load(settings.Options{Flags: flags, Embedded: true})
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := node.New(node.Options{Config: loaded.Broker, Static: loaded.Static, Memory: true, FS: disk})
+	o.Config, o.Static, o.Memory = loaded.Broker, loaded.Static, true
+	n := node.New(o)
 	ended := make(chan error, 1)
 	go func() { ended <- n.Run(t.Context()) }()
 	select {
@@ -58,7 +57,13 @@ func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
 			t.Log(err)
 		}
 	})
+	return n
+}
 
+func TestATopicWhoseLogCannotBeOpenedIsNotDone(t *testing.T) {
+	disk := vfs.NewMem(1)
+	disk.IgnoreCase()
+	n := startNode(t, node.Options{FS: disk}, map[string]string{"karst.http.addr": ""})
 	w := newWitness(t, n.Addr("PLAINTEXT").String())
 	w.says("topic create orders", 0, "done")
 	w.says("topic create ORDERS", exit.Failed, "!done", "unconfirmed", "cannot open the log of ORDERS-0")

@@ -2,7 +2,6 @@ package main
 
 import (
 	"net/http"
-	"net/http/cookiejar"
 	"strings"
 	"testing"
 
@@ -75,8 +74,7 @@ func TestDeletedTopicsAreAuthorizedByTheirNames(t *testing.T) {
 func TestConsoleRestoresADeletedTopic(t *testing.T) {
 	testkit.SlowParallel(t)
 	b := karsttest.Start(t, withConsole(retainsDeleted, karsttest.Topic("orders", 2))...)
-	jar, _ := cookiejar.New(nil) // it does not fail
-	s := surfaces{newWitness(t, b.Bootstrap()[0]), "http://" + b.Broker().HTTPAddr(), &http.Client{Jar: jar}}
+	s := newSurfaces(t, b.Bootstrap()[0], b.Broker().HTTPAddr())
 	s.fill("orders", "v", 3, 3)
 	s.says("topic delete orders --yes", 0)
 	_, list := s.read(s.browser.Get(s.url + "/topics/deleted"))
