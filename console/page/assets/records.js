@@ -28,9 +28,16 @@ function setStatus(text) {
   if ($("#tail-status").textContent !== text) $("#tail-status").textContent = text;
 }
 
+const isRunning = () => !!running && !running.signal.aborted;
+
+function setButton(label) {
+  $("#tail").textContent = label;
+  $("#tail").classList.toggle("primary", isRunning());
+}
+
 function stop(reason) {
   running.abort();
-  press($("#tail"), false);
+  setButton("Resume");
   setStatus(reason);
 }
 
@@ -103,7 +110,7 @@ async function start() {
   running = new AbortController();
   const paused = running.signal;
   if (tail?.search !== typedSearch()) tail = { search: typedSearch(), resume: "", omitted: 0, removed: 0 };
-  press($("#tail"), true);
+  setButton("Pause");
   setStatus("Connecting");
   while (!paused.aborted) {
     await stream(paused).catch(() => {}); // the connection has failed
@@ -112,5 +119,5 @@ async function start() {
   }
 }
 
-on("click", "#tail", (button) => (isPressed(button) ? stop("Paused") : start()));
-on("change", "#search", () => $("#tail[aria-pressed=true]") && tail.search !== typedSearch() && start());
+on("click", "#tail", () => (isRunning() ? stop("Paused") : start()));
+on("change", "#search", () => isRunning() && tail.search !== typedSearch() && start());

@@ -90,19 +90,19 @@ async function main() {
   await pinnedList(list);
 
   const page = await open(browser, "/topic/messages?name=t");
-  const toggle = () => page.click("#tail");
+  const press = (name) => page.getByRole("button", { name, exact: true }).click();
   await page.fill("#search [name=where]", "fifth = true"); // and not submitted
-  await toggle();
+  await press("Live tail");
   await status(page, /^Live$/);
   await searchDuringLeaderChange(list);
   await ask("produce 600");
   await tailShows(page, 150, 750);
 
   await ask("start");
-  await toggle();
+  await press("Pause");
   await status(page, "Paused");
   await ask("produce 30");
-  await toggle();
+  await press("Resume");
   await tailShows(page, 150, 780);
 
   await ask("kill 1");
@@ -117,9 +117,9 @@ async function main() {
   await ask("thaw 1");
   await status(page, /^Live$/);
 
-  await toggle();
+  await press("Pause");
   await ask("produce 1300");
-  await toggle();
+  await press("Resume");
   await page.getByText("Not displayed because of gaps: 10.").waitFor();
   assert.deepEqual(await page.locator(".gap").allInnerTexts(),
     ["Skipped 10 matching records: more records arrived than a live tail can display."]);
