@@ -47,9 +47,9 @@ func eventsPage(v *visit) error {
 	history := v.events(since, until, maxEventPages)
 	for _, n := range health.GapNotes(history.Gaps) {
 		if n.Expected {
-			v.Note(page.Info, gapSentence(n))
+			v.Note(page.Info, asSentence(n.Text))
 		} else {
-			v.Incomplete(gapSentence(n))
+			v.Incomplete(asSentence(n.Text))
 		}
 	}
 	if history.Next != nil {
@@ -64,8 +64,6 @@ func eventsPage(v *visit) error {
 	return nil
 }
 
-func gapSentence(n health.GapNote) string { return strings.ToUpper(n.Text[:1]) + n.Text[1:] + "." }
-
 // eventsTable adds the overview's table of recent events. Brokers whose part is unknown get a row,
 // because a banner would put the whole page in doubt.
 func eventsTable(v *visit) {
@@ -73,7 +71,7 @@ func eventsTable(v *visit) {
 	var rows [][]any
 	unknown := slices.DeleteFunc(history.Gaps, func(g private.EventGap) bool { return !g.Reason.IsWhole() })
 	for _, n := range health.GapNotes(unknown) {
-		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), gapSentence(n), nil})
+		rows = append(rows, []any{time.Now(), badge(page.Warn, "gap"), asSentence(n.Text), nil})
 	}
 	rows = append(rows, eventRows(v, history.Events)...)
 	if v.Format() == "" {

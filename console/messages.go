@@ -251,10 +251,11 @@ func recordPage(v *visit, t *metadata.Topic) error {
 	v.addQueryForm("Show", nameField,
 		page.Field{Name: "partition", Label: "Partition"}, page.Field{Name: "offset", Label: "Offset"},
 		page.Field{Name: "as", Label: "Show as", Options: []string{"json", "text", "hex"}},
-		page.Field{Name: recordview.ProtoSubject, Label: "Protobuf subject", Hint: "none"},
-		page.Field{Name: recordview.ProtoMessage, Label: "Protobuf message"},
-		page.Field{Name: recordview.KeyProtoSubject, Label: "Key Protobuf subject", Hint: "none"},
-		page.Field{Name: recordview.KeyProtoMessage, Label: "Key Protobuf message"})
+		page.Field{Name: recordview.ProtoSubject, Label: "Protobuf subject", Hint: "none", Folded: true},
+		page.Field{Name: recordview.ProtoMessage, Label: "Protobuf message", Folded: true},
+		page.Field{Name: recordview.KeyProtoSubject, Label: "Key Protobuf subject", Hint: "none", Folded: true},
+		page.Field{Name: recordview.KeyProtoMessage, Label: "Key Protobuf message", Folded: true})
+	v.Query.Fold = "Decode Protobuf without a schema id"
 	b, err := newBrowser(v, t)
 	_, badPartition := requiredNumber[int32]("Partition", v.param("partition"))
 	offset, badOffset := requiredNumber[int64]("Offset", v.param("offset"))

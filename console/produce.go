@@ -27,26 +27,31 @@ func produceForm(v *visit, t *metadata.Topic) {
 	}
 	shown := protoParams(v) // new records get the encoding in which the page shows the others
 	const plainHelp = "Encodes the JSON as Protobuf without a schema id."
-	v.action(page.Form{Title: "Produce", Fields: []page.Field{
+	v.action(page.Form{Title: "Produce", Fold: "Encode with a schema", Fields: []page.Field{
 		{Name: "key", Label: "Key", Hint: "null"},
 		{Name: "partition", Label: "Partition", Hint: "by key"},
 		{Name: "kind", Label: "Value format", Options: []string{"text", "hex", "null (tombstone)"}},
 		{Name: "value", Label: "Value", Type: "textarea"},
 		{Name: "headers", Label: "Headers, one per line", Type: "textarea", Hint: "name=value"},
-		{Name: "value_schema", Label: "Value schema", Hint: "none", Help: "Encodes the JSON value with a registered " +
-			"schema. Enter " + recordops.ChoiceGrammar + "."},
 		{
-			Name: "value_subject", Label: "Plain Protobuf subject", Hint: "none", Help: plainHelp,
+			Name: "value_schema", Label: "Value schema", Hint: "none", Folded: true,
+			Help: "Encodes the JSON value with a registered schema. Enter " + recordops.ChoiceGrammar + ".",
+		},
+		{
+			Name: "value_subject", Label: "Plain Protobuf subject", Hint: "none", Help: plainHelp, Folded: true,
 			Value: shown.Get(protoValues.subject),
 		},
-		{Name: "message", Label: "Protobuf message", Hint: "first in the schema", Value: shown.Get(protoValues.message)},
-		{Name: "key_schema", Label: "Key schema", Hint: "none"},
 		{
-			Name: "key_subject", Label: "Key plain Protobuf subject", Hint: "none", Help: plainHelp,
+			Name: "message", Label: "Protobuf message", Hint: "first in the schema", Folded: true,
+			Value: shown.Get(protoValues.message),
+		},
+		{Name: "key_schema", Label: "Key schema", Hint: "none", Folded: true},
+		{
+			Name: "key_subject", Label: "Key plain Protobuf subject", Hint: "none", Help: plainHelp, Folded: true,
 			Value: shown.Get(protoKeys.subject),
 		},
 		{
-			Name: "key_message", Label: "Key Protobuf message", Hint: "first in the schema",
+			Name: "key_message", Label: "Key Protobuf message", Hint: "first in the schema", Folded: true,
 			Value: shown.Get(protoKeys.message),
 		},
 	}}, func() (ops.Change, error) {
@@ -149,7 +154,7 @@ func resendForm(v *visit, t *metadata.Topic, old *kgo.Record) {
 		Help: "Produces a copy of this record with the same key, value and headers. Consumers will process it as a new record.",
 		Fields: []page.Field{
 			{Name: "topic", Label: "To topic", Value: to},
-			{Name: "partition", Label: "Partition", Hint: "same partition, or by key in another topic"},
+			{Name: "partition", Label: "Partition", Hint: "the same", Help: "In another topic, the default is by key."},
 		},
 	}, func() (ch ops.Change, err error) {
 		r := &kgo.Record{Topic: strings.TrimSpace(v.input("topic")), Key: old.Key, Value: old.Value, Headers: old.Headers}

@@ -12,7 +12,10 @@ type Form struct {
 	Title, Help string
 	Button      string // the title, if empty
 	Fields      []Field
-	// Losses make the form a question about them, which comes first on its page.
+	// Fold is the heading of the fields that are Folded.
+	Fold string
+	// Losses make the form a question about them, which comes first on its page. They are shown as a
+	// list and are not capitalized, because a line may begin with a case-sensitive name.
 	Losses []string
 	// Main makes this form's button the page's main button. If no form sets it, the first form
 	// without Danger gets that button.
@@ -32,7 +35,12 @@ type Field struct {
 	Options                  []string
 	Suggestions              []string // offered while one types
 	Time                     bool     // it may hold a time, so the browser sends its zone
+	Folded                   bool     // hidden under the form's Fold, unless such a field has a value
 }
+
+// Roomy reports whether the field needs more than the usual width, for its hint or for a time with
+// its UTC offset.
+func (f Field) Roomy() bool { return f.Time || len(f.Hint) > 16 }
 
 // RowForm is a cell that opens into a form.
 type RowForm struct {
@@ -60,6 +68,17 @@ type sendable struct {
 func (p *Page) sendable(f Form, id string) sendable {
 	f.Button = cmp.Or(f.Button, f.Title)
 	return sendable{Form: f, ID: id, Action: p.With(), Token: p.Token, Serial: p.Serial, Subject: p.Subject}
+}
+
+// Part returns the form with only its folded fields, or only the others.
+func (s sendable) Part(folded bool) sendable {
+	s.Fields = slices.DeleteFunc(slices.Clone(s.Fields), func(f Field) bool { return f.Folded != folded })
+	return s
+}
+
+// Filled reports whether any field has a value.
+func (s sendable) Filled() bool {
+	return slices.ContainsFunc(s.Fields, func(f Field) bool { return f.Value != "" })
 }
 
 // actions sorts a page's forms by where they appear: behind the main button, in the menu, or

@@ -48,6 +48,39 @@ func TestEveryPieceKeepsForeignTextAsText(t *testing.T) {
 	}
 }
 
+func TestSentencesShowCodeAndTimesButKeepNames(t *testing.T) {
+	const at = "2026-01-31T14:30:00Z"
+	for text, want := range map[string]string{
+		"run `kctl <x>`, or (`y`)": "run <code>kctl &lt;x&gt;</code>, or (<code>y</code>)",
+		"group a`b`c: run `x`":     "group a`b`c: run <code>x</code>",
+		"group \"`a`\" or `b":      "group &#34;`a`&#34; or `b",
+		"it begins at " + at:       `it begins at <time datetime="2026-01-31T14:30:00.000Z">2026-01-31 14:30:00</time>`,
+		"run `x at " + at + "`":    "run <code>x at " + at + "</code>",
+		"enter " + at:              "enter " + at,
+	} {
+		got := written(t, "", func(p *Page) {
+			p.Lead(Info, text)
+			p.Note(Warn, text)
+			p.Forms = []Form{{Title: "A", Help: text, Losses: []string{text}}}
+		})
+		if strings.Count(got, ">"+want+"</") != 4 {
+			t.Errorf("want %s four times in %s", want, got)
+		}
+	}
+}
+
+func TestAFoldIsOpenOnlyIfItHasAValue(t *testing.T) {
+	for value, want := range map[string]string{"": `fold"><summary>More`, "x": `fold" open><summary>More`} {
+		fields := []Field{{Name: "folded", Value: value, Folded: true}, {Name: "plain", Value: "1"}}
+		got := written(t, "", func(p *Page) { p.Query = &Form{Title: "Show", Fold: "More", Fields: fields} })
+		above, below, _ := strings.Cut(got, want)
+		if !strings.Contains(above, `"plain"`) || strings.Contains(above, `"folded"`) ||
+			!strings.Contains(below, `"folded"`) {
+			t.Errorf("value %q: %s", value, got)
+		}
+	}
+}
+
 func TestExportsLackWhatOnlyPeopleNeed(t *testing.T) {
 	fill := func(p *Page) {
 		table := p.Table("T", "A, B, C, D", [][]any{{

@@ -12,6 +12,7 @@ import (
 	"unicode"
 
 	"github.com/karstlog/karst/internal/humanize"
+	"github.com/karstlog/karst/internal/pattern"
 )
 
 // Quantities with a unit. Like all integers in a page, they are unknown if negative.
@@ -68,6 +69,8 @@ type Bar struct {
 type Shown struct{ As, Export any }
 
 // Prose is a sentence. It is never cut short, and what stands between backquotes is shown as code.
+// A time such as "at 2026-01-31T14:30:00Z" is shown in the page's zone. Banners, the lead, and the
+// help and losses of a form are written in the same way.
 type Prose string
 
 // List is several values in one cell.
@@ -194,19 +197,27 @@ func cellOf(value any) (c cell) {
 	return c
 }
 
+// proseMarks matches, in this order, a quoted text, code, and a time after a preposition. A quoted
+// text is the user's and stays as it is, like a backquote inside a word.
+var proseMarks = pattern.Lazy(`"(?:[^"\\]|\\.)*"|` + "\\B`([^`]+)`\\B|" +
+	` (?:at|before|after|since|until) (\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ)`)
+
 func proseOf(text string) cell {
-	c := cell{Kind: "prose"}
-	parts := strings.Split(Visible(text), "`")
-	for i, part := range parts {
-		switch {
-		case i%2 == 0:
-			c.Parts = append(c.Parts, cell{Text: part})
-		case i == len(parts)-1: // it was not closed
-			c.Parts = append(c.Parts, cell{Text: "`" + part})
-		default:
-			c.Parts = append(c.Parts, cell{Kind: "code", Text: part})
+	text = Visible(text)
+	c, next := cell{Kind: "prose"}, 0
+	add := func(from, to int, part cell) {
+		c.Parts, next = append(c.Parts, cell{Text: text[next:from]}, part), to
+	}
+	for _, m := range proseMarks().FindAllStringSubmatchIndex(text, -1) {
+		if m[2] >= 0 {
+			add(m[0], m[1], cell{Kind: "code", Text: text[m[2]:m[3]]})
+		} else if m[4] >= 0 {
+			if t, err := time.Parse(time.RFC3339, text[m[4]:m[5]]); err == nil {
+				add(m[4], m[5], simpleCell(t))
+			}
 		}
 	}
+	c.Parts = append(c.Parts, cell{Text: text[next:]})
 	return c
 }
 

@@ -69,7 +69,7 @@ func Search(p *page.Page, protoMessages []string) error {
 	}{
 		q.Get("name"),
 		[]page.Field{
-			field("text", "Text", "case-insensitive, anywhere in the record"), field("key", "Key", "exact"),
+			field("text", "Text", "anywhere, ignoring case"), field("key", "Key", "exact"),
 			field("where", "Fields", "status = paid and total > 100"),
 		},
 		more,

@@ -34,6 +34,7 @@ function restore({ action, values }) {
   for (const field of form.querySelectorAll("[name]:not([type=hidden])")) {
     if (field.type === "checkbox") field.checked = field.name in values;
     else field.value = values[field.name] ?? "";
+    if (field.value) field.closest(".fold")?.setAttribute("open", "");
   }
   const note = Object.assign(document.createElement("p"), { className: "wide note warn", role: "status" });
   note.textContent = "Your session had expired, so nothing was changed. Check this form and submit it again.";
