@@ -123,6 +123,17 @@ func TestAccessFormsDoNotSurprise(t *testing.T) {
 	ops.post(200, "/acls", remove+"&confirm=delete&exact=1&host=*&pattern=LITERAL")
 }
 
+func TestAWarningAboutANewACLIsShownOnce(t *testing.T) {
+	_, ops, _ := startSecured(t)
+	const warning = `"User:a,b" is treated as a single principal`
+	added := ops.answers(200, "/acls", "do=Add ACL&principal=a,b&operation=READ&type=TOPIC&resource=t", "Added: ")
+	for _, body := range []string{added, ops.await(200, "/acls", "User:a,b")} {
+		if n := strings.Count(body, warning); n != 1 {
+			t.Errorf("the warning is shown %d times: %s", n, body)
+		}
+	}
+}
+
 func TestAUserWhoRemovesTheirOwnAccessSeesTheResult(t *testing.T) {
 	testkit.SlowParallel(t)
 	b, ops, _ := startSecured(t)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -21,8 +22,16 @@ import (
 func (v *visit) ops() ops.Client {
 	return ops.Client{
 		Kafka: v.client, Admin: v.admin, Timeout: pageTimeout, Now: time.Now,
-		Derive: v.connect,
-		Warn:   func(format string, args ...any) { v.Note(page.Warn, fault.WithoutCodes(fmt.Sprintf(format, args...))) },
+		Derive: v.connect, Warn: v.warn,
+	}
+}
+
+// warn adds a warning, unless the page already shows it in the message of the action that led here.
+// The warnings of a posted form are all kept, because they become that message.
+func (v *visit) warn(format string, args ...any) {
+	text := fault.WithoutCodes(fmt.Sprintf(format, args...))
+	if v.posted() || !slices.ContainsFunc(v.Notes, func(n page.Note) bool { return strings.Contains(n.Text, text) }) {
+		v.Note(page.Warn, text)
 	}
 }
 
