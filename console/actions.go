@@ -41,6 +41,11 @@ func (v *visit) action(f page.Form, plan planner) {
 			_, _ = v.Model.Fresh(v.ctx) // so that the next page shows the change
 			return
 		}
+		if len(f.Losses) > 0 { // the warnings beside a question read as they will in the result
+			for i := notes; i < len(v.Notes); i++ {
+				v.Notes[i].Text = "Note: " + v.Notes[i].Text + "."
+			}
+		}
 		if err != nil {
 			v.failure, v.redirect, f = httpErrorOf(err), "", v.withSubmittedValues(f)
 			v.fail(v.failure)

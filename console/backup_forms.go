@@ -83,12 +83,12 @@ func createBackup(v *visit, cluster *archiveops.Client) ops.Change {
 		ctx, cancel := context.WithTimeout(ctx, outcomeWait)
 		defer cancel()
 		err := backUp(ctx)
-		notes := strings.Join(backupNoteTexts(v, made.Notes), "; ")
 		switch {
 		case err == nil:
-			v.setSuccessMessage("Backup %s is complete and saved in the object store. %s", made.Point.Name, notes)
+			v.setSuccessMessage("Backup %s is complete and saved in the object store.", made.Point.Name)
+			addBackupNotes(v, made.Notes)
 		case made.Point != nil:
-			return fmt.Errorf("%s: %w: %s", made.Point.Name, err, notes)
+			return fmt.Errorf("%s: %w: %s", made.Point.Name, err, strings.Join(backupNoteTexts(v, made.Notes), "; "))
 		case ctx.Err() != nil && last != nil:
 			v.setNeutralMessage("The backup has started (%s) and continues in the background. Reload this page to "+
 				"check whether it has finished.", last)
@@ -106,6 +106,14 @@ func backupNoteTexts(v *visit, notes []private.Note) (texts []string) {
 		}
 	}
 	return texts
+}
+
+// addBackupNotes adds the notes of a backup or restore to the action's message, which is then
+// not green.
+func addBackupNotes(v *visit, notes []private.Note) {
+	if texts := backupNoteTexts(v, notes); len(texts) > 0 {
+		v.setNeutralMessage("%s However, %s.", v.said, strings.TrimSuffix(strings.Join(texts, "; "), "."))
+	}
 }
 
 // restorePage shows the plan of `kctl backup restore --topic`, and starts it.
@@ -145,8 +153,8 @@ func restorePage(v *visit, cluster *archiveops.Client, status health.Archive) er
 		v.setSuccessMessage("The restore of %s as %s has started and continues in the background. Reload this page "+
 			"to see its state under Last restore.", q.Topic, name)
 		ch.Confirm = ch.Confirm.Then(ops.Tell(func() {
-			v.setSuccessMessage("The topic %s was restored as %s. %s", q.Topic, name,
-				strings.Join(backupNoteTexts(v, job.Ended.Notes), " "))
+			v.setSuccessMessage("The topic %s was restored as %s.", q.Topic, name)
+			addBackupNotes(v, job.Ended.Notes)
 		}))
 		return ch, nil
 	})

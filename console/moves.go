@@ -19,8 +19,9 @@ func movesPage(v *visit) error {
 	movesTabs(v, "Running")
 	noteBalance(v)
 	if v.view.NotPreferred > 0 {
-		v.Note(page.Info, "Leadership returns to a preferred leader only after that replica has caught up with the "+
-			"current leader. Run `kctl partition elect --all` to try now, and to see the reason for each failure.")
+		v.Note(page.Info, "Some partitions are not on their preferred leader. Leadership returns automatically when "+
+			"that broker has caught up and is not draining, unless auto.leader.rebalance.enable is false. If it does "+
+			"not return, run `kctl partition elect --all`, which shows the reason for each failure.")
 	}
 	which := []page.Field{{Name: "topic", Label: "Topic"}, {Name: "partition", Label: "Partition"}}
 	v.action(page.Form{

@@ -211,6 +211,32 @@ func TestBackUpAndRestoreATopic(t *testing.T) {
 	u.await(200, messages, ">second<")
 }
 
+func TestABackupWithAWarningIsNotGreen(t *testing.T) {
+	t.Parallel()
+	b := karsttest.Start(t, append(settings(on, loopback, "karst.store=file://"+t.TempDir(), "karst.backup=true"),
+		karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1))...)
+	u := newUser(t, b)
+	send(t, connect(t, b.Bootstrap()), 0, "v")
+	const create = "/backups/create"
+	u.gets(200, create, u.opened(create, "Start backup"), "is complete", "note good")
+	user := kadm.UpsertSCRAM{User: "app", Mechanism: kadm.ScramSha512, Iterations: 4096, Password: "secret"}
+	admin := kadm.NewClient(connect(t, b.Bootstrap()))
+	if _, err := admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{user}); err != nil {
+		t.Fatal(err)
+	}
+	u.gets(200, create, u.opened(create, "Start backup"), "is complete", "However, backups contain", "!note good")
+	const topic = "/topic?name=t"
+	u.gets(428, topic, u.opened(topic, "Delete topic"), "Note: the uploaded records of t remain")
+}
+
+func TestATopicDeletionSaysWhereToRestoreIt(t *testing.T) {
+	t.Parallel()
+	u := newUser(t, karsttest.Start(t, append(settings(on, loopback, "karst.delete.grace=1h"),
+		karsttest.OnDisk(t.TempDir()), karsttest.Topic("t", 1))...))
+	const page = "/topic?name=t"
+	u.gets(428, page, u.opened(page, "Delete topic"), "Topics > Deleted", "<code>kctl topic undelete</code>", "!`")
+}
+
 func TestPauseAndResumeAMirror(t *testing.T) {
 	testkit.SlowParallel(t)
 	source, b := karsttest.Start(t, karsttest.Topic("t", 1)), karsttest.Start(t, settings(on, loopback)...)

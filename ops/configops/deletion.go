@@ -20,8 +20,8 @@ func Deletion(ctx context.Context, c ops.Client, topics []kmsg.MetadataResponseT
 	ch := deletion(ctx, c, topics, judge)
 	if grace := archiveops.DeleteGrace(ctx, c); grace > 0 {
 		ch.Reversible = true
-		ch.Losses = withLosses(ch.Losses, "`kctl topic undelete` can restore the records for "+humanize.Duration(grace)+
-			", unless a disk fills up first")
+		ch.Losses = withLosses(ch.Losses, "the console (Topics > Deleted) or `kctl topic undelete` can restore the "+
+			"records for "+humanize.Duration(grace)+", unless a disk fills up first")
 	}
 	return ch
 }
