@@ -145,14 +145,14 @@ func (s surfaces) inConsole(c formCase) (got told) {
 		// A live form has its warning before it is sent.
 		got.warnings = captures("("+regexp.QuoteMeta(groupops.LiveEffect)+")", html.UnescapeString(page))
 		if c.form == "Apply reset" {
-			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, nameless(html.UnescapeString(page)))
+			got.warnings = captures(`(?s)<p class="note warn".*?<span>(.*?)</span>`, nameless(asWritten(page)))
 		}
 		return c.refused || strings.Contains(page, `name="do" value="`+c.form+`"`)
 	})
 	status, page := s.submit(own(c.page), c.form, own(c.fields))
-	find := func(pattern string) []string { return captures(pattern, nameless(html.UnescapeString(page))) }
+	find := func(pattern string) []string { return captures(pattern, nameless(asWritten(page))) }
 	if status == http.StatusPreconditionRequired {
-		got.losses = find(`<p class="wide">(.*?)\.</p>`)
+		got.losses = find(`<li class="loss">(.*?)</li>`)
 		status, page = s.send(own(c.page), page, c.form, "confirm="+captures(`Type (\S+) to confirm`, page)[0])
 	}
 	if status >= http.StatusBadRequest {
@@ -224,6 +224,12 @@ func (s surfaces) try(c formCase, name string, surface func(surfaces, formCase) 
 		}
 	}
 	return got, stored
+}
+
+// asWritten turns the code and the times of a page back into the text that kctl prints.
+func asWritten(page string) string {
+	page = regexp.MustCompile(`<time datetime="([^"]*)\.000Z">.*?</time>`).ReplaceAllString(page, "${1}Z")
+	return html.UnescapeString(strings.NewReplacer("<code>", "`", "</code>", "`").Replace(page))
 }
 
 // nameless takes out what differs between the things of the two surfaces.
