@@ -58,8 +58,9 @@ func TestSchemasOfTheReleaseKeepTheirIDs(t *testing.T) {
 	call("DELETE", "/subjects/:.other:gone", "")
 	before := registerAll()
 
-	page, err := os.ReadFile("../../docs/upgrade-old.md")
-	blocks := regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(string(page), -1)
+	page, err := os.ReadFile("../../CHANGELOG.md")
+	_, section, _ := strings.Cut(string(page), "\n#### Nested Protobuf messages written by 0.3.0\n")
+	blocks := regexp.MustCompile("(?s)```bash\n(.*?)```").FindAllStringSubmatch(section, -1)
 	if len(blocks) != 2 {
 		t.Fatal(blocks, err)
 	}
