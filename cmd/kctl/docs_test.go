@@ -14,15 +14,44 @@ import (
 
 	"github.com/karstlog/karst/cmd/kctl/internal/admin"
 	"github.com/karstlog/karst/cmd/kctl/internal/cmdline"
+	"github.com/karstlog/karst/cmd/kctl/internal/doctor"
 	"github.com/karstlog/karst/cmd/kctl/internal/exit"
 	"github.com/karstlog/karst/cmd/kctl/internal/output"
 )
 
-var update = flag.Bool("update", false, "write docs/kctl.md and the list of JSON keys anew from the tree of commands")
+var update = flag.Bool("update", false, "regenerate the reference pages and the list of JSON keys")
 
-// TestDocsAreTheBinarys: docs/kctl.md says what the commands' own help says.
+// TestDocsAreTheBinarys: the reference pages say what the commands' own help says.
 func TestDocsAreTheBinarys(t *testing.T) {
-	demandGenerated(t, "../../docs/kctl.md", docs(t))
+	var own, kafkas []*cli.Command
+	for _, c := range testTree() {
+		if strings.HasPrefix(c.Name, "kafka-") {
+			kafkas = append(kafkas, c)
+		} else {
+			own = append(own, c)
+		}
+	}
+	demandGenerated(t, "../../docs/kctl.md", docs(t, "testdata/intro.md", own))
+	demandGenerated(t, "../../docs/kafka-tools.md", docs(t, "testdata/intro-kafka-tools.md", kafkas))
+}
+
+func TestDocsListEveryFinding(t *testing.T) {
+	tables := map[doctor.Scope]string{}
+	for _, e := range doctor.Catalog() {
+		tables[e.Scope] += fmt.Sprintf("| `%s` | %s |\n", e.ID, e.Doc)
+	}
+	page := readTemplate(t, "testdata/findings.md")
+	for scope, rows := range tables {
+		mark := map[doctor.Scope]string{
+			doctor.OfCluster: "cluster", doctor.OfClient: "client", doctor.OfHost: "host", doctor.OfProduction: "production",
+		}[scope]
+		before, after, found := strings.Cut(page, "{{"+mark+"}}\n")
+		if !found {
+			t.Fatalf("testdata/findings.md has no place for\n%s", rows)
+		}
+		page = before + "| finding | meaning |\n|---|---|\n" + rows + after
+	}
+	demandGenerated(t, "../../docs/findings.md", page)
 }
 
 // Scripts depend on the JSON keys. The file holds what -o schema prints for each command, so a key
@@ -69,12 +98,16 @@ func commandsOfKind(kind cmdline.Kind) string {
 	return strings.Join(names, ", ")
 }
 
-// introduction fills in the lists that testdata/intro.md names in double braces.
-func introduction(t *testing.T, commonRows []string) string {
-	intro, err := os.ReadFile("testdata/intro.md")
+func readTemplate(t *testing.T, file string) string {
+	text, err := os.ReadFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
+	return string(text)
+}
+
+// introduction fills in the lists that a template names in double braces.
+func introduction(t *testing.T, template string, commonRows []string) string {
 	var statuses, properties []string
 	for _, e := range exit.Statuses() {
 		statuses = append(statuses, fmt.Sprintf("| %d | %s |\n", e.Status, e.Meaning))
@@ -96,14 +129,14 @@ func introduction(t *testing.T, commonRows []string) string {
 		"{{output flags}}\n", table(output.Flags()),
 		"{{common flags}}\n", flagsHead+strings.Join(commonRows, ""),
 		"{{properties}}", strings.Join(properties, ", "),
-	).Replace(string(intro))
+	).Replace(readTemplate(t, template))
 }
 
-func docs(t *testing.T) string {
+// docs returns the reference page of some commands.
+func docs(t *testing.T, template string, tree []*cli.Command) string {
 	var b bytes.Buffer
-	tree := testTree()
 	page := reference{b: &b, common: commonFlags(tree)}
-	b.WriteString(introduction(t, page.common) + "\n## Commands\n\n")
+	b.WriteString(introduction(t, template, page.common) + "\n## Commands\n\n")
 	for _, c := range tree {
 		fmt.Fprintf(&b, "- [%s](#kctl-%s): %s\n", c.Name, strings.ReplaceAll(c.Name, " ", "-"), c.Usage)
 	}

@@ -261,10 +261,11 @@ var destructive = regexp.MustCompile(`\brm +-\w*[rf]|systemctl kill|` +
 	`kctl .*\b(delete|delete-offsets|trim|decommission|remove|recover|repair|reset|abort|unclean)\b.* (--yes|-y)\b|` +
 	`kctl .*--reset-offsets.* --execute`)
 
-// TestVisibleBlocksAreSafeToPaste leaves out the reference of kctl, whose examples show each flag.
+// TestVisibleBlocksAreSafeToPaste leaves out the command references, whose examples show each flag.
 func TestVisibleBlocksAreSafeToPaste(t *testing.T) {
+	references := []string{"docs/kctl.md", "docs/kafka-tools.md"}
 	for _, x := range allTexts(t) {
-		if x.isPage() && x.fence != "" && x.file != "docs/kctl.md" && destructive.MatchString(x.words) {
+		if x.isPage() && x.fence != "" && !slices.Contains(references, x.file) && destructive.MatchString(x.words) {
 			t.Errorf("%s: %q is not safe to paste; let it ask, or hide it in a staging comment", x.where(), x.words)
 		}
 	}

@@ -50,8 +50,9 @@ func TestProseStaysNarrow(t *testing.T) {
 	tree := os.DirFS(root)
 	top, _ := fs.Glob(tree, "*.md") // the patterns are valid
 	docs, _ := fs.Glob(tree, "docs/*.md")
+	generated := []string{"kctl.md", "kafka-tools.md", "findings.md", "configuration.md", "metrics.md"}
 	for _, page := range append(top, docs...) {
-		if slices.Contains([]string{"kctl.md", "configuration.md", "metrics.md"}, path.Base(page)) {
+		if slices.Contains(generated, path.Base(page)) {
 			continue
 		}
 		text, err := fs.ReadFile(tree, page)

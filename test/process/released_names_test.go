@@ -3,6 +3,7 @@ package process
 import (
 	"io"
 	"net/http"
+	"os"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -17,6 +18,11 @@ import (
 func TestReleasedNamesStillExist(t *testing.T) {
 	testkit.SlowParallel(t)
 	old, current := namesOf(t, proc.PreviousRelease(t)), namesOf(t, proc.Binary(t))
+	page, err := os.ReadFile("../../docs/findings.md") // generated from the current checks
+	noErrors(t, err)
+	for _, m := range findingRow.FindAllStringSubmatch(string(page), -1) {
+		current["finding "+m[1]] = true
+	}
 	for _, sample := range []string{
 		"command topic create", "flag topic create --partitions", "flag topic create -p", "key cluster status uptime_ms",
 		"setting topic retention.ms", "metric karst_quorum_leader gauge", "finding slow-sync",
@@ -42,6 +48,7 @@ var (
 	flagNames   = regexp.MustCompile(`(?m)^  (--?\w[\w.-]*(?:, --?\w[\w.-]*)*)`)
 	firstWord   = regexp.MustCompile(`(?m)^(\w+)`)
 	findingName = regexp.MustCompile(`(?m)^  ([a-z-]+): `)
+	findingRow  = regexp.MustCompile("(?m)^\\| `([a-z-]+)` ")
 	metricType  = regexp.MustCompile(`(?m)^# TYPE (karst_.*)`)
 	wholeLine   = regexp.MustCompile(`(.+)`)
 )
@@ -88,7 +95,7 @@ func namesOf(t *testing.T, binary string) map[string]bool {
 		}
 	}
 	walk()
-	add("finding", findingName, output("help", "doctor"))
+	add("finding", findingName, output("help", "doctor")) // only up to 0.8.0; later releases have docs/findings.md
 	add("setting", wholeLine, output("config", "explain", "-o", "go={{.scope}} {{.name}}"))
 	add("metric", metricType, metricsAfterUse(t, c))
 	return names

@@ -97,14 +97,49 @@ func productionChecks() checks {
 	}}
 }
 
+// Scope says where a check looks, and thereby which flags select it.
+type Scope int
+
+// The scopes, in the order of the manual.
+const (
+	OfCluster    Scope = iota
+	OfClient           // the cluster as seen from the machine where kctl runs
+	OfHost             // selected by --data
+	OfProduction       // selected by --production
+)
+
+// Entry describes the findings of one check.
+type Entry struct {
+	ID, Doc string
+	Scope   Scope
+}
+
+// Catalog lists all checks. An id occurs twice if checks of two scopes report it.
+func Catalog() (entries []Entry) {
+	usual, production := usualChecks(), productionChecks()
+	for _, c := range usual.cluster {
+		entries = append(entries, Entry{c.ID, c.Doc, OfCluster})
+	}
+	for _, c := range usual.local {
+		scope := OfClient
+		if c.host {
+			scope = OfHost
+		}
+		entries = append(entries, Entry{c.id, c.doc, scope})
+	}
+	for _, c := range production.cluster {
+		entries = append(entries, Entry{c.ID, c.Doc, OfProduction})
+	}
+	for _, c := range production.local {
+		entries = append(entries, Entry{c.id, c.doc, OfProduction})
+	}
+	return entries
+}
+
 // FindingIDs lists the ids of all findings.
 func FindingIDs() (ids []string) {
-	all := usualChecks().and(productionChecks())
-	for _, c := range all.cluster {
-		ids = append(ids, c.ID)
-	}
-	for _, c := range all.local {
-		ids = append(ids, c.id)
+	for _, e := range Catalog() {
+		ids = append(ids, e.ID)
 	}
 	return ids
 }
@@ -144,8 +179,7 @@ func Command(s *ui.Session) *cli.Command {
 			"the exit status, as does any check that could not run.\n\n--bundle instead writes a diagnostic "+
 			"archive for a bug report and lists its contents. The archive contains no secrets or records. "+
 			"FILE is the name of the archive, or - for standard output.\n\n"+
-			"The command checks for:\n"+usualChecks().list()+"\n\n"+
-			"With --production it also checks for:\n"+productionChecks().list(),
+			"For the IDs and meanings of all findings, see docs/findings.md.",
 			"kctl doctor",
 			"kctl doctor --production --data /var/lib/karst -o json",
 			"kctl doctor --bundle",
@@ -218,18 +252,6 @@ func (k checks) count() int {
 	return len(ids)
 }
 
-// list has a line for each check, for the command's help.
-func (k checks) list() string {
-	var lines []string
-	for _, c := range k.cluster {
-		lines = append(lines, "  "+c.ID+": "+c.Doc)
-	}
-	for _, c := range k.local {
-		lines = append(lines, "  "+c.id+": "+c.doc)
-	}
-	return strings.Join(lines, "\n")
-}
-
 func (k checks) and(more checks) checks {
 	return checks{slices.Concat(k.cluster, more.cluster), slices.Concat(k.local, more.local)}
 }
@@ -266,8 +288,8 @@ func chooseChecks(c *cli.Context) (checks, error) {
 		}),
 	}
 	if chosen.count() < len(only) {
-		return chosen, exit.Usagef("invalid --only %s: the list contains an unknown finding ID, or selects a host "+
-			"check although --data was not specified",
+		return chosen, exit.Usagef("invalid --only %s: the list contains an unknown finding ID (see "+
+			"docs/findings.md), or selects a host check although --data was not specified",
 			strings.Join(only, ","))
 	}
 	return chosen, nil
