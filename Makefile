@@ -221,7 +221,6 @@ zones: $(if $(KCTL),,build) ## inject faults across three availability zones; RU
 
 zonespage: ## run `make zones` with Kafka and client libraries too, and update docs/performance.md
 	@scripts/zones.sh $(MAKE) zones FLAGS='-page $(CURDIR)/docs/performance.md $(FLAGS)'
-	@go test -count=1 -run READMEFollows ./test/compare -page $(CURDIR)/docs/performance.md
 
 ROUNDS ?= 3
 CHAOS ?= 40s

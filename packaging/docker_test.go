@@ -26,18 +26,6 @@ func TestDocker(t *testing.T) {
 	t.Run("Testcontainers", testcontainersWorks)
 }
 
-// manualBlock returns the code block of docs/install.md that begins with a text.
-func manualBlock(t *testing.T, beginning string) string {
-	t.Helper()
-	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../docs/install.md"), -1) {
-		if strings.HasPrefix(block[2], beginning) {
-			return block[2]
-		}
-	}
-	t.Fatalf("the manual has no block that begins with %q", beginning)
-	return ""
-}
-
 // onDocker returns a project whose host is the engine's. Its containers, networks and volumes are
 // removed when the test ends.
 func onDocker(t *testing.T) *project {

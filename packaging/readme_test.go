@@ -89,6 +89,18 @@ func TestMakeClusterAdvice(t *testing.T) {
 
 var codeBlock = regexp.MustCompile("(?s)```(\\w*)\n(.*?)\n```")
 
+// manualBlock returns the code block of docs/install.md that begins with a text.
+func manualBlock(t *testing.T, beginning string) string {
+	t.Helper()
+	for _, block := range codeBlock.FindAllStringSubmatch(read(t, "../docs/install.md"), -1) {
+		if strings.HasPrefix(block[2], beginning) {
+			return block[2]
+		}
+	}
+	t.Fatalf("the manual has no block that begins with %q", beginning)
+	return ""
+}
+
 // TestReadme types every line of the README's code blocks, in order.
 func TestReadme(t *testing.T) {
 	t.Parallel()
@@ -100,11 +112,6 @@ func TestReadme(t *testing.T) {
 	readme, host := read(t, "../README.md"), regexp.MustCompile(`--listen (k\d):`)
 	for _, block := range codeBlock.FindAllStringSubmatch(readme, -1) {
 		_, below, _ := strings.Cut(readme, block[0])
-		if block[1] == "go" {
-			write(t, c.dir+"/orders/orders_test.go", block[2])
-			contains(t, c.build("go test -v ./orders"), "--- PASS")
-			continue
-		}
 		for line := range strings.SplitSeq(block[2], "\n") {
 			switch command := strings.TrimSpace(line); {
 			case strings.HasPrefix(command, "export "):
@@ -117,31 +124,25 @@ func TestReadme(t *testing.T) {
 				broker = background(t, line, c.shell("cd "+c.dir+"; "+c.env+line)...)
 				broker.waitForOutput("ready in")
 				c.showsConsole(below)
-			case command == "make run":
-				c.interrupt(broker)
-				broker, _ = c.serve(line, "next:", consoleLine)
-				c.reads("localhost:9092", "kept")
-			case command == "make cluster":
-				c.interrupt(broker)
-				broker, _ = c.serve(line, "no record is lost:", "Ctrl-C")
-				c.showsConsole(below)
-				c.interrupt(broker)
 			case command == "make test": // `.ci/long laptop` runs it
 				c.typed(command + " --dry-run")
-			case command == "docker compose up": // TestDocker runs it
-				contains(t, read(t, c.dir+"/docker-compose.yml"), "9644:9644")
 			default:
 				said.WriteString(c.typed(line) + "\n")
-				if strings.HasPrefix(command, "kcat") {
-					c.produce("localhost:9092", "kept")
-				}
 			}
 		}
 	}
 	if want := "\nhello\nhello\n"; said.String() != want {
 		t.Errorf("the first record's commands printed %q, want %q", &said, want)
 	}
+	c.interrupt(broker)
 	c.formsCluster(machines)
+}
+
+func TestGoTestOfTheManual(t *testing.T) {
+	t.Parallel()
+	c := newClone(t)
+	write(t, c.dir+"/orders/orders_test.go", manualBlock(t, "package orders"))
+	contains(t, c.build("go test -v ./orders"), "--- PASS")
 }
 
 // showsConsole checks that the first URL in a text is that of the console.

@@ -2,7 +2,7 @@
 # Runs the measurements of test/compare. Installs Java, kcat, and Kafka's jars from Maven Central.
 #   scripts/compare.sh [flags of go test and of test/compare]
 #   scripts/compare.sh -run 'Tiering|Backup'     only the store's goals; it needs 35 GB of disk
-#   -page FILE     also writes the tables beside Kafka into that page, its chart and the README
+#   -page FILE     also writes the tables beside Kafka into that page and the README
 #   BUILD=dir      where the jars are kept (default build/compare)
 #   TMPDIR=dir     where the brokers' data is; the writes of its block device are counted
 set -eu

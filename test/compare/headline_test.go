@@ -1,21 +1,15 @@
 package compare
 
-import (
-	"cmp"
-	"slices"
-	"strings"
-
-	"github.com/karstlog/karst/test/internal/perfpage"
-)
+import "github.com/karstlog/karst/test/internal/perfpage"
 
 // headlineRows are the rows of the table of pairings that the README repeats, in plainer words.
+// It omits results with three brokers, because three JVMs lack CPU time on the test machine.
 var headlineRows = []struct{ label, workload, figure string }{
 	{"1 KiB records produced per second", pairedLargeRecords, "records/s"},
 	{"Broker CPU time per GiB under that load", pairedLargeRecords, "CPU per GiB"},
 	{"Broker memory under that load", pairedLargeRecords, "memory"},
 	{"100-byte records produced per second, to 100 partitions", pairedSmallRecords, "records/s"},
 	{"Transactions per second, from 16 producers", pairedTransactions, "commits/s"},
-	{"Median latency of a small write to three brokers", pairedSmallWrite, "p50"},
 }
 
 const headlineStart = "Time from launch to the first acknowledged record"
@@ -43,20 +37,5 @@ func headline(page string) string {
 			lines = append(lines, []string{headlineStart, "", "", r.ours + " / " + r.kafka})
 		}
 	}
-	for _, cells := range perfpage.Table(page, "zones-stalls") {
-		if cells[0] == "A zone is killed." {
-			stalls := longerRun(cells[1]) + " s / " + longerRun(cells[len(cells)-1]) + " s"
-			lines = append(lines, []string{"Client stall when one of three brokers is killed", "", "", stalls})
-		}
-	}
 	return perfpage.Markdown(lines)
-}
-
-// longerRun returns "> 60" for the cell "31.2 (10.5) / > 60 (11.3)".
-func longerRun(cell string) string {
-	runs := strings.Split(cell, " / ")
-	for i := range runs {
-		runs[i], _, _ = strings.Cut(runs[i], " (")
-	}
-	return slices.MaxFunc(runs, func(a, b string) int { return cmp.Compare(number(a), number(b)) })
 }

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"unicode/utf8"
@@ -17,21 +15,14 @@ import (
 
 var pagePath = flag.String("page", "", "the performance page to write into; without it, figures are only logged")
 
-// summarize writes the chart and the README's table, if there is a page. They are made from the
-// page's rows, so that they stay whole when only one table is measured again.
+// summarize writes the README's table, if there is a page. It is made from the page's rows, so that
+// it stays whole when only one table is measured again.
 func summarize(t testing.TB) {
 	if *pagePath == "" {
 		return
 	}
-	page, docs := readFile(t, *pagePath), filepath.Dir(*pagePath)
-	charted := slices.DeleteFunc(rowsOf(page, "sustained", "workloads", "everyday", "slow"), func(r row) bool {
-		// The MB/s of a workload would repeat the bar of its records/s.
-		return r.figure == "MB/s" || isCost(r.figure) && !strings.HasPrefix(r.figure, "CPU")
-	})
-	if err := os.WriteFile(filepath.Join(docs, "performance.svg"), []byte(chart(charted)), 0o644); err != nil {
-		t.Error(err)
-	}
-	if err := perfpage.Rewrite(filepath.Join(docs, "..", "README.md"), "headline", headline(page)); err != nil {
+	path := filepath.Join(filepath.Dir(*pagePath), "..", "README.md")
+	if err := perfpage.Rewrite(path, "headline", headline(readFile(t, *pagePath))); err != nil {
 		t.Error(err)
 	}
 }
@@ -45,39 +36,16 @@ func readFile(t testing.TB, path string) string {
 }
 
 // row is a line of a resultsTable.
-type row struct {
-	workload, figure, ours, kafka string
-	low, mid, high                float64 // ratios
-}
+type row struct{ workload, figure, ours, kafka string }
 
-// rowsOf returns the rows of the page's blocks with these names.
-func rowsOf(page string, blocks ...string) (rows []row) {
-	for _, name := range blocks {
-		workload := ""
-		for _, cells := range perfpage.Table(page, name) {
-			if len(cells) < 6 {
-				continue
-			}
-			workload = cmp.Or(cells[0], workload)
-			low, high, _ := strings.Cut(cells[5], "–")
-			rows = append(rows, row{workload, cells[1], cells[2], cells[3], number(low), number(cells[4]), number(high)})
-		}
+// rowsOf returns the rows of one of the page's blocks.
+func rowsOf(page, block string) (rows []row) {
+	workload := ""
+	for _, cells := range perfpage.Table(page, block) {
+		workload = cmp.Or(cells[0], workload)
+		rows = append(rows, row{workload, cells[1], cells[2], cells[3]})
 	}
 	return rows
-}
-
-// number reads a figure of the page, and returns 0 for any other text.
-func number(text string) float64 {
-	v, _ := strconv.ParseFloat(strings.ReplaceAll(strings.Trim(text, "*> "), ",", ""), 64)
-	return v
-}
-
-// lead returns how many times better than Kafka Karst is: at least, in the median and at most.
-func (r row) lead() (low, mid, high float64) {
-	if isCost(r.figure) {
-		return 1 / r.high, 1 / r.mid, 1 / r.low
-	}
-	return r.low, r.mid, r.high
 }
 
 // bullet writes an item of a list in lines of at most 100 columns.

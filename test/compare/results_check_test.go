@@ -1,7 +1,6 @@
 package compare
 
 import (
-	"encoding/xml"
 	"math"
 	"path/filepath"
 	"regexp"
@@ -101,19 +100,9 @@ func TestDefaultsPairKarstWithSyncsAndKafkaWithout(t *testing.T) {
 	}
 }
 
-func TestHeadlineHasTheLongerStall(t *testing.T) {
-	page := perfpage.Start("zones-stalls") + `
-| stall | 3 brokers | 9 brokers | Kafka |
-| A zone is killed. | 10.1 (4.4) / 9.5 | 20.0 / 1.0 | 31.2 (10.5) / > 60 (11.3) |
-` + perfpage.End
-	if got := headline(page); !strings.HasSuffix(got, "killed | | | 10.1 s / > 60 s |\n") {
-		t.Error(got)
-	}
-}
-
 const manualPage, readme = "../../docs/performance.md", "../../README.md"
 
-// With -page it first writes the README's table, as `make zonespage` needs it.
+// With -page it first writes the README's table.
 func TestREADMEFollowsThePage(t *testing.T) {
 	summarize(t)
 	if want := headline(readFile(t, manualPage)); !strings.Contains(readFile(t, readme), want) {
@@ -131,28 +120,6 @@ func TestBulletFitsThePage(t *testing.T) {
 	word := strings.Repeat("ä", 48)
 	if got := bullet("%[1]s %[1]s. %[1]s", word); got != "- "+word+" "+word+".\n  "+word+"\n" {
 		t.Error(got)
-	}
-}
-
-func TestChartShowsALossLeftOfKafka(t *testing.T) {
-	var svg struct {
-		Rects []struct {
-			Class string  `xml:"class,attr"`
-			X     float64 `xml:"x,attr"`
-			Width float64 `xml:"width,attr"`
-		} `xml:"rect"`
-		Texts []string `xml:"text"`
-	}
-	text := chart(rowsOf(block("a", someResults()...), "a", "absent"))
-	if err := xml.Unmarshal([]byte(text), &svg); err != nil || strings.Contains(text, "NaN") || len(svg.Rects) != 6 {
-		t.Fatalf("%v in\n%s", err, text)
-	}
-	thrice, halfTheCPU, half := svg.Rects[3], svg.Rects[4], svg.Rects[5]
-	near := func(a, b float64) bool { return math.Abs(a-b) < 0.2 }
-	if halfTheCPU.Class != "cost" || halfTheCPU.X != thrice.X || !near(half.X+half.Width, thrice.X) ||
-		!near(half.Width, halfTheCPU.Width) || !near(thrice.Width, math.Log2(3)*half.Width) ||
-		!slices.Contains(svg.Texts, "read <hot>") {
-		t.Error(text)
 	}
 }
 
