@@ -39,7 +39,7 @@ if [ scripts/interop.sh -nt "$BUILD/venv/.complete" ]; then
   python3 -m venv "$BUILD/venv"
   "$BUILD/venv/bin/pip" install -q --disable-pip-version-check kafka-python==3.0.13 \
     'confluent-kafka[avro,json,protobuf]==2.16.2' fastavro==1.16.0 jsonschema==4.26.0 protobuf==7.37.1 \
-    grpcio-tools==1.86.1 && touch "$BUILD/venv/.complete"
+    grpcio-tools==1.86.1 pytest==9.2.0 duckdb-cli==2.0.1 && touch "$BUILD/venv/.complete"
 fi
 export PYTHON=$BUILD/venv/bin/python
 if [ ! -e "$BUILD/old-venv/.complete" ]; then

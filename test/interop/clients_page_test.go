@@ -43,6 +43,60 @@ func TestClientsPage(t *testing.T) {
 	}
 }
 
+// TestPytestFixtureOfTheManual expects the fixture to give each test an empty broker.
+func TestPytestFixtureOfTheManual(t *testing.T) {
+	const tests string = `import pytest
+from confluent_kafka import Consumer, Producer
+
+@pytest.mark.parametrize("value", [b"first", b"second"])
+def test_round_trip(bootstrap_servers, value):
+    config = {"bootstrap.servers": bootstrap_servers}
+    producer = Producer(config)
+    producer.produce("orders", value)
+    assert producer.flush(30) == 0
+    consumer = Consumer(config | {"group.id": "g", "auto.offset.reset": "earliest"})
+    consumer.subscribe(["orders"])
+    record = consumer.poll(30)
+    consumer.close()
+    assert (record.offset(), record.value()) == (0, value)
+`
+	runRecipe(t, "install.md", "A pytest fixture without Docker",
+		`printf %s "$1" >conftest.py; printf %s '`+tests+`' >test_orders.py; pytest`)
+}
+
+func TestDuckDBRecipeOfTheManual(t *testing.T) {
+	const records string = `{"key":null,"value":{"status":"payé","total":1.25},"headers":[["h","v"]]}
+{"key":"a","value":{"status":"payé","total":2}}
+{"key":"a","value":null}
+{"key":"b","value":"text"}
+{"key":"c","value":{"b64":"/wA="}}`
+	out := runRecipe(t, "common-tasks.md", "Export to DuckDB and load the result back",
+		`export KCTL_PROFILE=- KCTL_BOOTSTRAP_SERVER=`+serve(t).Addr+`
+		echo '`+records+`' | kctl produce orders --input jsonl
+		eval "$1"; printf %s "$2" >totals.sql; duckdb -f totals.sql; eval "$3"
+		kctl consume order-totals -f '%k %v\n'`)
+	if !strings.HasSuffix(out, "\n"+`payé {"orders":2,"total":3.25}`+"\n") {
+		t.Errorf("the recipe printed %q", out)
+	}
+}
+
+// runRecipe runs a script in an empty directory, with kctl and Python's programs on the PATH. The
+// script's arguments are the code blocks below a heading of the manual.
+func runRecipe(t *testing.T, page, heading, script string) string {
+	t.Helper()
+	_, section, found := strings.Cut(string(orPanic(os.ReadFile("../../docs/"+page))), "# "+heading+"\n")
+	if !found {
+		t.Fatalf("%s has no section %q", page, heading)
+	}
+	section, _, _ = strings.Cut(section, "\n##")
+	const setup string = `cd "$0"; ln -s "$1" kctl; PATH=$0:$2:$PATH; shift 2; `
+	args := []string{"-ec", setup + script, t.TempDir(), kctl(t), filepath.Dir(tool(t, "PYTHON"))}
+	for _, block := range regexp.MustCompile("(?s)```\\w+\n(.*?)```").FindAllStringSubmatch(section, -1) {
+		args = append(args, block[1])
+	}
+	return run(t, nil, "sh", args...)
+}
+
 // clientProject returns a directory in which the libraries of all four languages are installed.
 func clientProject(t *testing.T) string {
 	dir := t.TempDir()
