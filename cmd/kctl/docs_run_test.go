@@ -2,6 +2,7 @@ package main
 
 import (
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -36,6 +37,9 @@ func TestCommandsOfTheDocsRun(t *testing.T) {
 			t.Fatal(err)
 		}
 		testscript.Run(t, testscript.Params{Files: []string{script}, Setup: func(env *testscript.Env) error {
+			if _, err := exec.LookPath("jq"); err != nil && strings.Contains(commands, "jq ") {
+				testkit.Unable(env.T().(testing.TB), "%s needs jq", page)
+			}
 			options := []karsttest.Option{karsttest.Setting("group.initial.rebalance.delay.ms", "0")}
 			if page == "common-tasks.md" { // it creates ACLs
 				options = append(options, karsttest.Setting("authorizer.class.name", "karst"),
