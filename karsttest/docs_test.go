@@ -40,8 +40,9 @@ scrape them, and provides alerting rules and dashboards.
 
 If a broker cannot determine a value, it omits the series. The metrics
 ` + "`karst_archive_*`, `karst_backup_*` and `karst_store_*`" + ` exist only if the cluster has an
-[object store](glossary.md). Only the controller reports the gauges for backups, restores, mirrors
-and [findings](glossary.md). Brokers also expose the standard ` + "`go_*` and `process_*`" + ` metrics.
+[object store](glossary.md#object-store). Only the controller reports the gauges for backups,
+restores, mirrors and [findings](glossary.md#finding). Brokers also expose the standard
+` + "`go_*` and `process_*`" + ` metrics.
 
 | name | type | labels | meaning |
 |---|---|---|---|
